@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
+from enum import Enum, StrEnum, auto
 from typing import Literal, NamedTuple
 
 from apiserver.diagnosis.verdicts import name_of
+from apiserver.explore.paths import Path, format_path, is_within
 
 DifferenceKind = Literal["missing", "surplus", "field", "order", "stale pod", "recreated", "transient"]
+POD, NODE, SECRET, SERVICE = ("", "Pod"), ("", "Node"), ("", "Secret"), ("", "Service")
+REPLICA_SET = ("apps", "ReplicaSet")
 DERIVED_KINDS = frozenset(
     [("apps", "ReplicaSet"), ("", "Pod"), ("", "Endpoints"), ("discovery.k8s.io", "EndpointSlice"),
      ("networking.k8s.io", "IPAddress")]
@@ -45,6 +50,18 @@ class ObjectName(NamedTuple):
         return self.describe(with_group=False)
 
 
+class Content(Enum):
+    """What the differing values of a field look like."""
+
+    OTHER = auto()
+    HASH = auto()
+    TIME = auto()
+    """They contain a time of the run."""
+    SENTENCE = auto()
+    LARGER_NUMERAL = auto()
+    """They are strings of digits, and that of the run is the larger number."""
+
+
 class Difference(NamedTuple):
     """One way in which a state differs from those of the references.
 
@@ -58,6 +75,8 @@ class Difference(NamedTuple):
         resource: The plural of the object's resource.
         is_excess: Whether the field only has more than in the references: it is additional, or a larger whole number.
         is_number: Whether such an excess is a whole number.
+        field: The segments of `path`.
+        content: What the values look like.
     """
 
     kind: DifferenceKind
@@ -67,6 +86,8 @@ class Difference(NamedTuple):
     resource: str = ""
     is_excess: bool = False
     is_number: bool = False
+    field: Path = ()
+    content: Content = Content.OTHER
 
     @property
     def key(self) -> tuple[DifferenceKind, ObjectName, str]:
@@ -76,7 +97,19 @@ class Difference(NamedTuple):
     @property
     def mask(self) -> str:
         """The argument of `--mask` that silences this difference."""
-        return f"{self.name.kind.lower()}/{self.name.name}:{self.path}".removesuffix(":")
+        # A wildcard stands for a placeholder such as `<secret>`, and for the characters that a mask cannot have.
+        name = re.sub(r"[\s:/]", "*", self.name.name)
+        mask = f"{self.name.kind.lower()}/{name}"
+        if not self.field or self.kind == "stale pod":
+            return mask
+        path = ""
+        for segment in self.field:
+            part = format_path((segment,))
+            if part == segment.label:
+                path += "." + re.sub(r"<[^>]*>|[^\w-]", "*", part)
+            else:
+                path += "[" + re.sub(r"<[^>]*>|[\]\s]", "*", segment.label) + "]"
+        return f"{mask}:{path.removeprefix('.')}"
 
     @property
     def is_derived(self) -> bool:
@@ -103,32 +136,34 @@ class NotCompared(NamedTuple):
 
     @property
     def is_routine(self) -> bool:
-        """Whether a rule or a mask is the reason, and not a disagreement of the references."""
-        return self.reason not in DISAGREEMENTS
+        """Whether a tolerance or a mask is the reason, and not a disagreement of the references."""
+        return not isinstance(self.reason, Disagreement)
 
     def __str__(self) -> str:
         """Returns a line such as "secret/login: data.password: the value differs between the references"."""
         return ": ".join(filter(None, (str(self.name), self.path, self.reason)))
 
 
-VALUE_VARIES = "the value differs between the references"
-PART_VARIES = "a part of the value differs between the references"
-ORDER_VARIES = "the order differs between the references"
-KEYS_VARY = "the keys differ between the references"
-PRESENCE_VARIES = "only some references have it"
-COUNT_VARIES = "the number differs between the references"
-WRITES_VARY = "the number of creates and deletes differs between the references"
-DISAGREEMENTS = (VALUE_VARIES, PART_VARIES, ORDER_VARIES, KEYS_VARY, PRESENCE_VARIES, COUNT_VARIES, WRITES_VARY)
+class Disagreement(StrEnum):
+    """How the references differ from each other."""
+
+    VALUE = "the value differs between the references"
+    PART = "a part of the value differs between the references"
+    ORDER = "the order differs between the references"
+    KEYS = "the keys differ between the references"
+    PRESENCE = "only some references have it"
+    COUNT = "the number differs between the references"
+    WRITES = "the number of creates and deletes differs between the references"
+
+
+VALUE_VARIES = Disagreement.VALUE
 
 
 def overlaps(difference: Difference, others: Iterable[Difference]) -> bool:
     """Returns whether another difference is in the same field, or in one above or below it."""
-    return any(
-        other.name == difference.name
-        and (_is_within(other.path, difference.path) or _is_within(difference.path, other.path))
-        for other in others
-    )
-
-
-def _is_within(path: str, outer: str) -> bool:
-    return not outer or path == outer or path.startswith((f"{outer}.", f"{outer}["))
+    for other in others:
+        if other.name != difference.name:
+            continue
+        if is_within(other.field, difference.field) or is_within(difference.field, other.field):
+            return True
+    return False

@@ -1,17 +1,66 @@
-"""Reads the retries that kopf has recorded in an object. Its backoff of a minute looks like idleness."""
+"""All that is specific to the framework kopf: where it keeps its records, and what they say."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from apiserver.client import Object
-from apiserver.explore.comparing.end_state import EndState
+from apiserver.explore.paths import Path, Role, fields, is_within
+
+if TYPE_CHECKING:
+    from apiserver.explore.comparing.end_state import EndState
 
 STATUS_KEY = "kopf"
 """The field of a status in which kopf keeps its records."""
+PEERING_KINDS = (
+    ("kopf.dev", "KopfPeering"),
+    ("kopf.dev", "ClusterKopfPeering"),
+    ("zalando.org", "KopfPeering"),
+    ("zalando.org", "ClusterKopfPeering"),
+)
+"""The groups and kinds that kopf uses in place of Leases."""
+_DEFAULT_PREFIX = "kopf.zalando.org"
+_MARKER = "kopf-managed"
+_TOUCH = "touch-dummy"
+_LAST_HANDLED = "last-handled-configuration"
+_STATUS = fields("status", STATUS_KEY)
+
+
+def is_own_annotation(key: str, annotations: Object) -> bool:
+    """Returns whether kopf has written one of the annotations of an object.
+
+    An operator can choose another prefix, and may use that for annotations of its own too. kopf adds a marker for such a
+    prefix, unless it begins with "kopf.".
+    """
+    prefix, _, name = key.rpartition("/")
+    if prefix == _DEFAULT_PREFIX:
+        return True
+    if not prefix.startswith("kopf.") and f"{prefix}/{_MARKER}" not in annotations:
+        return False
+    is_progress = '"started"' in annotations[key] and '"retries"' in annotations[key]
+    return is_progress or name in (_MARKER, _TOUCH, _LAST_HANDLED)
+
+
+def is_record(path: Path) -> bool:
+    """Returns whether a field is part of what kopf records about an object."""
+    return is_within(path, _STATUS) or (len(path) > 2 and path[2].role is Role.KOPF_KEY)
+
+
+def records_attempts(path: Path) -> bool:
+    """Returns whether a field of kopf's records changes when a handler is retried."""
+    if not is_record(path):
+        return False
+    match [segment.label for segment in path]:
+        case ["metadata", "annotations", key]:
+            return key.endswith(f"/{_TOUCH}")
+        case ["metadata", "annotations", _, field] | ["status", _, "progress", _, field]:
+            return field in ("retries", "message")
+        case ["status", _, "dummy"]:
+            return True
+    return False
 
 
 def is_own_finalizer(name: str) -> bool:
@@ -20,7 +69,10 @@ def is_own_finalizer(name: str) -> bool:
 
 
 def find_failing_handler(state: EndState) -> str:
-    """Returns a sentence about a handler that kopf is going to retry; "" if there is none."""
+    """Returns a sentence about a handler that kopf is going to retry; "" if there is none.
+
+    The backoff of a minute looks like idleness.
+    """
     for name in sorted(state.written & state.objects.keys()):
         for handler, record in _read_progress(state.objects[name]):
             is_delayed = isinstance(record, dict) and record.get("delayed") and record.get("retries")
@@ -37,4 +89,4 @@ def _read_progress(obj: Object) -> Iterator[tuple[str, Any]]:
             with suppress(ValueError):
                 yield key.rpartition("/")[2], json.loads(text)
     with suppress(LookupError, TypeError, AttributeError):
-        yield from obj["status"]["kopf"]["progress"].items()
+        yield from obj["status"][STATUS_KEY]["progress"].items()

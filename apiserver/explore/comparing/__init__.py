@@ -3,10 +3,13 @@
 comparison        derives the expected state from the reference runs, and compares a run with it
 end_state         records the objects of a run, and their creates and deletes
 pod_inputs        the versions of ConfigMaps and Secrets that containers have started with
-masks             the fields that built-in rules or the user exclude from the comparison
+masks             the fields that the user excludes from the comparison
+predicates        the conditions of the tolerances that are about one field or difference
 times             reads times, and decides whether one moves with the start of its run
 names             names without their random parts
 tokens            the words of a value, and the objects that they stand for
+stable_state      groups the objects of a state by their stable names
+places            what the schema, the masks and the tolerances say about each field
 fields            turns objects into trees that can be compared
 values            what the references have in common in one string or number
 expectations      what they have in common in maps and lists

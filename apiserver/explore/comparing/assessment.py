@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import Difference, overlaps
-from apiserver.explore.tolerances import MISSED_STEP, RECREATED_DEPENDENT, TRANSIENT_OBJECT
+from apiserver.explore.tolerances import MISSED_STEP, RECREATED_DEPENDENT, Effect, Tolerances
 
 
 class Tolerated(NamedTuple):
@@ -50,12 +50,12 @@ def assess_step(
     """
     tolerances = expected.tolerances
     comparison = expected.compare(state)
-    violations = []
+    remaining = []
     warnings = []
     has_missed_steps = False
 
     if equivalent is None or not comparison.differences:
-        violations += comparison.differences
+        remaining += comparison.differences
     else:
         from_equivalent = equivalent.compare(state).differences
         deleted = expected.list_deleted(state)
@@ -64,17 +64,27 @@ def assess_step(
             if not is_lost and not overlaps(difference, from_equivalent) and tolerances.apply(MISSED_STEP):
                 has_missed_steps = True
             else:
-                violations.append(difference)
+                remaining.append(difference)
 
     for difference in comparison.recreated:
         if has_deleted_sample and tolerances.apply(RECREATED_DEPENDENT):
             warnings.append(Tolerated(difference, RECREATED_DEPENDENT))
         else:
-            violations.append(difference)
+            remaining.append(difference)
 
-    for difference in comparison.transient:
-        if tolerances.apply(TRANSIENT_OBJECT):
-            warnings.append(Tolerated(difference, TRANSIENT_OBJECT))
+    rest = assess_differences([*remaining, *comparison.transient], tolerances)
+    return Assessment(rest.violations, (*warnings, *rest.warnings), has_missed_steps)
+
+
+def assess_differences(differences: Iterable[Difference], tolerances: Tolerances) -> Assessment:
+    """Applies the tolerances that hold between two states after the same steps."""
+    violations = []
+    warnings = []
+    for difference in differences:
+        tolerance = tolerances.find(difference)
+        if tolerance is not None and tolerances.apply(tolerance.id):
+            assert tolerance.effect is Effect.WARN, "the comparison has already left out what is ignored"
+            warnings.append(Tolerated(difference, tolerance.id))
         else:
             violations.append(difference)
-    return Assessment(tuple(violations), tuple(warnings), has_missed_steps)
+    return Assessment(tuple(violations), tuple(warnings))

@@ -10,38 +10,39 @@ itself, and what they agree on is compared. This module reads no clock and no cl
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
+from operator import is_
 from typing import NamedTuple
 
-from apiserver.explore.comparing.copies import Copy, Strings, collect_strings, find_copies
+from apiserver.explore.comparing.copies import Copy, Location, collect_strings, find_copies
 from apiserver.explore.comparing.end_state import EndState
-from apiserver.explore.comparing.expectations import ExpectedItems
-from apiserver.explore.comparing.fields import StableState
+from apiserver.explore.comparing.expectations import ExpectedItems, classify
+from apiserver.explore.comparing.fields import Value, find_values
 from apiserver.explore.comparing.lifetimes import (
     Lifetimes,
     agree,
-    describe_extra_writes,
+    describe_writes,
     format_count,
     is_transient,
     read_lifetimes,
 )
-from apiserver.explore.comparing.masks import summarize_path
-from apiserver.explore.comparing.names import NamePatterns, learn_patterns
+from apiserver.explore.comparing.names import NamePatterns, StableNames, learn_patterns
+from apiserver.explore.comparing.places import Place
+from apiserver.explore.comparing.stable_state import StableState
 from apiserver.explore.differences import (
-    COUNT_VARIES,
     DERIVED_KINDS,
-    WRITES_VARY,
     Difference,
     DifferenceKind,
+    Disagreement,
     NotCompared,
     ObjectName,
 )
-from apiserver.explore.tolerances import Tolerances
+from apiserver.explore.paths import Path, Role, Segment, ends_with_unnamed_item, fields, format_path
+from apiserver.explore.tolerances import VARYING, Tolerances, describe_exclusion
 from apiserver.objects.kinds import Resource
 
-DELETION = "metadata.deletionTimestamp"
+DELETION = fields("metadata", "deletionTimestamp")
 NO_RESTART = "the references do not restart the pod when this object changes"
 
 
@@ -63,17 +64,6 @@ class Comparison(NamedTuple):
     transient: list[Difference]
 
 
-class _Finding(NamedTuple):
-    """A difference whose sentence lacks the name of its object: `predicate` follows it."""
-
-    kind: DifferenceKind
-    name: ObjectName
-    path: str
-    predicate: str
-    is_excess: bool = False
-    is_number: bool = False
-
-
 class ExpectedState:
     """The objects and fields that all reference runs have in common.
 
@@ -82,7 +72,7 @@ class ExpectedState:
     Args:
         references: The states of runs without a fault at one step. With only one, a value such as a password or a cluster
             IP cannot be recognized as random.
-        tolerances: The user's exclusions from the comparison.
+        tolerances: The tolerances and the user's masks.
         patterns: The operator's random names, if other runs have shown them. By default, these references do.
     """
 
@@ -90,12 +80,16 @@ class ExpectedState:
         self, references: Sequence[EndState], tolerances: Tolerances | None = None, patterns: NamePatterns | None = None
     ) -> None:
         self.tolerances = tolerances or Tolerances()
+        if not self.tolerances.is_enabled(VARYING):
+            references = references[:1]
         self.patterns = patterns or learn_patterns(references)
         self._references = [StableState(state, self.patterns, self.tolerances) for state in references]
-        self._lifetimes = [*map(read_lifetimes, self._references)]
         self._written = {name for reference in self._references for name in reference.written}
         self._resources = {kind: resource for state in references for kind, resource in state.resources.items()}
+        # These are filled on demand, because most objects are never written.
+        self._roots: dict[ObjectName, Place] = {}
         self._expected: dict[ObjectName, ExpectedItems] = {}
+        self._lifetimes: dict[ObjectName, list[Lifetimes]] = {}
 
     def check_agreement(self) -> None:
         """Raises ReferencesDisagreeError if an object exists in only some of the references."""
@@ -109,118 +103,143 @@ class ExpectedState:
     def compare(self, state: EndState) -> Comparison:
         """Returns how a state differs from the references."""
         run = StableState(state, self.patterns, self.tolerances)
-        lifetimes = read_lifetimes(run)
-        findings = list(self._compare_copies(run))
+        found = list(self._compare_copies(run))
         for name in _sort(self._written | run.written):
             expected, *others = set(self._count(name))
             if others:
-                continue
-            if run.count(name) != expected:
-                findings.append(self._describe_count(name, run, expected))
+                self.tolerances.apply(VARYING)
+            elif len(run.list_objects(name)) != expected:
+                found.append(self._describe_count(name, run, expected))
             else:
-                findings += [*self._compare_fields(name, run), *self._compare_lifetimes(name, lifetimes[name])]
-        findings += self._compare_inputs(run)
+                found += self._compare_fields(name, run)
+                found += self._compare_lifetimes(name, run)
+        found += self._compare_inputs(run)
         comparison = Comparison([], [], [])
         lists = {"recreated": comparison.recreated, "transient": comparison.transient}
-        for finding in dict.fromkeys(findings):
-            lists.get(finding.kind, comparison.differences).append(self._complete(finding, run))
+        for difference in dict.fromkeys(found):
+            lists.get(difference.kind, comparison.differences).append(difference)
         return comparison
 
     def list_deleted(self, state: EndState) -> set[ObjectName]:
         """Returns the stable names of the objects that a run has deleted."""
-        run = StableState(state, self.patterns, self.tolerances)
-        return {run.names[change.name] for change in state.history if not change.is_create}
+        names = StableNames(state, self.patterns)
+        return {names.translate(change.name) for change in state.history if not change.is_create}
 
     def not_compared(self) -> list[NotCompared]:
         """Returns what `compare` leaves out of the objects that the references have written."""
-        gaps = [(name, "", reason) for reference in self._references for name, reason in reference.left_out]
+        first = self._references[0]
+        gaps: set[tuple[ObjectName, Path, str]] = set()
         for name in self._written:
             if len(set(self._count(name))) > 1:
-                gaps.append((name, "", COUNT_VARIES))
+                gaps.add((name, (), Disagreement.COUNT))
                 continue
-            items = self._expect(name, self._resources.get(name.group_kind)).items
-            gaps += [(name, path, reason) for item in items for path, reason in item.find_gaps("")]
+            for item in self._expect(name, first).items:
+                gaps.update((name, path, reason) for path, reason in item.find_gaps(()))
             if not agree(self._usual_lifetimes(name)):
-                gaps.append((name, "", WRITES_VARY))
+                gaps.add((name, (), Disagreement.WRITES))
         for reference in self._references:
+            for name, exclusion in reference.left_out:
+                gaps.add((name, (), describe_exclusion(exclusion)))
             for pod, source, is_refreshed in reference.outdated_inputs:
                 if source in self._written and not self._must_be_current(pod, source, is_refreshed):
-                    gaps.append((pod, f"its version of {source}", NO_RESTART))
-        return sorted({NotCompared(name, self._redact(summarize_path(path)), reason) for name, path, reason in gaps})
+                    gaps.add((pod, (Segment(Role.INPUT, str(source)),), NO_RESTART))
+        return sorted(
+            {NotCompared(name, self._redact(format_path(path), first), reason) for name, path, reason in gaps}
+        )
 
     # ---- objects and fields ----
 
     def _count(self, name: ObjectName) -> list[int]:
-        return [reference.count(name) for reference in self._references]
+        return [len(reference.list_objects(name)) for reference in self._references]
 
-    def _describe_count(self, name: ObjectName, run: StableState, expected: int) -> _Finding:
-        actual = run.count(name)
-        metadata = run.groups[name][0]["metadata"] if actual else {}
-        if not actual:
+    def _describe_count(self, name: ObjectName, run: StableState, expected: int) -> Difference:
+        objects = run.list_objects(name)
+        metadata = objects[0]["metadata"] if objects else {}
+        if not objects:
             predicate = "is missing"
         elif expected:
-            predicate = f"exists {format_count(actual)} instead of {format_count(expected)}"
+            predicate = f"exists {format_count(len(objects))} instead of {format_count(expected)}"
         elif "deletionTimestamp" in metadata and metadata.get("finalizers"):
             predicate = f"remains: its deletion waits for the finalizer {', '.join(metadata['finalizers'])}"
         else:
             predicate = "remains" if self._usual_lifetimes(name)[0].deletes else "exists, but should not"
-        return _Finding("missing" if actual < expected else "surplus", name, "", f" {predicate}")
+        return self._describe(run, "missing" if len(objects) < expected else "surplus", name, f" {predicate}")
 
     def _find_resource(self, name: ObjectName, run: StableState) -> Resource | None:
         return self._resources.get(name.group_kind) or run.state.resources.get(name.group_kind)
 
-    def _expect(self, name: ObjectName, resource: Resource | None) -> ExpectedItems:
-        """Learns the objects of a group on demand, because most objects are never written."""
+    def _find_root(self, name: ObjectName, run: StableState) -> Place:
+        if name not in self._roots:
+            self._roots[name] = Place(name, self._find_resource(name, run), self.tolerances)
+        return self._roots[name]
+
+    def _expect(self, name: ObjectName, run: StableState) -> ExpectedItems:
         if name not in self._expected:
-            self._expected[name] = ExpectedItems([reference.trees(name, resource) for reference in self._references])
+            trees = [reference.list_trees(self._find_root(name, run)) for reference in self._references]
+            self._expected[name] = ExpectedItems(trees, self.tolerances)
         return self._expected[name]
 
-    def _compare_fields(self, name: ObjectName, run: StableState) -> Iterator[_Finding]:
-        resource = self._find_resource(name, run)
-        mismatches = self._expect(name, resource).find_mismatches(run.trees(name, resource), "")
-        for path, predicate, is_of_order, *excess in mismatches:
+    def _compare_fields(self, name: ObjectName, run: StableState) -> Iterator[Difference]:
+        if all(map(is_, run.list_objects(name), self._references[0].list_objects(name))):
+            return  # the reference is an earlier state of this run, and nothing has written the objects since then
+        trees = run.list_trees(self._find_root(name, run))
+        for mismatch in self._expect(name, run).find_mismatches(trees, ()):
+            path = mismatch.path
             if path == DELETION:
-                yield _Finding(
-                    "field", name, path, f" is {'not' if predicate == 'is missing' else 'still'} being deleted"
-                )
-            else:
-                shown = path.removesuffix("[]")
-                predicate = f"has {predicate[3:]}" if shown != path and predicate.startswith("is ") else predicate
-                yield _Finding("order" if is_of_order else "field", name, shown, f": {shown} {predicate}", *excess)
+                predicate = " is not being deleted" if mismatch.is_missing else " is still being deleted"
+                yield self._describe(run, "field", name, predicate, path)
+                continue
+            if ends_with_unnamed_item(path):
+                path = path[:-1]
+            kind: DifferenceKind = "order" if mismatch.is_of_order else "field"
+            difference = self._describe(run, kind, name, f": {format_path(path)} {mismatch.predicate}", path)
+            yield difference._replace(
+                is_excess=mismatch.is_excess, is_number=mismatch.is_number, content=mismatch.content
+            )
 
     # ---- copies of random values ----
 
     @cached_property
     def _copies(self) -> list[Copy]:
-        return find_copies([self._read_strings(reference, self._written) for reference in self._references])
+        if len(self._references) == 1:
+            return []
+        strings = []
+        for run in self._references:
+            strings.append(
+                collect_strings((name, run.list_trees(self._find_root(name, run))) for name in self._written)
+            )
+        return find_copies(strings)
 
-    def _read_strings(self, run: StableState, names: Iterable[ObjectName]) -> Strings:
-        return collect_strings((name, run.trees(name, self._find_resource(name, run))) for name in names)
+    def _read_strings(self, run: StableState, location: Location) -> list[Value]:
+        trees = run.list_trees(self._find_root(location.name, run))
+        return [value for tree in trees for value in find_values(tree, location.path) if value.is_string]
 
-    def _compare_copies(self, run: StableState) -> Iterator[_Finding]:
-        strings = self._read_strings(
-            run, {location.name for copy in self._copies for location in (copy.source, copy.target)}
-        )
+    def _compare_copies(self, run: StableState) -> Iterator[Difference]:
         for copy in self._copies:
-            if copy.is_broken(strings):
-                source, target, _ = copy
-                predicate = f": {target.path} does not match {source.path} of {source.name}"
-                yield _Finding("field", target.name, target.path, predicate)
+            source, target, _ = copy
+            values = self._read_strings(run, target)
+            if copy.is_broken(self._read_strings(run, source), values):
+                predicate = f": {format_path(target.path)} does not match {format_path(source.path)} of {source.name}"
+                difference = self._describe(run, "field", target.name, predicate, target.path)
+                yield difference._replace(content=classify(values[0]))
 
     # ---- how the state came about ----
 
     def _usual_lifetimes(self, name: ObjectName) -> list[Lifetimes]:
-        return [lifetimes.get(name) or Lifetimes() for lifetimes in self._lifetimes]
+        if name not in self._lifetimes:
+            self._lifetimes[name] = [read_lifetimes(reference, name) for reference in self._references]
+        return self._lifetimes[name]
 
-    def _compare_lifetimes(self, name: ObjectName, run: Lifetimes) -> Iterator[_Finding]:
+    def _compare_lifetimes(self, name: ObjectName, run: StableState) -> Iterator[Difference]:
         references = self._usual_lifetimes(name)
+        actual = read_lifetimes(run, name)
         if not agree(references):
-            return
-        if is_transient(name, run, references):
-            surplus = format_count(len(run.creates) - len(references[0].creates))
-            yield _Finding("transient", name, "", f" was created {surplus} too often, and is gone again")
-        elif predicates := list(describe_extra_writes(run, references[0])):
-            yield _Finding("recreated", name, "", f" {', and '.join(predicates)}")
+            self.tolerances.apply(VARYING)
+        elif is_transient(name, actual, references):
+            surplus = format_count(len(actual.creates) - len(references[0].creates))
+            yield self._describe(run, "transient", name, f" was created {surplus} too often, and is gone again")
+        elif predicates := list(describe_writes(actual, references[0], self.tolerances)):
+            yield self._describe(run, "recreated", name, f" {', and '.join(predicates)}")
 
     def _must_be_current(self, pod: ObjectName, source: ObjectName, is_refreshed: bool) -> bool:
         """Returns whether the references show that a pod must have started with the newest version of an object.
@@ -237,35 +256,38 @@ class ExpectedState:
             for lifetimes, reference in zip(self._usual_lifetimes(pod), self._references, strict=True)
         )
 
-    def _compare_inputs(self, run: StableState) -> Iterator[_Finding]:
+    def _compare_inputs(self, run: StableState) -> Iterator[Difference]:
         for (pod, source, is_refreshed), count in sorted(run.outdated_inputs.items()):
             if count and self._must_be_current(pod, source, is_refreshed):
                 predicate = f" has started with an earlier version of {source}, and was not restarted"
-                yield _Finding("stale pod", pod, f"its version of {source}", predicate)
+                yield self._describe(run, "stale pod", pod, predicate, (Segment(Role.INPUT, str(source)),))
 
     # ---- sentences ----
 
-    def _complete(self, finding: _Finding, run: StableState) -> Difference:
-        name = finding.name
-        namesakes = Counter(kind for _, kind in {*self._kinds, *(other.group_kind for other in run.names)})
-        text = name.describe(with_group=namesakes[name.kind] > 1) + finding.predicate
-        path, text = (run.state.redact(self._redact(part)) for part in (finding.path, text))
+    def _describe(
+        self, run: StableState, kind: DifferenceKind, name: ObjectName, predicate: str, path: Path = ()
+    ) -> Difference:
+        """Returns a difference without any value of a Secret. In its sentence, `predicate` follows the object's name."""
+        kinds = {*self._resources, *run.state.resources, *run.state.names_by_kind}
+        is_ambiguous = any(other == name.kind and group != name.group for group, other in kinds)
+        text = self._redact(name.describe(with_group=is_ambiguous) + predicate, run)
+        printed = self._redact(format_path(path), run)
+        if printed != format_path(path):
+            # A field of an API keeps its meaning for the tolerances, even if a password happens to be "status".
+            path = tuple(
+                one if one.role is Role.FIELD else Segment(one.role, self._redact(one.label, run)) for one in path
+            )
         resource = self._find_resource(name, run)
-        plural = resource.plural if resource else ""
-        return Difference(finding.kind, name, path, text, plural, finding.is_excess, finding.is_number)
+        return Difference(kind, name, printed, text, resource.plural if resource else "", field=path)
 
-    @cached_property
-    def _kinds(self) -> set[tuple[str, str]]:
-        return {name.group_kind for reference in self._references for name in reference.names}
-
-    def _redact(self, text: str) -> str:
-        for reference in self._references:
-            text = reference.state.redact(text)
+    def _redact(self, text: str, run: StableState) -> str:
+        for one in (*self._references, run):
+            text = one.state.redact(text)
         return text
 
 
 def _has_restarted(run: StableState, pod: ObjectName) -> bool:
-    starts = (run.state.starts[obj["metadata"]["uid"]] for obj in run.groups[pod])
+    starts = (run.state.starts[obj["metadata"]["uid"]] for obj in run.list_objects(pod))
     return any(start.restarts for containers in starts for start in containers.values())
 
 

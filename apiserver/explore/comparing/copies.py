@@ -15,6 +15,7 @@ from typing import NamedTuple
 from apiserver.explore.comparing.end_state import SECRET
 from apiserver.explore.comparing.fields import Branch, Value, walk_values
 from apiserver.explore.differences import ObjectName
+from apiserver.explore.paths import Path
 
 MIN_RANDOM_CHARS = 8
 """Shorter strings may be equal by chance. A checksum may be shortened to this length."""
@@ -25,7 +26,7 @@ class Location(NamedTuple):
     """A field of the objects with one stable name."""
 
     name: ObjectName
-    path: str
+    path: Path
 
 
 Strings = Mapping[Location, Sequence[Value]]
@@ -39,9 +40,8 @@ class Copy(NamedTuple):
     target: Location
     is_whole: bool
 
-    def is_broken(self, strings: Strings) -> bool:
+    def is_broken(self, sources: Sequence[Value], targets: Sequence[Value]) -> bool:
         """Returns whether both fields exist in a run, but no longer match."""
-        sources, targets = strings.get(self.source), strings.get(self.target)
         if not sources or not targets:
             return False
         return not (_all_equal(targets, sources) if self.is_whole else _all_contain(targets, _list_forms(sources)))
@@ -51,9 +51,10 @@ def collect_strings(groups: Iterable[tuple[ObjectName, Sequence[Branch]]]) -> St
     """Returns the strings in the trees of these objects."""
     strings = defaultdict(list)
     for name, trees in groups:
-        for path, value in (entry for tree in trees for entry in walk_values(tree)):
-            if value.is_string:
-                strings[Location(name, path)].append(value)
+        for tree in trees:
+            for value in walk_values(tree):
+                if value.is_string:
+                    strings[Location(name, value.place.path)].append(value)
     return dict(strings)
 
 
@@ -62,10 +63,11 @@ def find_copies(references: Sequence[Strings]) -> list[Copy]:
     random = {}
     for location in sorted(references[0], key=lambda place: (place.name.group_kind != SECRET, place)):
         runs = [reference.get(location, ()) for reference in references]
+        if not all(runs) or any(len(value.text) < MIN_RANDOM_CHARS for values in runs for value in values):
+            continue
         # Times, addresses and generated names are compared by what they stand for, and can be equal by chance.
         contents = {frozenset(map(_read_random_part, values)) for values in runs}
-        is_long = all(len(value.text) >= MIN_RANDOM_CHARS for values in runs for value in values)
-        if all(runs) and is_long and len(contents) == len(runs) > 1:
+        if len(contents) == len(runs) > 1:
             random[location] = runs
     copies: dict[Location, Copy] = {}
     for source, runs in random.items():

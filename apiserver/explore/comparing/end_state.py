@@ -17,13 +17,17 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import chain
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlsplit
+from weakref import WeakValueDictionary
 
 from apiserver.client import Object, is_deleting
 from apiserver.explore.comparing.pod_inputs import ContainerStart, update_starts
 from apiserver.explore.comparing.times import Period
-from apiserver.explore.differences import ObjectName
+from apiserver.explore.differences import NODE, POD, SECRET, SERVICE, ObjectName
+from apiserver.explore.kopf import PEERING_KINDS
+from apiserver.explore.tolerances import EVENTS_AND_LEASES, Tolerances
 from apiserver.objects.kinds import Resource
 from apiserver.testing.operator.redaction import REDACTED, choose_hidden_values, list_secret_values, redact
 from kvcluster.client import Event, Watcher
@@ -32,13 +36,26 @@ from kvcluster.support.timing import unpatched
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
 
-POD, NODE, SECRET, SERVICE = ("", "Pod"), ("", "Node"), ("", "Secret"), ("", "Service")
-IGNORED_KINDS = frozenset(
+__all__ = ["NODE", "POD", "SECRET", "SERVICE", "Change", "EndState", "StateRecorder"]
+
+ACTIVITY_KINDS = frozenset(
     [("", "Event"), ("events.k8s.io", "Event"), ("coordination.k8s.io", "Lease"),
-     ("coordination.k8s.io", "LeaseCandidate"), ("kopf.dev", "KopfPeering"), ("kopf.dev", "ClusterKopfPeering"),
-     ("zalando.org", "KopfPeering"), ("zalando.org", "ClusterKopfPeering")]
+     ("coordination.k8s.io", "LeaseCandidate"), *PEERING_KINDS]
 )  # fmt: skip
 """The groups and kinds that only record activity or liveness. They are not part of the state."""
+
+
+@dataclass(repr=False, eq=False)
+class _Decoded:
+    name: ObjectName
+    obj: Object
+
+
+_initial_objects: WeakValueDictionary[bytes, _Decoded] = WeakValueDictionary()
+"""The objects with which runs have started, by their stored bytes. An entry lives as long as a state of such a run.
+
+All runs of an exploration start with nearly the same objects, and their CRDs can have megabytes.
+"""
 
 
 class Change(NamedTuple):
@@ -51,7 +68,7 @@ class Change(NamedTuple):
 
 @dataclass(repr=False)  # pytest prints the arguments of failed calls, and the objects include Secrets
 class EndState:
-    """The state of a cluster at the end of a step or a run.
+    """The state of a cluster at the end of a step or a run. States share their objects, so nothing may change one.
 
     Attributes:
         objects: The objects that exist.
@@ -64,6 +81,7 @@ class EndState:
         secrets: The values that Secrets have had, both decoded and in base64.
         own_values: The values that belong to this copy of the cluster, such as its CA, and a name for each.
         periods: The run's times on the system's clock and on the cluster's.
+        initial: The objects at the start of the run, which later runs need not decode again.
     """
 
     objects: dict[ObjectName, Object] = field(default_factory=dict)
@@ -76,11 +94,19 @@ class EndState:
     secrets: set[str] = field(default_factory=set)
     own_values: dict[str, str] = field(default_factory=dict)
     periods: list[Period] = field(default_factory=list)
+    initial: list[_Decoded] = field(default_factory=list)
+
+    @cached_property
+    def names_by_kind(self) -> dict[tuple[str, str], list[ObjectName]]:
+        """The objects that exist, by group and kind."""
+        names: dict[tuple[str, str], list[ObjectName]] = {}
+        for name in self.objects:
+            names.setdefault((name.group, name.kind), []).append(name)
+        return names
 
     def all_objects(self) -> Iterator[tuple[ObjectName, Object]]:
         """Yields the deleted objects, then those that exist."""
-        yield from self.deleted
-        yield from self.objects.items()
+        return chain(self.deleted, self.objects.items())
 
     def redact(self, text: str) -> str:
         """Replaces the values of this run's Secrets in a string."""
@@ -120,8 +146,9 @@ class StateRecorder:
         writes: The number of writes that it has recorded so far.
     """
 
-    def __init__(self, cluster: AsyncLocalCluster) -> None:
+    def __init__(self, cluster: AsyncLocalCluster, tolerances: Tolerances | None = None) -> None:
         self.writes = 0
+        self._tolerances = tolerances or Tolerances()
         self._store = cluster.store.client()
         self._registry = cluster.registry
         self._state = EndState(own_values=_find_own_values(cluster))
@@ -132,9 +159,15 @@ class StateRecorder:
 
     async def __aenter__(self) -> StateRecorder:
         initial = await self._store.range(b"\0", b"\0")
-        objects = filter(None, (_decode(kv.value) for kv in initial.kvs))
-        for name, obj in sorted(objects, key=lambda entry: entry[0].group_kind == POD):  # pods read the others
-            self._put(name, obj)
+        for kv in initial.kvs:
+            decoded = _initial_objects.get(kv.value)
+            if decoded is None and (decoded := _decode(kv.value)):
+                _initial_objects[kv.value] = decoded
+            if decoded is not None:
+                self._state.initial.append(decoded)
+        for decoded in sorted(self._state.initial, key=lambda one: one.name.kind == "Pod"):  # pods read the others
+            if decoded.name.group_kind not in ACTIVITY_KINDS or not self._tolerances.is_enabled(EVENTS_AND_LEASES):
+                self._put(decoded.name, decoded.obj)
         self._revision = initial.revision
         self._watcher = await self._store.watch(b"\0", b"\0", start_revision=initial.revision + 1, prev_kv=True)
         self._following = asyncio.create_task(self._follow(self._watcher))
@@ -187,7 +220,9 @@ class StateRecorder:
         decoded = None if kv is None else _decode(kv.value)
         if decoded is None:
             return
-        name, obj = decoded
+        name, obj = decoded.name, decoded.obj
+        if name.group_kind in ACTIVITY_KINDS and self._tolerances.apply(EVENTS_AND_LEASES):
+            return
         state = self._state
         previous = state.objects.get(name)
         self.writes += 1
@@ -200,7 +235,7 @@ class StateRecorder:
             state.history.append(Change(name, is_create=False, step=self._step))
         if event.is_delete:
             state.objects.pop(name, None)
-            state.deleted.append(decoded)
+            state.deleted.append((name, obj))
             return
         if name.group_kind == POD and previous and not previous["spec"].get("nodeName") and obj["spec"].get("nodeName"):
             state.chosen_nodes.add(obj["spec"]["nodeName"])
@@ -227,11 +262,10 @@ def _find_own_values(cluster: AsyncLocalCluster) -> dict[str, str]:
     return {value: name for value, name in values.items() if value}
 
 
-def _decode(value: bytes) -> tuple[ObjectName, Object] | None:
-    """Decodes a stored value. Returns None if it is not an object, or if its kind is ignored."""
+def _decode(value: bytes) -> _Decoded | None:
+    """Decodes a stored value. Returns None if it is not an object."""
     with suppress(ValueError, LookupError, TypeError):
         obj = json.loads(value)
         metadata, group = obj["metadata"], obj["apiVersion"].rpartition("/")[0]
-        if (group, obj["kind"]) not in IGNORED_KINDS:
-            return ObjectName(obj["kind"], metadata.get("namespace", ""), metadata["name"], group), obj
+        return _Decoded(ObjectName(obj["kind"], metadata.get("namespace", ""), metadata["name"], group), obj)
     return None

@@ -6,98 +6,187 @@ What the references have in common is expected. What they disagree on is accepte
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from operator import attrgetter
 from typing import NamedTuple
 
 from apiserver.diagnosis.differences import truncate
-from apiserver.explore.comparing.fields import OUTDATED, Branch, Ignored, Node, Value, is_negligible, walk_values
+from apiserver.explore.comparing.fields import (
+    OUTDATED,
+    Absent,
+    Branch,
+    Ignored,
+    Node,
+    Value,
+    find_label_key,
+    is_negligible,
+    walk_values,
+)
 from apiserver.explore.comparing.values import ExpectedValue
-from apiserver.explore.differences import COUNT_VARIES, KEYS_VARY, ORDER_VARIES, PRESENCE_VARIES, VALUE_VARIES
+from apiserver.explore.differences import Content, Disagreement
+from apiserver.explore.paths import Path, Role, Segment, ends_with_unnamed_item
+from apiserver.explore.tolerances import (
+    BOOKKEEPING,
+    EQUIVALENT_FORM,
+    INCIDENTAL,
+    LIST_ORDER,
+    VARYING,
+    Tolerance,
+    Tolerances,
+    describe_exclusion,
+)
+from apiserver.objects.meta import NAME_ALPHABET
 
 NOT_MAINTAINED = "it is outdated in a reference"
 EMPTY = "it is empty, which equals an absent field"
+NOT_ATOMIC = "the order is not compared, since the schema does not call the list atomic"
 SORTED_BY_CHANCE = "the order is not compared, since it may follow from incidental values"
-RANDOM_KEY = "*"
+_BY_LABEL = attrgetter("label", "role")
+_HASH = re.compile(
+    r"(?:(?:md5|sha\d+)[:=-]|-)?[0-9a-fA-F]{7,}"  # hexadecimal or decimal
+    rf"|[{NAME_ALPHABET}]{{8,}}"  # as Kubernetes encodes the hash of a pod template
+    r"|(?=.*[a-z])(?=(?:[^A-Z]*[A-Z]){3})(?=.*[\d=])[\w+/-]{20,}={0,2}"  # base64
+    r"|(?=(?>.*?\d[a-zA-Z]){2})[a-zA-Z0-9]{12,}=*"  # base32 or base36
+)
 
-Fingerprint = frozenset[tuple[str, str]]
+Fingerprint = frozenset[tuple[Path, str]]
 
 
 class Mismatch(NamedTuple):
-    """A difference in one object: its path, and a predicate such as "is 2 instead of 3"."""
+    """A difference in one object. `predicate`, such as "is 2 instead of 3", is only for the reader."""
 
-    path: str
+    path: Path
     predicate: str
     is_of_order: bool = False
+    is_missing: bool = False
     is_excess: bool = False
     is_number: bool = False
+    content: Content = Content.OTHER
 
 
 class Expectation:
     """What is expected of one field. This base class accepts any content.
 
     Attributes:
+        example: The field in the first reference.
         reasons: Why some changes of the field itself are accepted.
         is_exact: Whether the field is the same in every run.
+        is_literal: Whether a field that equals the example is right, whatever else its run has. A UID is not literal.
         may_be_absent: Whether a run may lack it.
-        is_secret: Whether it has the value of a Secret in a reference.
     """
 
-    def __init__(self, nodes: Sequence[Node], *reasons: str, may_be_absent: bool = False) -> None:
+    def __init__(self, nodes: Sequence[Node], tolerances: Tolerances, *reasons: str) -> None:
         self.example = nodes[0]
         self.reasons = list(reasons)
         self.is_exact = False
-        self.may_be_absent = may_be_absent
-        self.is_secret = any(map(_has_secret, nodes))
+        self.is_literal = True
+        self.may_be_absent = False
+        self._nodes = nodes
+        self._tolerances = tolerances
 
-    def find_mismatches(self, node: Node, path: str) -> Iterator[Mismatch]:
-        """Yields the differences of a run's field."""
-        return iter(())
+    @property
+    def is_secret(self) -> bool:
+        """Whether the field has the value of a Secret in a reference."""
+        return any(map(_has_secret, self._nodes))
+
+    def find_mismatches(self, node: Node, path: Path) -> Iterable[Mismatch]:
+        """Returns the differences of a run's field."""
+        return ()
 
     def accepts(self, node: Node) -> bool:
         """Returns whether a run's field has no difference."""
-        return next(self.find_mismatches(node, ""), None) is None
+        return not any(self.find_mismatches(node, ()))
 
-    def find_gaps(self, path: str) -> Iterator[tuple[str, str]]:
+    def find_gaps(self, path: Path) -> Iterator[tuple[Path, str]]:
         """Yields the path and the reason of everything in this field that is not compared."""
         return ((path, reason) for reason in self.reasons)
 
-    def _describe_other_type(self, node: Node, path: str) -> Mismatch:
+    def _describe_other(self, node: Node, path: Path) -> Mismatch:
         if self.is_secret or _has_secret(node):
-            return Mismatch(path, "has another value")
-        return Mismatch(path, f"is {_render(node)} instead of {_render(self.example)}")
+            return Mismatch(path, "has another value", content=classify(node, self.example))
+        return Mismatch(path, f"{_choose_verb(path)} {_render(node)} instead of {_render(self.example)}")
 
 
-def learn(nodes: Sequence[Node]) -> Expectation:
+def learn(nodes: Sequence[Node], tolerances: Tolerances) -> Expectation:
     """Returns what the versions of one field in all references have in common."""
-    if ignored := [node.reason for node in nodes if isinstance(node, Ignored)]:
-        return Expectation(nodes, ignored[0], may_be_absent=True)
-    values = [node for node in nodes if isinstance(node, Value)]
-    branches = [node for node in nodes if isinstance(node, Branch)]
-    if any(value.text == OUTDATED.text for value in values):
-        return Expectation(nodes, NOT_MAINTAINED)
+    values = []
+    branches = []
+    for node in nodes:
+        if isinstance(node, Ignored):
+            return _Excluded(node, tolerances)
+        if isinstance(node, Branch):
+            branches.append(node)
+        elif node.generation is OUTDATED:
+            return Expectation(nodes, tolerances, NOT_MAINTAINED)
+        else:
+            values.append(node)
     if not branches:
-        return _Scalar(values)
+        return _Scalar(values, tolerances)
     if values or len({branch.is_list for branch in branches}) > 1:
-        return Expectation(nodes, VALUE_VARIES)
-    return _Container(branches)
+        tolerances.apply(VARYING)
+        return Expectation(nodes, tolerances, Disagreement.VALUE)
+    return _Container(branches, tolerances)
+
+
+class _Excluded(Expectation):
+    def __init__(self, node: Ignored, tolerances: Tolerances) -> None:
+        super().__init__([node], tolerances, describe_exclusion(node.exclusion))
+        self.may_be_absent = True
+
+    def find_mismatches(self, node: Node, path: Path) -> Iterable[Mismatch]:
+        if node.raw != self.example.raw:
+            _record_tolerances(self.example, self._tolerances)
+        return ()
 
 
 class _Scalar(Expectation):
-    def __init__(self, values: Sequence[Value]) -> None:
-        self._template = ExpectedValue(values)
-        super().__init__(values, *self._template.reasons)
-        self.is_exact = self._template.is_exact
+    def __init__(self, values: Sequence[Value], tolerances: Tolerances) -> None:
+        super().__init__(values, tolerances)
+        self._values = values
+        self._template: ExpectedValue | None = None
+        first = values[0]
+        # Most values are the same plain words in all references. They need a template only to describe a mismatch.
+        self.is_exact = all(value.text == first.text for value in values) and first.is_plain
+        if not self.is_exact:
+            self._template = ExpectedValue(values)
+            self.reasons = self._template.reasons
+            self.is_exact = self._template.is_exact
+        self.is_literal = self.is_exact and first.generation is None
 
-    def find_mismatches(self, node: Node, path: str) -> Iterator[Mismatch]:
-        if isinstance(node, Ignored) or (isinstance(node, Value) and self._template.accepts(node)):
-            return
-        if isinstance(node, Value) and not self.is_secret and not node.is_secret:
-            is_larger = _read_count(node) > _read_count(self.example) >= 0
-            predicate, is_of_order = self._template.describe_mismatch(node), self._template.is_reordered(node)
-            yield Mismatch(path, predicate, is_of_order, is_excess=is_larger, is_number=is_larger)
-        else:
-            yield self._describe_other_type(node, path)
+        # The tolerance that is at work if another value than the example is accepted.
+        self._tolerance = INCIDENTAL
+        if self._template is not None and any(isinstance(reason, Disagreement) for reason in self.reasons):
+            self._tolerance = VARYING
+        elif first.generation is not None:
+            self._tolerance = BOOKKEEPING
+        elif first.place.is_quantity:
+            self._tolerance = EQUIVALENT_FORM
+
+    def find_mismatches(self, node: Node, path: Path) -> Iterable[Mismatch]:
+        if isinstance(node, Ignored) or (self.is_literal and _is_same(node.raw, self.example.raw)):
+            return ()
+        if isinstance(node, Branch):
+            return [self._describe_other(node, path)]
+        if self._template is None:
+            self._template = ExpectedValue(self._values)
+        if self._template.accepts(node):
+            if node.raw != self.example.raw:
+                self._tolerances.apply(self._tolerance)
+            return ()
+        if self.is_secret or node.is_secret:
+            return [self._describe_other(node, path)]
+        is_larger = _read_count(node) > _read_count(self.example) >= 0
+        mismatch = Mismatch(
+            path,
+            f"{_choose_verb(path)} {self._template.describe_mismatch(node)}",
+            is_of_order=self._template.is_reordered(node),
+            is_excess=is_larger,
+            is_number=is_larger,
+            content=classify(node, self.example),
+        )
+        return [mismatch]
 
 
 class ExpectedItems:
@@ -112,25 +201,35 @@ class ExpectedItems:
         has_one_order: Whether all references have them in the same order.
     """
 
-    def __init__(self, runs: Sequence[Sequence[Node]]) -> None:
-        self.is_open = len({*map(len, runs)}) > 1
+    def __init__(self, runs: Sequence[Sequence[Node]], tolerances: Tolerances) -> None:
+        self._tolerances = tolerances
+        counts = set(map(len, runs))
+        self.is_open = len(counts) > 1
+        self.has_one_order = not self.is_open
+        if counts == {1}:
+            self.items = [learn([run[0] for run in runs], tolerances)]
+            return
         if self.is_open:
+            tolerances.apply(VARYING)
             runs = _keep_common(runs)
         orders = [_pair_by_similarity(runs[0], run) for run in runs]
-        self.items = [
-            learn([run[order[at]] for run, order in zip(runs, orders, strict=True)]) for at in range(len(runs[0]))
-        ]
-        self.has_one_order = not self.is_open and all([*order.values()] == sorted(order) for order in orders)
+        self.items = []
+        for at in range(len(runs[0])):
+            partners = [run[order[at]] for run, order in zip(runs, orders, strict=True)]
+            self.items.append(learn(partners, tolerances))
+        self.has_one_order &= all(list(order.values()) == sorted(order) for order in orders)
 
     def accepts_in_order(self, nodes: Sequence[Node]) -> bool:
         """Returns whether each thing of a run is the one that is expected at its position."""
         return len(nodes) == len(self.items) and all(map(Expectation.accepts, self.items, nodes))
 
-    def find_mismatches(self, nodes: Sequence[Node], path: str) -> Iterator[Mismatch]:
-        """Yields the differences, whatever the order. Things without a partner are compared with the most similar."""
+    def find_mismatches(self, nodes: Sequence[Node], path: Path) -> Iterable[Mismatch]:
+        """Returns the differences, whatever the order. Things without a partner are compared with the most similar."""
         if len(nodes) == len(self.items) == 1:
-            yield from self.items[0].find_mismatches(nodes[0], path)
-            return
+            return self.items[0].find_mismatches(nodes[0], path)
+        return self._pair_and_compare(nodes, path)
+
+    def _pair_and_compare(self, nodes: Sequence[Node], path: Path) -> Iterator[Mismatch]:
         if self.accepts_in_order(nodes):
             return
         partners = _match(self.items, nodes)
@@ -140,139 +239,233 @@ class ExpectedItems:
         for at, item in enumerate(missing):
             if at in pairs:
                 yield from item.find_mismatches(extra[pairs[at]], path)
-            elif not item.may_be_absent:
+            elif item.may_be_absent:
+                _record_tolerances(item.example, self._tolerances)
+            elif ends_with_unnamed_item(path):
                 shown = "a value" if item.is_secret else _render(item.example)
-                yield Mismatch(path, f"lacks {shown}" if path.endswith("[]") else "is missing")
+                yield Mismatch(path, f"lacks {shown}", is_missing=True)
+            else:
+                yield Mismatch(path, "is missing", is_missing=True)
         for at, node in enumerate(extra):
             if at not in pairs.values() and not is_negligible(node):
                 yield _describe_extra_item(node, path)
 
 
 class _Container(Expectation):
-    def __init__(self, branches: Sequence[Branch]) -> None:
-        super().__init__(branches, *dict.fromkeys(loss for branch in branches for loss in branch.losses))
-        self._first = branches[0]
-        self._is_opaque = any(branch.is_secret for branch in branches)
-        labels = [{label for label, child in branch.entries if not is_negligible(child)} for branch in branches]
-        uses = Counter(label for run in labels for label in run)
-        self._has_random_keys = len(branches) > 1 and all(any(uses[label] == 1 for label in run) for run in labels)
-        self._shared = {label for branch in branches for label, _ in branch.entries}
-        if self._has_random_keys:
-            self._shared = {label for label in self._shared if uses[label] in (0, len(branches))}
-            self.reasons.append(KEYS_VARY)
-        runs = [self._group(branch) for branch in branches]
-        self._entries = {
-            label: _learn_entries([run.get(label, []) for run in runs], is_item=self._first.is_list)
-            for label in dict.fromkeys(label for run in runs for label in run)
-        }
+    def __init__(self, branches: Sequence[Branch], tolerances: Tolerances) -> None:
+        first = branches[0]
+        key_tokens = [token for branch in branches for token in branch.list_key_tokens()]
+        super().__init__(branches, tolerances, *{token.loss for token in key_tokens if token.loss})
+        self._first = first
+        self._hides_keys = any(branch.is_secret for branch in branches)
+
+        # Learn the entries with each label. All random labels count as one.
+        self._fixed_labels = _find_fixed_labels(branches)
+        if self._fixed_labels is not None:
+            tolerances.apply(VARYING)
+            self.reasons.append(Disagreement.KEYS)
+        runs = [self._group(branch.entries) for branch in branches]
+        self._entries: dict[Segment, ExpectedItems] = {}
+        for segment in set().union(*runs):
+            versions = _fill_absent([run.get(segment, []) for run in runs], is_item=first.is_list)
+            self._entries[segment] = ExpectedItems(versions, tolerances)
+
         items = [item for entries in self._entries.values() for item in entries.items]
-        is_closed = not any(entries.is_open for entries in self._entries.values())
-        self.is_exact = is_closed and not self._has_random_keys and all(item.is_exact for item in items)
-        self.may_be_absent = any(branch.is_negligible for branch in branches) or (
-            any(branch.entries for branch in branches) and all(item.may_be_absent for item in items)
-        )
-        self.reasons += [EMPTY] * (self._first.is_negligible and not items)
-        self._order = self._learn_order(branches) if self._first.is_ordered and len(items) > 1 else None
+        is_closed = self._fixed_labels is None and not any(entries.is_open for entries in self._entries.values())
+        self.is_exact = is_closed and all(item.is_exact for item in items)
+        self.is_literal = is_closed and not key_tokens and all(item.is_literal for item in items)
+        if all(item.may_be_absent for item in items):
+            self.may_be_absent = any(branch.entries or is_negligible(branch) for branch in branches)
+        if not items and is_negligible(first):
+            self.reasons.append(EMPTY)
+        self._order = self._learn_order(branches) if first.is_list and len(items) > 1 else None
 
-    def _label(self, label: str) -> str:
-        return RANDOM_KEY if self._has_random_keys and label not in self._shared else label
+        # A run that has the same value for one of these keys needs no tree for it.
+        self._literal_members: dict[str, object] = {}
+        if not first.is_list and is_closed and not key_tokens:
+            for segment, entries in self._entries.items():
+                if entries.items[0].is_literal and first.raw.get(segment.label) is not None:
+                    self._literal_members[segment.label] = first.raw[segment.label]
 
-    def _group(self, branch: Branch) -> dict[str, list[Node]]:
-        groups = defaultdict(list)
-        for label, child in branch.entries:
-            groups[self._label(label)].append(child)
+    def _generalize(self, segment: Segment) -> Segment:
+        if self._fixed_labels is None or segment in self._fixed_labels:
+            return segment
+        return Segment(Role.ITEM if segment.is_item else Role.KEY, "*")
+
+    def _group(self, entries: Iterable[tuple[Segment, Node]]) -> dict[Segment, list[Node]]:
+        groups: dict[Segment, list[Node]] = {}
+        for segment, child in entries:
+            groups.setdefault(self._generalize(segment), []).append(child)
         return groups
 
-    def _list_labels(self, branch: Branch) -> list[str]:
-        return [self._label(label) for label, _ in branch.entries]
+    def _list_segments(self, branch: Branch) -> list[Segment]:
+        return [self._generalize(segment) for segment, _ in branch.entries]
 
-    def _learn_order(self, branches: Sequence[Branch]) -> list[str] | None:
-        """Returns the labels in their order; None if the order is not compared."""
-        order = self._list_labels(self._first)
-        is_unanimous = all(self._list_labels(branch) == order for branch in branches)
+    def _learn_order(self, branches: Sequence[Branch]) -> list[Segment] | None:
+        """Returns the items in their order; None if the references show no order."""
+        is_ordered = self._first.place.is_ordered or not self._tolerances.is_enabled(LIST_ORDER)
+        order = self._list_segments(self._first)
+        is_unanimous = all(self._list_segments(branch) == order for branch in branches)
         if not is_unanimous or not all(entries.has_one_order for entries in self._entries.values()):
-            self.reasons.append(ORDER_VARIES)
+            self._tolerances.apply(VARYING)
+            self.reasons.append(Disagreement.ORDER if is_ordered else NOT_ATOMIC)
             return None
-        for label, entries in self._entries.items():
-            has_fixed_label = bool(label) and "*" not in label and "<" not in label
-            if has_fixed_label or any(item.is_exact for item in entries.items):
+        if not is_ordered:
+            self.reasons.append(NOT_ATOMIC)
+        for segment, entries in self._entries.items():
+            if any(item.is_exact or _has_label(item.example, segment.label) for item in entries.items):
                 return order
-        self.reasons.append(SORTED_BY_CHANCE)
+        if is_ordered:
+            self.reasons.append(SORTED_BY_CHANCE)
         return None
 
-    def find_mismatches(self, node: Node, path: str) -> Iterator[Mismatch]:
-        if isinstance(node, Ignored):
-            return
+    def find_mismatches(self, node: Node, path: Path) -> Iterable[Mismatch]:
+        if isinstance(node, Ignored) or (self.is_literal and _is_same(node.raw, self._first.raw)):
+            return ()
         if not isinstance(node, Branch) or node.is_list != self._first.is_list:
-            yield self._describe_other_type(node, path)
-        elif not (self._is_opaque or node.is_secret):
-            yield from self._compare_entries(node, path)
-        elif any(self._compare_entries(node, path)):
-            yield Mismatch(path, "has another value")
+            return [self._describe_other(node, path)]
+        if not self._hides_keys and not node.is_secret:
+            return self._compare_entries(node, path)
+        if any(self._compare_entries(node, path)):
+            return [Mismatch(path, "has another value")]
+        return ()
 
-    def _compare_entries(self, branch: Branch, path: str) -> Iterator[Mismatch]:
-        groups, is_equal = self._group(branch), True
-        for label in sorted({*self._entries, *groups}):
-            inner_path, nodes = branch.path_of(path, label), groups.get(label, [])
-            if label in self._entries:
-                mismatches = self._entries[label].find_mismatches(nodes, inner_path)
+    def _compare_entries(self, branch: Branch, path: Path) -> Iterator[Mismatch]:
+        same = {key for key, usual in self._literal_members.items() if _is_same(branch.raw.get(key), usual)}
+        if same:
+            groups = self._group(branch.build_members([key for key in branch.raw if key not in same]))
+        else:
+            groups = self._group(branch.entries)
+        segments = {segment for segment in self._entries if segment.label not in same}
+
+        is_equal = True
+        for segment in sorted(segments.union(groups), key=_BY_LABEL):
+            nodes = groups.get(segment, [])
+            if segment in self._entries:
+                mismatches = self._entries[segment].find_mismatches(nodes, (*path, segment))
             else:
-                mismatches = (mismatch for node in nodes for mismatch in _describe_extra(node, inner_path))
+                mismatches = self._describe_extra(nodes, (*path, segment))
             for mismatch in mismatches:
                 is_equal = False
                 yield mismatch
-        if is_equal and self._order is not None and not self._has_order(branch, groups):
+
+        if not is_equal or self._has_order(branch, groups):
+            return
+        if branch.place.is_ordered or not self._tolerances.apply(LIST_ORDER):
             is_shown = not (self.is_secret or _has_secret(branch))
             detail = f": {_render_order(branch)} instead of {_render_order(self._first)}" if is_shown else ""
             yield Mismatch(path, f"has another order{detail}", is_of_order=True)
 
-    def _has_order(self, branch: Branch, groups: dict[str, list[Node]]) -> bool:
-        assert self._order is not None
-        compared = {label for label, nodes in groups.items() if not all(map(is_negligible, nodes))}
-        actual, usual = (
-            [label for label in order if label in compared] for order in (self._list_labels(branch), self._order)
-        )
-        return actual == usual and all(self._entries[label].accepts_in_order(groups[label]) for label in compared)
+    def _has_order(self, branch: Branch, groups: dict[Segment, list[Node]]) -> bool:
+        """Returns whether a list that has the right items has them in the order of the references."""
+        if self._order is None:
+            return True
+        compared = {segment for segment, nodes in groups.items() if not all(map(is_negligible, nodes))}
+        actual = [segment for segment in self._list_segments(branch) if segment in compared]
+        if actual != [segment for segment in self._order if segment in compared]:
+            return False
+        repeated = [segment for segment in compared if len(groups[segment]) > 1]
+        return all(self._entries[segment].accepts_in_order(groups[segment]) for segment in repeated)
 
-    def find_gaps(self, path: str) -> Iterator[tuple[str, str]]:
+    def _describe_extra(self, nodes: Iterable[Node], path: Path) -> Iterator[Mismatch]:
+        """Describes fields or items that no reference has. A map is described by its members."""
+        for node in nodes:
+            if is_negligible(node):
+                _record_tolerances(node, self._tolerances)
+            elif ends_with_unnamed_item(path):
+                yield _describe_extra_item(node, path)
+            elif not isinstance(node, Branch) or not node.entries:
+                predicate = (
+                    "is set, but should not be" if _has_secret(node) else f"is {_render(node)}, but should not be set"
+                )
+                yield Mismatch(path, predicate, is_excess=True, is_number=_read_count(node) > 0, content=classify(node))
+            elif path[-1].is_item or node.origin.is_in_string:
+                yield Mismatch(path, "is set, but should not be", is_excess=True)
+            else:
+                for segment, child in node.entries:
+                    yield from self._describe_extra([child], (*path, segment))
+
+    def find_gaps(self, path: Path) -> Iterator[tuple[Path, str]]:
         yield from super().find_gaps(path)
-        for label, entries in self._entries.items():
-            inner_path = self._first.path_of(path, label)
+        for segment, entries in self._entries.items():
+            inner_path = (*path, segment)
             gaps = [gap for item in entries.items for gap in item.find_gaps(inner_path)]
             if entries.is_open:
-                gaps.append((inner_path, COUNT_VARIES if self._first.is_list and not label else PRESENCE_VARIES))
-            yield from ((path if self._is_opaque else gap_path, reason) for gap_path, reason in gaps)
+                gaps.append(
+                    (inner_path, Disagreement.COUNT if ends_with_unnamed_item(inner_path) else Disagreement.PRESENCE)
+                )
+            for gap_path, reason in gaps:
+                yield path if self._hides_keys else gap_path, reason
 
 
-def _learn_entries(runs: Sequence[Sequence[Node]], *, is_item: bool) -> ExpectedItems:
-    """Learns the entries with one label. A map or list that only some references have counts as empty in the others."""
-    nodes = [node for run in runs for node in run]
-    if all(runs) or (is_item and not isinstance(nodes[0], Ignored)) or isinstance(nodes[0], Value):
-        return ExpectedItems(runs)
-    first = nodes[0]
-    absent = Branch([], first.is_list, is_negligible=True) if isinstance(first, Branch) else first
-    return ExpectedItems([run or [absent] for run in runs])
+def _is_same(value: object, other: object) -> bool:
+    """Returns whether two values are certainly the same JSON. For Python, `True` equals 1."""
+    return value == other and (isinstance(value, str) or repr(value) == repr(other))
 
 
-def _describe_extra(node: Node, path: str) -> Iterator[Mismatch]:
-    """Describes a field or an item that no reference has."""
-    if is_negligible(node):
-        return
-    has_entries = isinstance(node, Branch) and bool(node.entries)
-    if path.endswith("[]"):
-        yield _describe_extra_item(node, path)
-    elif isinstance(node, Branch) and has_entries and not node.is_secret and not path.endswith("]"):
-        for label, child in node.entries:
-            yield from _describe_extra(child, node.path_of(path, label))
-    elif has_entries or _has_secret(node):
-        yield Mismatch(path, "is set, but should not be", is_excess=True)
-    else:
-        yield Mismatch(
-            path, f"is {_render(node)}, but should not be set", is_excess=True, is_number=_read_count(node) > 0
-        )
+def _has_label(item: Node, label: str) -> bool:
+    """Returns whether the name or type of an item is literally this label, and thus has no incidental part."""
+    key = find_label_key(item.raw)
+    return key is not None and item.raw[key] == label
 
 
-def _describe_extra_item(node: Node, path: str) -> Mismatch:
+def _find_fixed_labels(branches: Sequence[Branch]) -> set[Segment] | None:
+    """If each reference has a label of its own, labels are random. Returns the others then, and otherwise None."""
+    if len(branches) == 1 or dict(branches[0].entries).keys() == dict(branches[1].entries).keys():
+        return None
+    runs = [{segment for segment, child in branch.entries if not is_negligible(child)} for branch in branches]
+    uses = Counter(segment for run in runs for segment in run)
+    if not all(any(uses[segment] == 1 for segment in run) for run in runs):
+        return None
+    return {segment for branch in branches for segment, _ in branch.entries if uses[segment] in (0, len(branches))}
+
+
+def _fill_absent(runs: Sequence[Sequence[Node]], *, is_item: bool) -> Sequence[Sequence[Node]]:
+    """Takes the entries with one label. A map or list that only some references have counts as empty in the others."""
+    if all(runs):
+        return runs
+    first = next(run[0] for run in runs if run)
+    if isinstance(first, Ignored):
+        return [run or [first] for run in runs]
+    if is_item or isinstance(first, Value):
+        return runs
+    absent = Absent([] if first.is_list else {}, first.place, first.origin)
+    return [run or [absent] for run in runs]
+
+
+def _record_tolerances(node: Node, tolerances: Tolerances) -> None:
+    """Records the tolerances by which a negligible field may differ, or be absent."""
+    if isinstance(node, Ignored) and isinstance(node.exclusion, Tolerance):
+        tolerances.apply(node.exclusion.id)
+    elif isinstance(node, Branch) and not isinstance(node, Absent):
+        if not node.entries:
+            tolerances.apply(EQUIVALENT_FORM)
+        for _, child in node.entries:
+            _record_tolerances(child, tolerances)
+
+
+def classify(actual: Node, usual: Node | None = None) -> Content:
+    """Returns what the value of a run looks like, provided that the value of a reference does too."""
+    usual = usual or actual
+    if not (isinstance(actual, Value) and isinstance(usual, Value) and actual.is_string and usual.is_string):
+        return Content.OTHER
+    if all(any(token.is_recent_time for token in value.tokens) for value in (actual, usual)):
+        return Content.TIME
+    if _HASH.fullmatch(actual.text) and _HASH.fullmatch(usual.text):
+        return Content.HASH
+    if actual.text.isdecimal() and usual.text.isdecimal() and float(actual.text) > float(usual.text):
+        return Content.LARGER_NUMERAL
+    if " " in actual.text and " " in usual.text:
+        return Content.SENTENCE
+    return Content.OTHER
+
+
+def _choose_verb(path: Path) -> str:
+    """A sentence about an item without a label has the list as its subject."""
+    return "has" if ends_with_unnamed_item(path) else "is"
+
+
+def _describe_extra_item(node: Node, path: Path) -> Mismatch:
     return Mismatch(path, f"also has {'another value' if _has_secret(node) else _render(node)}", is_excess=True)
 
 
@@ -282,7 +475,10 @@ def _read_count(node: Node) -> int:
 
 
 def _fingerprint(node: Node) -> Fingerprint:
-    return frozenset((path, token.stable) for path, value in walk_values(node) for token in value.tokens)
+    if isinstance(node, Ignored):
+        return frozenset()
+    depth = len(node.place.path)  # the labels above the node may be random
+    return frozenset((value.place.path[depth:], token.stable) for value in walk_values(node) for token in value.tokens)
 
 
 def _keep_common(runs: Sequence[Sequence[Node]]) -> list[list[Node]]:
@@ -297,6 +493,8 @@ def _keep_common(runs: Sequence[Sequence[Node]]) -> list[list[Node]]:
 
 def _pair_by_similarity(nodes: Sequence[Node], others: Sequence[Node]) -> dict[int, int]:
     """Returns the position of a partner for as many nodes as possible. Of equal ones, the nearest is preferred."""
+    if not nodes or not others:
+        return {}
     if nodes is others or len(nodes) == len(others) == 1:
         return {at: at for at in range(len(nodes))}
     prints, other_prints = [*map(_fingerprint, nodes)], [*map(_fingerprint, others)]
@@ -343,12 +541,12 @@ def _has_secret(node: Node) -> bool:
 
 def _to_plain(node: Node) -> object:
     if isinstance(node, Branch):
-        entries = [(label, _to_plain(child)) for label, child in node.entries if not is_negligible(child)]
+        entries = [(segment.label, _to_plain(child)) for segment, child in node.entries if not is_negligible(child)]
         return [child for _, child in entries] if node.is_list else dict(entries)
     if isinstance(node, Ignored):
         return None
     text = "".join(token.stable for token in node.tokens)
-    return text if node.is_string or "<" in text or "*" in text else json.loads(text)
+    return text if node.is_string or node.generation or text != node.text else node.raw
 
 
 def _render(node: Node) -> str:
@@ -356,4 +554,6 @@ def _render(node: Node) -> str:
 
 
 def _render_order(branch: Branch) -> str:
-    return truncate(json.dumps([label or _to_plain(child) for label, child in branch.entries], ensure_ascii=False))
+    return truncate(
+        json.dumps([segment.label or _to_plain(child) for segment, child in branch.entries], ensure_ascii=False)
+    )

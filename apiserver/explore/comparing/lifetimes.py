@@ -7,13 +7,12 @@ has done no such harm.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from apiserver.client import is_deleting
-from apiserver.explore.comparing.fields import StableState
+from apiserver.explore.comparing.stable_state import StableState
 from apiserver.explore.differences import ObjectName
+from apiserver.explore.tolerances import FEWER_WRITES, Tolerances
 
 
 @dataclass
@@ -41,18 +40,19 @@ class Lifetimes:
         return max([before, *(count for at, count in self.changes if at == step)])
 
 
-def read_lifetimes(run: StableState) -> defaultdict[ObjectName, Lifetimes]:
-    """Returns the creates and deletes of a run by stable name."""
-    counts = Counter(run.names[name] for name, obj in run.state.objects.items() if not is_deleting(obj))
-    for change in run.state.history:
-        counts[run.names[change.name]] -= 1 if change.is_create else -1
-    lifetimes = defaultdict(Lifetimes, {name: Lifetimes(count) for name, count in counts.items()})
-    for change in run.state.history:
-        name = run.names[change.name]
-        counts[name] += 1 if change.is_create else -1
-        lifetimes[name].changes.append((change.step, counts[name]))
+def read_lifetimes(run: StableState, name: ObjectName) -> Lifetimes:
+    """Returns the creates and deletes of the objects with one stable name."""
+    changes = run.history.get(name, ())
+    # Count the objects that exist, and go back to the start of the run.
+    count = run.count_living(name)
+    for change in changes:
+        count -= 1 if change.is_create else -1
+    lifetimes = Lifetimes(count)
+    for change in changes:
+        count += 1 if change.is_create else -1
+        lifetimes.changes.append((change.step, count))
         if change.is_create:
-            lifetimes[name].creates.append((change.step, counts[name]))
+            lifetimes.creates.append((change.step, count))
     return lifetimes
 
 
@@ -61,15 +61,17 @@ def agree(references: Sequence[Lifetimes]) -> bool:
     return len({(len(reference.creates), reference.deletes) for reference in references}) == 1
 
 
-def describe_extra_writes(run: Lifetimes, usual: Lifetimes) -> Iterator[str]:
+def describe_writes(run: Lifetimes, usual: Lifetimes, tolerances: Tolerances) -> Iterator[str]:
     """Yields predicates such as "was deleted twice instead of once"."""
     for verb, actual, expected in (
         ("deleted", run.deletes, usual.deletes),
         ("created", len(run.creates), len(usual.creates)),
     ):
-        if actual > expected and expected:
+        if actual == expected or (actual < expected and tolerances.apply(FEWER_WRITES)):
+            continue
+        if expected:
             yield f"was {verb} {format_count(actual)} instead of {format_count(expected)}"
-        elif actual > expected:
+        else:
             yield f"was {verb}, but should not have been"
 
 

@@ -18,9 +18,12 @@ from apiserver.explore.differences import ObjectName
 from apiserver.objects.meta import NAME_ALPHABET
 from apiserver.objects.meta.names import MAX_GENERATED_BASE, RANDOM_CHARS
 
-HASH_LABELS = ("pod-template-hash", "controller-revision-hash", "controller.kubernetes.io/hash")
+HASH_LABELS = frozenset(["pod-template-hash", "controller-revision-hash", "controller.kubernetes.io/hash"])
 """The labels with the hash of a pod template. The templates are compared, so their hashes need not be."""
 UID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+DIGIT = re.compile(r"\d")
+"""Most strings have no digit, and thus need not be searched for UIDs, addresses and times."""
+_UID = re.compile(UID)
 _NAMESPACE, _IP_ADDRESS = ("", "Namespace"), ("networking.k8s.io", "IPAddress")
 _SUFFIX = re.compile(f"[{NAME_ALPHABET}]{{{RANDOM_CHARS}}}")
 _TOKEN_VOLUME = re.compile(f"kube-api-access-({_SUFFIX.pattern})")
@@ -52,10 +55,14 @@ class NamePatterns(NamedTuple):
 
 def learn_patterns(references: Sequence[EndState]) -> NamePatterns:
     """Pairs each name that one reference run lacks with the most similar name that it has instead."""
+    if len(references) == 1:
+        return NamePatterns()
+    kinds = {name.group_kind for state in references for name in state.written}
     runs = []
     for state in references:
         names = StableNames(state, NamePatterns())
-        runs.append({(name.group_kind, names.translate(name).name) for name, _ in state.all_objects()})
+        candidates = [name for name, _ in state.all_objects() if name.group_kind in kinds]
+        runs.append({(name.group_kind, names.translate(name).name) for name in candidates})
     fixed = frozenset(set.intersection(*runs))
     patterns = set()
     for one, other in permutations(runs, 2):
@@ -88,42 +95,89 @@ def any_of(choices: Iterable[str]) -> str:
     return "(?:{})".format("|".join(map(re.escape, sorted(sorted(choices), key=len, reverse=True))) or "(?!)")
 
 
+def find_occurrences(text: str, words: Iterable[str]) -> Iterator[tuple[int, int]]:
+    """Yields the start and the end of each occurrence. Each run has other words, for which a regex would be compiled."""
+    for word in filter(text.__contains__, words):
+        start = text.find(word)
+        while start >= 0:
+            yield start, start + len(word)
+            start = text.find(word, start + 1)
+
+
 class StableNames:
     """Translates the names in one run to stable names.
 
     Attributes:
-        random_parts: A pattern for the suffixes of generated names, and for the hashes of pod templates.
+        by_uid: The name of the object with each UID, including the deleted objects.
         chosen: The stable name for each name that the operator has chosen at random.
     """
 
     def __init__(self, state: EndState, patterns: NamePatterns) -> None:
-        self.random_parts = any_of({part for name, obj in state.all_objects() for part in _random_parts(name, obj)})
-        self._parts = re.compile(f"(?P<uid>{UID})|{self.random_parts}")  # a UID may contain one by chance
-        self._uids = {obj["metadata"].get("uid") for _, obj in state.all_objects()}
+        self.by_uid: dict[str, ObjectName] = {}
+        self.chosen: dict[str, str] = {}
         self._periods = state.periods
         self._patterns = patterns
-        self.chosen = {
-            name.name: pattern
-            for name, _ in (state.all_objects() if patterns.patterns else ())
-            if (pattern := patterns.find(name.group_kind, self._apply_rules(name.name)))
-        }
+        self._parts: set[str] = set()
+        self._translated: dict[ObjectName, ObjectName] = {}
+        self._plain: dict[str, str] = {}
+        for name, obj in state.all_objects():
+            metadata = obj["metadata"]
+            self.by_uid[metadata.get("uid")] = name
+            if (
+                "generateName" in metadata
+                or name.kind == "Pod"
+                or not HASH_LABELS.isdisjoint(metadata.get("labels") or ())
+            ):
+                self._parts.update(_random_parts(name, obj))
+        if kinds := {kind for kind, _ in patterns.patterns}:
+            for name, _ in state.all_objects():
+                if name.group_kind in kinds and (
+                    pattern := patterns.find(name.group_kind, self._apply_rules(name.name))
+                ):
+                    self.chosen[name.name] = pattern
 
     def translate(self, name: ObjectName) -> ObjectName:
         """Returns the stable name of an object."""
-        stable = "*" if name.group_kind == _IP_ADDRESS else self._stable_name(name.group_kind, name.name)
-        return name._replace(namespace=self._stable_name(_NAMESPACE, name.namespace), name=stable)
+        if name not in self._translated:
+            stable = "*" if name.group_kind == _IP_ADDRESS else self._stable_name(name.group_kind, name.name)
+            namespace = self._stable_name(_NAMESPACE, name.namespace)
+            self._translated[name] = ObjectName(name.kind, namespace, stable, name.group)
+        return self._translated[name]
+
+    def find_random_parts(self, text: str) -> list[tuple[int, int]]:
+        """Returns the start and the end of each suffix of a generated name, and of each hash of a pod template."""
+        spans = list(find_occurrences(text, self._parts))
+        if not spans:
+            return []
+        uids = [match.span() for match in _UID.finditer(text)]  # a UID may contain a random part by chance
+        parts = []
+        position = 0
+        for start, end in sorted(spans + uids, key=lambda span: (span[0], -span[1])):
+            if start >= position:
+                position = end
+                if (start, end) not in uids:
+                    parts.append((start, end))
+        return parts
 
     def _stable_name(self, kind: GroupKind, name: str) -> str:
         plain = self._apply_rules(name)
-        return plain and (self._patterns.find(kind, plain) or plain)
+        if plain and self._patterns.patterns:
+            return self._patterns.find(kind, plain) or plain
+        return plain
 
     def _apply_rules(self, name: str) -> str:
-        plain = self._parts.sub(lambda match: match["uid"] or "*", name)
-        return _UID_OR_TIME.sub(lambda match: "*" if self._is_incidental(match) else match[0], plain)
+        if name not in self._plain:
+            plain = name
+            for start, end in reversed(self.find_random_parts(name)):
+                plain = f"{plain[:start]}*{plain[end:]}"
+            if DIGIT.search(plain):
+                plain = _UID_OR_TIME.sub(lambda match: "*" if self._is_incidental(match) else match[0], plain)
+            self._plain[name] = plain
+        return self._plain[name]
 
     def _is_incidental(self, match: re.Match[str]) -> bool:
         if match["uid"]:
-            return match[0] in self._uids
+            return match[0] in self.by_uid
         time_s = parse_time(match[0], self._periods)
         return time_s is not None and is_near(time_s, self._periods)
 

@@ -9,17 +9,18 @@ to a deleted object differs from a reference to its successor, and an address th
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from apiserver.client import Object, is_deleting
 from apiserver.explore.comparing.end_state import NODE, POD, SERVICE, EndState
-from apiserver.explore.comparing.masks import OWN_STATE, PLACEMENT
-from apiserver.explore.comparing.names import UID, StableNames, any_of
+from apiserver.explore.comparing.names import DIGIT, UID, StableNames, find_occurrences
 from apiserver.explore.comparing.times import TIME, is_near, parse_time
 from apiserver.explore.differences import ObjectName
 
 GENERATED = "it has a generated name or a hash"
+OWN_STATE = "it belongs to this copy of the cluster"
+PLACEMENT = "it depends on the node of a pod"
 RECENT_TIME = "it has a time of the run"
 
 _ADDRESS = (
@@ -27,6 +28,8 @@ _ADDRESS = (
 )
 _PEM = r"-----BEGIN [A-Z ]+-----[^-]+-----END [A-Z ]+-----"
 _SPECIAL = re.compile(f"{_PEM}|{UID}|{_ADDRESS}|(?P<time>{TIME})")
+_ALPHANUMERIC = re.compile(r"[a-zA-Z0-9]")
+_NAME_CHARACTER = re.compile(r"[\w-]")
 _WORD = re.compile(r"eyJ[\w-]+\.[\w-]+\.[\w-]+|[A-Za-z0-9+/]{32,}\w*={0,2}|\w+(?:\.\d\w*)*|.", re.DOTALL)
 """A JWT, base64, a word or number, or one other character. Parts of the first two could agree by chance."""
 
@@ -41,6 +44,7 @@ class Token(NamedTuple):
         is_incidental: Whether only the meaning counts, even if the references agree on the text.
         loss: Why a comparison of the meaning misses some changes of the text; "" if it misses none.
         time_s: The seconds since the epoch, for a time that is far from the run.
+        is_recent_time: Whether it is a time of the run.
     """
 
     text: str
@@ -49,6 +53,7 @@ class Token(NamedTuple):
     is_incidental: bool = False
     loss: str = ""
     time_s: float | None = None
+    is_recent_time: bool = False
 
     @property
     def stable(self) -> str:
@@ -57,63 +62,116 @@ class Token(NamedTuple):
 
 
 class Tokenizer:
-    """Splits the values of one run. `stable` has the stable name of each of its objects."""
+    """Splits the values of one run. With `is_literal`, each word stands only for itself."""
 
-    def __init__(self, state: EndState, names: StableNames, stable: Mapping[ObjectName, ObjectName]) -> None:
-        self._periods = state.periods
-        self._known = {
-            text: Token(text, pattern, is_incidental=True, loss=GENERATED) for text, pattern in names.chosen.items()
-        }
+    def __init__(self, state: EndState, names: StableNames, *, is_literal: bool) -> None:
+        self.state = state
+        self._names = names
+        self._is_literal = is_literal
+        self._cache: dict[str, list[Token]] = {}
         self._own = {
             text: Token(text, meaning, is_incidental=True, loss=OWN_STATE) for text, meaning in state.own_values.items()
         }
-        # This pattern is compiled for each state, so it has only short names. A certificate is one token anyway.
-        words = any_of([*self._known, *(text for text in self._own if ":" in text)])
-        nodes = any_of(name.name for name in state.objects if name.group_kind == NODE)
-        self._names = re.compile(  # a UID stays whole, since it may contain a random part by chance
-            rf"(?<![a-zA-Z0-9]){words}(?![a-zA-Z0-9])|(?<![\w-]){nodes}(?![\w-])|{UID}|(?P<part>{names.random_parts})"
-        )
+        self._known = {
+            text: Token(text, pattern, is_incidental=True, loss=GENERATED) for text, pattern in names.chosen.items()
+        }
         self._known.update(self._own)
-        existing = [(name, obj, is_terminating_pod(name, obj)) for name, obj in state.objects.items()]
-        objects = [*((name, obj, True) for name, obj in state.deleted), *sorted(existing, key=lambda row: not row[2])]
-        for name, obj, is_deleted in objects:  # the last owner of an address wins
-            if name.group_kind == NODE:
-                tokens = _describe_node(obj, is_chosen=name.name in state.chosen_nodes)
-            else:
-                tokens = _describe_object(stable[name], obj, is_deleted=is_deleted)
-            self._known.update({token.text: token for token in tokens})
-        self._cache: dict[str, tuple[Token, ...]] = {}
 
-    def split(self, text: str) -> tuple[Token, ...]:
+        # These strings are one token each, unless a character next to them makes them part of a longer name.
+        self._whole = dict.fromkeys([*names.chosen, *(text for text in self._own if ":" in text)], _ALPHANUMERIC)
+        for name in state.names_by_kind.get(NODE, ()):
+            self._whole[name.name] = _NAME_CHARACTER
+
+        # The last owner of an address wins.
+        self._owners: dict[str, tuple[ObjectName, Object]] = {}
+        existing = [
+            (name, state.objects[name]) for kind in (NODE, POD, SERVICE) for name in state.names_by_kind.get(kind, ())
+        ]
+        existing.sort(key=lambda entry: not is_terminating_pod(*entry))
+        for name, obj in (*state.deleted, *existing):
+            if name.group_kind == NODE:
+                for token in _describe_node(obj, is_chosen=name.name in state.chosen_nodes):
+                    self._known[token.text] = token
+            for address in _list_addresses(name, obj):
+                self._owners[address] = name, obj
+
+    def split(self, text: str) -> Sequence[Token]:
         """Returns the words of a string, including its spaces and punctuation."""
         if text not in self._cache:
-            self._cache[text] = tuple(self._split(text, [self._names, _SPECIAL]))
+            if self._is_literal:
+                self._cache[text] = [Token(word) for word in _WORD.findall(text)]
+            else:
+                self._cache[text] = self._split_at_names(text)
         return self._cache[text]
 
-    def _split(self, text: str, patterns: Sequence[re.Pattern[str]]) -> Iterator[Token]:
-        """Splits a string at the matches of the first pattern, and what is between them by the others."""
-        if not patterns:
-            yield from (self._own.get(word) or Token(word) for word in _WORD.findall(text))
-            return
-        end = 0
-        for match in patterns[0].finditer(text):
-            if token := self._interpret(match):
-                yield from self._split(text[end : match.start()], patterns[1:])
-                yield token
-                end = match.end()
-        yield from self._split(text[end:], patterns[1:])
+    def is_plain(self, text: str) -> bool:
+        """Returns whether each word of a string stands only for itself."""
+        return not any(token.meaning or token.time_s is not None for token in self.split(text))
 
-    def _interpret(self, match: re.Match[str]) -> Token | None:
-        text = match[0]
-        if match.lastgroup == "part":
-            return Token(text, "*", is_incidental=True, loss=GENERATED)
-        if match.lastgroup != "time":
-            return self._known.get(text) or Token(text)
-        if (time_s := parse_time(text, self._periods)) is None:
+    def stabilize(self, text: str) -> str:
+        """Returns a string in which each word is replaced by what it stands for."""
+        return "".join([token.meaning or token.text for token in self.split(text)])
+
+    def _split_at_names(self, text: str) -> list[Token]:
+        found = []
+        for start, end in find_occurrences(text, self._whole):
+            neighbors = text[start - 1 : start] + text[end : end + 1]
+            if not self._whole[text[start:end]].search(neighbors):
+                found.append((start, end, self._known[text[start:end]]))
+        for start, end in self._names.find_random_parts(text):
+            found.append((start, end, Token(text[start:end], "*", is_incidental=True, loss=GENERATED)))
+        tokens = []
+        position = 0
+        for start, end, token in sorted(found, key=lambda entry: (entry[0], -entry[1])):
+            if start >= position:
+                tokens += [*self._split_at_special(text[position:start]), token]
+                position = end
+        return tokens + self._split_at_special(text[position:])
+
+    def _split_at_special(self, text: str) -> list[Token]:
+        tokens = []
+        position = 0
+        if DIGIT.search(text) or "-----BEGIN" in text:
+            for match in _SPECIAL.finditer(text):
+                token = self._read_time(match[0]) if match["time"] else self._look_up(match[0])
+                if token is not None:
+                    tokens += [*self._split_words(text[position : match.start()]), token]
+                    position = match.end()
+        return tokens + self._split_words(text[position:])
+
+    def _split_words(self, text: str) -> list[Token]:
+        return [self._own.get(word) or Token(word) for word in _WORD.findall(text)]
+
+    def _read_time(self, text: str) -> Token | None:
+        if (time_s := parse_time(text, self.state.periods)) is None:
             return None
-        if is_near(time_s, self._periods):
-            return Token(text, "<time>", is_incidental=True, loss=RECENT_TIME)
+        if is_near(time_s, self.state.periods):
+            return Token(text, "<time>", is_incidental=True, loss=RECENT_TIME, is_recent_time=True)
         return Token(text, time_s=time_s)
+
+    def _look_up(self, text: str) -> Token:
+        """Returns the token for a UID, an address or a certificate."""
+        if text in self._owners:
+            name, obj = self._owners[text]
+            owner, loss = self._describe_owner(name, obj["metadata"].get("uid"))
+            # The address of a Service is fixed if the references agree on it.
+            return Token(text, f"<address of {owner}>", is_incidental=name.group_kind == POD, loss=loss)
+        if text in self._known:
+            return self._known[text]
+        if text in self._names.by_uid:
+            name = self._names.by_uid[text]
+            owner, loss = self._describe_owner(name, text)
+            return Token(text, f"<uid of {owner}>", name.group, is_incidental=True, loss=loss)
+        return Token(text)
+
+    def _describe_owner(self, name: ObjectName, uid: str) -> tuple[str, str]:
+        """Returns how a token refers to an object, and the `loss` of that token."""
+        stable = self._names.translate(name)
+        loss = GENERATED if "*" in stable.name else ""
+        obj = self.state.objects.get(name)
+        if obj is None or obj["metadata"].get("uid") != uid or is_terminating_pod(name, obj):
+            return f"a deleted {stable}", loss
+        return str(stable), loss
 
 
 def is_terminating_pod(name: ObjectName, obj: Object) -> bool:
@@ -121,16 +179,12 @@ def is_terminating_pod(name: ObjectName, obj: Object) -> bool:
     return name.group_kind == POD and is_deleting(obj) and not obj["metadata"].get("finalizers")
 
 
-def _describe_object(name: ObjectName, obj: Object, *, is_deleted: bool) -> Iterator[Token]:
-    owner, loss = f"a deleted {name}" if is_deleted else str(name), GENERATED if "*" in name.name else ""
-    if uid := obj["metadata"].get("uid"):
-        yield Token(uid, f"<uid of {owner}>", name.group, is_incidental=True, loss=loss)
+def _list_addresses(name: ObjectName, obj: Object) -> list[str]:
     if name.group_kind == POD and not obj.get("spec", {}).get("hostNetwork"):
-        for pod_ip in obj.get("status", {}).get("podIPs") or ():
-            yield Token(pod_ip.get("ip", ""), f"<address of {owner}>", is_incidental=True, loss=loss)
-    elif name.group_kind == SERVICE:
-        for address in obj.get("spec", {}).get("clusterIPs") or ():
-            yield Token(address, f"<address of {owner}>", loss=loss)  # it is fixed if the references agree on it
+        return [entry.get("ip", "") for entry in obj.get("status", {}).get("podIPs") or ()]
+    if name.group_kind == SERVICE:
+        return obj.get("spec", {}).get("clusterIPs") or []
+    return []
 
 
 def _describe_node(node: Object, *, is_chosen: bool) -> Iterator[Token]:

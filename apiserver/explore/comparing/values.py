@@ -20,7 +20,7 @@ from apiserver.diagnosis.differences import MAX_VALUE_CHARS
 from apiserver.explore.comparing.fields import Value
 from apiserver.explore.comparing.times import Period, has_similar_distance, moves_with_run
 from apiserver.explore.comparing.tokens import Token
-from apiserver.explore.differences import ORDER_VARIES, PART_VARIES, VALUE_VARIES
+from apiserver.explore.differences import Disagreement
 
 MOVING_TIME = "it has a time that may move with the start of the run"
 CONTEXT_CHARS = 30
@@ -62,18 +62,18 @@ class ExpectedValue:
         self._slots = _drop_chance([_learn_word(column, values) for column in columns], values)
         self._words = _find_shuffled_words(values) if None in self._slots else None
         self._is_permuted = self._words is not None and all(map(self._has_same_words, values))
-        self._is_multiline = any(self._find_mismatch(value) for value in values)
+        self._is_multiline = None in self._slots and any(self._find_mismatch(value) for value in values)
         self.is_exact = all(slot is not None and slot.is_literal for slot in self._slots)
         self.reasons = list(dict.fromkeys(self._explain()))
 
     def _explain(self) -> Iterator[str]:
         if self._words is not None:
-            yield ORDER_VARIES
+            yield Disagreement.ORDER
         if None in self._slots:
-            yield PART_VARIES if any(self._slots) or self._words else VALUE_VARIES
+            yield Disagreement.PART if any(self._slots) or self._words else Disagreement.VALUE
         for word in filter(None, self._slots):
             if word.token.time_s is not None:
-                yield MOVING_TIME if word.is_literal or word.is_moving else PART_VARIES
+                yield MOVING_TIME if word.is_literal or word.is_moving else Disagreement.PART
             elif word.token.loss and not word.is_literal:
                 yield word.token.loss
 
@@ -83,6 +83,9 @@ class ExpectedValue:
             return False
         if self.is_exact and value.text == self._first.text:
             return True
+        tokens = value.tokens
+        if len(tokens) == len(self._slots) == 1 and self._slots[0] is not None:
+            return self._fits(self._slots[0], tokens[0], value.periods)
         if self._words is not None:
             return self._has_same_words(value) if self._is_permuted else _count_words(value.tokens) >= self._words
         return self._find_mismatch(value) is None
@@ -130,14 +133,14 @@ class ExpectedValue:
         return not word.is_literal and bool(usual.meaning) and _key(token) == _key(usual)
 
     def describe_mismatch(self, value: Value) -> str:
-        """Describes a value that is not accepted, such as "is 2 instead of 3". Long values are cut to their difference."""
+        """Describes a value that is not accepted, such as "2 instead of 3". Long values are cut to their difference."""
         usual = ["*" if slot is None else str(slot) for slot in self._slots]
         literals = {word.token.stable for word in self._slots if word and word.is_literal}
         actual = [token.text if token.stable in literals else token.stable for token in value.tokens]
         slot, position = self._find_mismatch(value) or (0, 0)
         same = sum(takewhile(bool, map(eq, "".join(actual[position:]), "".join(usual[slot:]))))
         shown, wanted = _excerpt(actual, position, same), _excerpt(usual, slot, same)
-        return f"is {value.quote(shown)} instead of {self._first.quote(wanted)}"
+        return f"{value.quote(shown)} instead of {self._first.quote(wanted)}"
 
 
 def _excerpt(words: Sequence[str], position: int, offset: int) -> str:

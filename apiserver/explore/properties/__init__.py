@@ -6,7 +6,6 @@ survey       finds those that the server accepts
 scripts      the steps of each check, and the goal after each
 dependents   the steps that delete or edit what the operator has created
 goals        decides whether a state meets a goal, with the comparison of the runs with a fault
-history      the differences that may rightly depend on how a state was reached
 contacts     recognizes that the operator has tried to talk to a simulated pod
 sample_runs  the runs that create a sample: references, and the one that watches it stay idle
 check_runs   the runs that execute checks

@@ -8,10 +8,11 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from apiserver.client import Object, is_deleting
-from apiserver.diagnosis.differences import join_path
 from apiserver.explore.comparing.end_state import SECRET, EndState
 from apiserver.explore.comparing.names import StableNames, learn_patterns
+from apiserver.explore.comparing.predicates import TOPOLOGY_LABELS
 from apiserver.explore.differences import ObjectName
+from apiserver.explore.paths import Path, Role, Segment, fields, format_path
 from apiserver.explore.properties.samples import name_in_step
 
 SPARED_KINDS = ("Namespace", "CustomResourceDefinition", "PersistentVolumeClaim", "PersistentVolume")
@@ -25,18 +26,18 @@ class Drift(NamedTuple):
 
     Attributes:
         name: The dependent's stable name.
-        field: The edited field; "" for a deletion.
+        path: The edited field; empty for a deletion.
         step: The step; None if no step can name the dependent.
     """
 
     name: ObjectName
-    field: str
+    path: Path
     step: Object | None
 
     @property
-    def path(self) -> str:
-        """The edited field, for `Tolerances.is_excluded`."""
-        return self.field
+    def field(self) -> str:
+        """The path as a report prints it."""
+        return format_path(self.path)
 
 
 def derive_drifts(references: Sequence[EndState], dependents: Collection[ObjectName]) -> Iterator[Drift]:
@@ -63,9 +64,9 @@ def derive_drifts(references: Sequence[EndState], dependents: Collection[ObjectN
         resource = ".".join(filter(None, (first.resources[name.group_kind].plural, name.group)))
         if stable == name:
             reference = f"{resource}/{name.name}"
-            yield Drift(stable, "", name_in_step("delete", reference, name.namespace) | {"wait": False})
-            for field, patch in _find_edits(name, versions[stable])[:1]:
-                yield Drift(stable, field, name_in_step("patch", reference, name.namespace) | {"with": patch})
+            yield Drift(stable, (), name_in_step("delete", reference, name.namespace) | {"wait": False})
+            for path, patch in _find_edits(name, versions[stable])[:1]:
+                yield Drift(stable, path, name_in_step("patch", reference, name.namespace) | {"with": patch})
             continue
         labels = dict(set.intersection(*(set(_read_labels(version).items()) for version in versions[stable])))
         matching = {
@@ -75,13 +76,13 @@ def derive_drifts(references: Sequence[EndState], dependents: Collection[ObjectN
         }
         selector = ",".join(f"{key}={value}" for key, value in sorted(labels.items()))
         step = name_in_step("delete", resource, name.namespace) | {"label_selector": selector, "wait": False}
-        yield Drift(stable, "", step if matching == {stable} and stable.namespace == name.namespace else None)
+        yield Drift(stable, (), step if matching == {stable} and stable.namespace == name.namespace else None)
 
 
 def _read_labels(obj: Object) -> Object:
     """Omits the labels that a pod gets from its node."""
     labels = obj["metadata"].get("labels") or {}
-    return {key: value for key, value in labels.items() if not key.startswith("topology.kubernetes.io/")}
+    return {key: value for key, value in labels.items() if key not in TOPOLOGY_LABELS}
 
 
 def _is_finished(obj: Object) -> bool:
@@ -90,23 +91,24 @@ def _is_finished(obj: Object) -> bool:
     return is_deleting(obj) or status.get("phase") in ("Succeeded", "Failed") or "completionTime" in status
 
 
-def _find_edits(name: ObjectName, versions: Sequence[Object]) -> list[tuple[str, Object | list[Object]]]:
+def _find_edits(name: ObjectName, versions: Sequence[Object]) -> list[tuple[Path, Object | list[Object]]]:
     """Returns fields with their patches. Replicas are not among them, since operators often leave those to an HPA."""
     obj = versions[0]
     if name.group == "apps" and "template" in obj.get("spec", {}):
         container = obj["spec"]["template"]["spec"]["containers"][0]["name"]
         patch = {"spec": {"template": {"spec": {"containers": [{"name": container, "image": EDITED_IMAGE}]}}}}
-        return [(f"spec.template.spec.containers[{container}].image", patch)]
+        containers = fields("spec", "template", "spec", "containers")
+        return [((*containers, Segment(Role.ITEM, container), *fields("image")), patch)]
     if name.group_kind == ("", "Service") and obj["spec"].get("selector"):
         key = min(obj["spec"]["selector"])
-        return [(join_path("spec.selector", key), {"spec": {"selector": {key: EDITED}}})]
+        return [((*fields("spec", "selector"), Segment(Role.KEY, key)), {"spec": {"selector": {key: EDITED}}})]
     if name.group == "rbac.authorization.k8s.io" and obj.get("rules"):
-        return [("rules", {"rules": []})]
+        return [(fields("rules"), {"rules": []})]
     if name.group_kind in (SECRET, ("", "ConfigMap")) and not obj.get("immutable"):
         value = base64.b64encode(EDITED.encode()).decode() if name.group_kind == SECRET else EDITED
         # A generated value cannot be restored, and the comparison would accept any.
         return [
-            (join_path("data", key), {"data": {key: value}})
+            ((*fields("data"), Segment(Role.KEY, key)), {"data": {key: value}})
             for key, usual in sorted((obj.get("data") or {}).items())
             if all((version.get("data") or {}).get(key) == usual for version in versions)
         ]

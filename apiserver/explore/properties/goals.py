@@ -8,16 +8,24 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from apiserver.client import Object, is_deleting
-from apiserver.explore.comparing.assessment import Assessment
+from apiserver.explore.comparing.assessment import Assessment, Tolerated
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import POD, EndState
-from apiserver.explore.differences import Difference, NotCompared, ObjectName, overlaps
-from apiserver.explore.properties.history import CONSEQUENCE, MARK, find_excuse
+from apiserver.explore.comparing.predicates import CheckContext
+from apiserver.explore.differences import REPLICA_SET, Content, Difference, NotCompared, ObjectName, overlaps
+from apiserver.explore.paths import ANNOTATIONS, is_desired_state
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
-from apiserver.explore.tolerances import Tolerances
-
-NAMED_BY_SPEC = "two objects share it, and its name may follow from a value that is in both of their specs"
+from apiserver.explore.tolerances import (
+    OPAQUE_ANNOTATION,
+    SHARED_NAME,
+    SHARED_OBJECT,
+    TOLERANCES,
+    VARYING,
+    Effect,
+    Tolerances,
+    describe_exclusion,
+)
 
 
 class Target(NamedTuple):
@@ -43,17 +51,14 @@ class Start(NamedTuple):
 
 
 class SampleStates:
-    """Knows the states of one sample. Several threads may use it.
+    """The states that the checks of one sample must reach. Several threads may use it.
 
     Args:
         sample: The sample.
         empty: The states of the references before they created it.
         references: Their states afterwards.
         own_resources: The resources that the operator has written in them.
-        tolerances: The user's exclusions from the comparison.
-
-    Attributes:
-        excused: The differences that were seen, but depend on history.
+        tolerances: The tolerances and the user's masks.
     """
 
     def __init__(
@@ -71,45 +76,61 @@ class SampleStates:
         self.expected = ExpectedState(references, tolerances)
         self._ignored: dict[NotCompared, None] = {}
         self._expected_empty = ExpectedState(empty, tolerances, self.expected.patterns)
-        self.tolerances = tolerances
+        self._tolerances = tolerances
         self._controlled = _list_controlled(sample, references[0])
         self._named_by_spec = _find_named_by_spec(sample, references[0], self._controlled)
 
     def learn_target(self, states: Sequence[EndState]) -> Target:
         """Returns the goal of a change. One state is enough for a pass, since the sample's references show what is random."""
         effects = self.expected.compare(states[0]).differences
-        return Target(states, ExpectedState(states, self.tolerances, self.expected.patterns), effects)
+        return Target(states, ExpectedState(states, self._tolerances, self.expected.patterns), effects)
 
     def list_effects(self, differences: Iterable[Difference]) -> list[Difference]:
         """Returns the differences from the sample's state that are more than the change itself."""
         return [
-            difference
-            for difference in differences
-            if not self.is_in_spec(difference) and not find_excuse(difference, self.own_resources, is_affected=True)
+            one for one in differences if not self.is_in_spec(one) and not self._is_tolerated(one, is_affected=True)
         ]
 
     def is_in_spec(self, difference: Difference) -> bool:
         """Returns whether a difference is in the desired state of the sample itself."""
-        is_desired = bool(difference.path) and not difference.path.startswith(("metadata", "status"))
-        return difference.name == self.sample.name and is_desired
+        return difference.name == self.sample.name and is_desired_state(difference.field)
 
     def assess(self, goal: Goal, state: EndState, start: Start, target: Target | None = None) -> Assessment:
-        """Returns what keeps a state from meeting a goal."""
-        effects = target.effects if target else ()
+        """Returns what keeps a state from meeting a goal, and what is only a warning."""
+        tolerances = self._tolerances
         violations = []
+        warnings = []
         for difference in self._compare(goal, state, start, target):
-            if goal is Goal.BESIDE and difference.name in self._named_by_spec & start.state.objects.keys():
-                self._ignored[NotCompared(difference.name, "", NAMED_BY_SPEC)] = None
+            name = difference.name
+            if self._may_be_shared(difference, goal, start) and tolerances.apply(SHARED_OBJECT):
                 continue
-            excuse = find_excuse(difference, self.own_resources, is_affected=overlaps(difference, effects))
-            if excuse == MARK and goal is Goal.UNCHANGED and "template" in difference.path:
-                excuse = ""  # it replaces the pods
-            # A Service that also selects the pods of a second object shows only in its endpoints.
-            if not excuse or (excuse == CONSEQUENCE and goal is Goal.UNDISTURBED):
+            context = CheckContext(
+                is_own=difference.resource in self.own_resources,
+                is_affected=target is not None and overlaps(difference, target.effects),
+                has_changed_spec=goal in (Goal.SAMPLE, Goal.CHANGED),
+                has_restarted=goal is Goal.UNCHANGED,
+                has_second_object=goal is Goal.UNDISTURBED,
+            )
+            tolerance = tolerances.find(difference, context)
+            if (
+                tolerance is None
+                and goal is Goal.BESIDE
+                and name in self._named_by_spec
+                and name in start.state.objects
+            ):
+                tolerance = TOLERANCES[SHARED_NAME]
+            if tolerance is None or not tolerances.apply(tolerance.id):
                 violations.append(difference)
-            elif excuse != CONSEQUENCE:
-                self._ignored[NotCompared(difference.name, difference.path, excuse)] = None
-        return Assessment(tuple(violations))
+            elif tolerance.effect is Effect.WARN:
+                warnings.append(Tolerated(difference, tolerance.id))
+            elif not difference.is_derived:
+                self._ignored[NotCompared(name, difference.path, describe_exclusion(tolerance))] = None
+
+        are_opaque = all(self._is_opaque_annotation(one, state) for one in violations)
+        if violations and are_opaque and tolerances.apply(OPAQUE_ANNOTATION):
+            warnings += [Tolerated(one, OPAQUE_ANNOTATION) for one in violations]
+            violations = []
+        return Assessment(tuple(violations), tuple(warnings))
 
     def list_not_compared(self) -> list[NotCompared]:
         """Returns what the references leave open, and the differences that were ignored so far."""
@@ -120,20 +141,22 @@ class SampleStates:
 
         `noise` has the keys of the differences that occur by chance.
         """
-        return any(
-            one.name != self.sample.name
-            and one.key not in noise
-            and not find_excuse(one, self.own_resources, is_affected=False)
-            for one in compare_within_run(start.state, state, self.tolerances)
-        )
+        for one in compare_within_run(start.state, state, self._tolerances):
+            if one.name != self.sample.name and one.key not in noise and not self._is_tolerated(one, is_affected=False):
+                return True
+        return False
 
     def compare_changed(self, state: EndState, target: Target) -> list[Difference]:
         """Returns how the state after a change differs from that of the changed sample created directly."""
+        differences = target.expected.compare(state).differences
+        if not differences:
+            return []
         # A field that is as in the sample on both ways differs between them only in what is random.
         unusual = [*target.effects, *self.expected.compare(state).differences]
-        return [one for one in target.expected.compare(state).differences if overlaps(one, unusual)]
+        return [one for one in differences if overlaps(one, unusual) or not self._tolerances.apply(VARYING)]
 
     def _compare(self, goal: Goal, state: EndState, start: Start, target: Target | None) -> list[Difference]:
+        """Returns the differences that a goal is about."""
         match goal:
             case Goal.SAMPLE:
                 return self.expected.compare(state).differences
@@ -147,22 +170,40 @@ class SampleStates:
                     if one.kind == "surplus" or (one.kind == "field" and one.resource in self.own_resources)
                 ]
             case Goal.BESIDE:
-                shared = start.state.objects.keys() - self._controlled
-                differences = self.expected.compare(state).differences
-                return [one for one in differences if one.kind != "surplus" and one.name not in shared]
+                return [one for one in self.expected.compare(state).differences if one.kind != "surplus"]
             case Goal.UNCHANGED:
-                return compare_with_times(start.state, state, self.tolerances)
+                return compare_with_times(start.state, state, self._tolerances)
             case Goal.UNDISTURBED | Goal.INTACT:
                 names = start.state.objects.keys() - start.empty.objects.keys()
-                differences = compare_within_run(
-                    _restrict(start.state, names), _restrict(state, names), self.tolerances
-                )
-                return [
-                    one
-                    for one in differences
-                    if not (one.is_excess and goal is Goal.UNDISTURBED and _may_be_shared(one, start.state))
-                ]
+                return compare_within_run(_restrict(start.state, names), _restrict(state, names), self._tolerances)
         return []
+
+    def _is_tolerated(self, difference: Difference, *, is_affected: bool) -> bool:
+        context = CheckContext(difference.resource in self.own_resources, is_affected, has_changed_spec=True)
+        return self._tolerances.find(difference, context) is not None
+
+    def _may_be_shared(self, difference: Difference, goal: Goal, start: Start) -> bool:
+        """Returns whether an object may differ because it serves two custom resources, as a list of routes does."""
+        if goal is Goal.BESIDE:
+            return difference.name in start.state.objects and difference.name not in self._controlled
+        if goal is Goal.UNDISTURBED and difference.is_excess and not difference.is_derived:
+            return _find_controller(start.state.objects.get(difference.name, {})) is None
+        return False
+
+    def _is_opaque_annotation(self, difference: Difference, state: EndState) -> bool:
+        """Returns whether a difference is a hash that the operator has put into the metadata of a dependent."""
+        name, path = difference.name, difference.field
+        if difference.content is not Content.HASH or path[:-1] != ANNOTATIONS or name == self.sample.name:
+            return False
+        if name.group_kind == REPLICA_SET:  # it has a copy of the annotations of its Deployment
+            return True
+        if name.group_kind == POD:  # with the hash of an earlier template, the pod has missed a rollout
+            for other, obj in state.objects.items():
+                if other.group in ("apps", "batch"):
+                    metadata = obj.get("spec", {}).get("template", {}).get("metadata", {})
+                    if path[-1].label in metadata.get("annotations", ()):
+                        return False
+        return difference.resource in self.own_resources
 
 
 def compare_within_run(before: EndState, after: EndState, tolerances: Tolerances) -> list[Difference]:
@@ -183,11 +224,7 @@ def compare_with_times(before: EndState, after: EndState, tolerances: Tolerances
     """Like `compare_within_run`, but a new time counts too. Only a status and the metadata may record when it was checked."""
     differences = compare_within_run(before, after, tolerances)
     literal = ExpectedState([replace(before, periods=[])], tolerances).compare(replace(after, periods=[])).differences
-    times = [
-        one
-        for one in literal
-        if one.kind == "field" and not one.path.startswith(("metadata", "status")) and not one.is_derived
-    ]
+    times = [one for one in literal if one.kind == "field" and is_desired_state(one.field) and not one.is_derived]
     return [*differences, *(one for one in times if not overlaps(one, differences))]
 
 
@@ -201,22 +238,20 @@ def _restrict(state: EndState, names: Collection[ObjectName]) -> EndState:
     )
 
 
-def _may_be_shared(difference: Difference, state: EndState) -> bool:
-    """Returns whether an object may serve several custom resources, as a list of routes does."""
-    owners = state.objects.get(difference.name, {}).get("metadata", {}).get("ownerReferences") or ()
-    return not difference.is_derived and not any(owner.get("controller") for owner in owners)
+def _find_controller(obj: Object) -> str | None:
+    """Returns the UID of an object's controller, if it has one."""
+    for owner in obj.get("metadata", {}).get("ownerReferences") or ():
+        if owner.get("controller"):
+            return str(owner["uid"])
+    return None
 
 
 def _list_controlled(sample: Sample, state: EndState) -> set[ObjectName]:
     """Returns the dependents whose controller is the sample. No second object may have them."""
-    uid = state.objects.get(sample.name, {}).get("metadata", {}).get("uid")
-    return {
-        name
-        for name, obj in state.objects.items()
-        if any(
-            owner.get("controller") and owner["uid"] == uid for owner in obj["metadata"].get("ownerReferences") or ()
-        )
-    }
+    if sample.name not in state.objects:
+        return set()
+    uid = state.objects[sample.name]["metadata"]["uid"]
+    return {name for name, obj in state.objects.items() if _find_controller(obj) == uid}
 
 
 def _find_named_by_spec(sample: Sample, state: EndState, dependents: Iterable[ObjectName]) -> set[ObjectName]:

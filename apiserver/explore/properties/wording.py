@@ -6,9 +6,10 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from apiserver.client import Object
-from apiserver.diagnosis.differences import join_path
 from apiserver.explore.comparing.end_state import SECRET, EndState
+from apiserver.explore.comparing.fields import find_label_key
 from apiserver.explore.differences import Difference, overlaps
+from apiserver.explore.paths import STATUS, Path, is_within
 from apiserver.explore.properties.goals import SampleStates
 from apiserver.explore.properties.samples import Sample, identify, name_in_step
 from apiserver.explore.properties.scripts import Goal, Script, Stage
@@ -20,14 +21,14 @@ MAX_NAMES = 2
 """The objects that one sentence names. The differences follow it anyway."""
 
 
-def drop_consequences(differences: Sequence[Difference], judge: SampleStates) -> Sequence[Difference]:
+def drop_consequences(differences: Sequence[Difference], states: SampleStates) -> Sequence[Difference]:
     """Returns the differences in what the operator writes, if there are any. Pods and statuses follow from those."""
-    own = [one for one in differences if one.resource in judge.own_resources]
+    own = [one for one in differences if one.resource in states.own_resources]
     desired = [
-        one for one in own if one.name.group_kind == judge.sample.name.group_kind or not one.path.startswith("status")
+        one for one in own if one.name.group_kind == states.sample.name.group_kind or not is_within(one.field, STATUS)
     ]
     # The sample's own status is mentioned last.
-    return sorted(desired or differences, key=lambda one: one.name == judge.sample.name and bool(one.path))
+    return sorted(desired or differences, key=lambda one: one.name == states.sample.name and bool(one.path))
 
 
 def complain(script: Script, stage: Stage, violations: Sequence[Difference], moved: Sequence[Difference]) -> str:
@@ -50,7 +51,9 @@ def format_steps(
     sample: Sample, steps: Iterable[Object], state: EndState, *, needs_sample: bool = True, last: Object | None = None
 ) -> str:
     """Returns a file for `--steps`, which first creates the sample. `last` is a wait that fails while the bug exists."""
-    objects = [*sample.companions, *[sample.obj] * needs_sample]
+    objects = list(sample.companions)
+    if needs_sample:
+        objects.append(sample.obj)
     first = [{"apply": sample.file}] if sample.file and needs_sample else [{"apply": obj} for obj in objects]
     lines = []
     for step in (*first, *steps, *filter(None, [last])):
@@ -79,23 +82,22 @@ def build_wait(violations: Sequence[Difference], expected: Sequence[EndState]) -
         if violation.kind in ("missing", "surplus"):
             return step | {"until": "exists" if violation.kind == "missing" else "deleted"}
         if violation.kind == "field" and name.group_kind != SECRET and len(expected) > 1:
-            first, *others = (_extract(state.objects.get(name), "", violation.path) for state in expected)
+            first, *others = (_extract(state.objects.get(name), violation.field) for state in expected)
             if first and all(other == first for other in others):
                 return step | {"until": first}
     return None
 
 
-def _extract(value: Any, path: str, wanted: str) -> Any:
+def _extract(value: Any, path: Path) -> Any:
     """Returns the part of a value that leads to a field, in the form of `until`; None if it has no such field."""
-    if path == wanted:
+    if not path:
         return None if isinstance(value, dict | list) else value  # a wait accepts further fields and items
-    if not wanted.startswith(path):
-        return None
-    for key, member in value.items() if isinstance(value, dict) else ():
-        if (part := _extract(member, join_path(path, key), wanted)) is not None:
-            return {key: part}
-    for item in value if isinstance(value, list) else ():
-        key = next((key for key in ("name", "type") if isinstance(item, dict) and key in item), None)
-        if key and (part := _extract(item, f"{path}[{item[key]}]", wanted)) is not None:
-            return [{key: item[key], **part}]
+    label = path[0].label
+    if isinstance(value, dict) and (part := _extract(value.get(label), path[1:])) is not None:
+        return {label: part}
+    if isinstance(value, list):
+        for item in value:
+            key = find_label_key(item)
+            if key and item[key] == label and (part := _extract(item, path[1:])) is not None:
+                return [{key: label, **part}]
     return None

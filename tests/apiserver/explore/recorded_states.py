@@ -13,6 +13,7 @@ from apiserver import AsyncLocalCluster
 from apiserver.client import Object
 from apiserver.explore.comparing.end_state import EndState, StateRecorder
 from apiserver.explore.running.variation import reset_varied
+from apiserver.explore.tolerances import Tolerances
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 Action = Object | str | Callable[[Object], Object]
@@ -30,6 +31,7 @@ LISTS = {
     "set": {**STRINGS, "x-kubernetes-list-type": "set"},
 }
 NUMBERS = {
+    "counts": {"type": "object", "additionalProperties": {"type": "integer"}},
     "port": {"x-kubernetes-int-or-string": True},
     "quota": {"x-kubernetes-int-or-string": True, "pattern": "^[0-9.]+([KMGTPE]i|[numkMGTPE])?$"},
 }
@@ -63,9 +65,9 @@ def player() -> Iterator[Play]:
         await cluster.wait_ready()
         await cluster.set_baseline()
 
-    async def run(actions: tuple[Action, ...]) -> EndState:
+    async def run(actions: tuple[Action, ...], tolerances: Tolerances | None) -> EndState:
         await reset_varied(cluster, next(numbers))
-        async with StateRecorder(cluster) as recorder:
+        async with StateRecorder(cluster, tolerances) as recorder:
             last: Object = {}
             for action in actions:
                 if isinstance(action, str):
@@ -77,7 +79,7 @@ def player() -> Iterator[Play]:
 
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(start())
-        yield lambda *actions: runner.run(run(actions))
+        yield lambda *actions, tolerances=None: runner.run(run(actions, tolerances))
         runner.run(cluster.stop())
 
 

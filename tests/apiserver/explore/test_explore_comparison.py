@@ -63,6 +63,12 @@ def test_an_empty_spec_equals_an_absent_one(play: Play):
     assert differences(ExpectedState([play(site())]), play(manifest("example.com/v1", "Site"))) == []
 
 
+def test_runs_share_the_objects_with_which_they_start(play: Play):
+    name = ObjectName("CustomResourceDefinition", "", "sites.example.com", "apiextensions.k8s.io")
+    first, second = play(), play()
+    assert first.objects[name] is second.objects[name]
+
+
 # ---- objects ----
 
 
@@ -157,7 +163,7 @@ def test_the_state_of_the_copy_of_the_cluster_is_not_compared(play: Play):
         state = play_on_other_copy(*actions)
     expected = ExpectedState([play(*actions), play(*actions)])
     assert expected.compare(state) == EQUAL
-    own = "node/node-0: metadata.annotations[nodes.kvcluster/kubelet-*]: it belongs to this copy of the cluster"
+    own = "node/node-0: metadata.annotations[nodes.kvcluster/kubelet-socket]: the tolerance incidental ignores it"
     assert own in map(str, expected.not_compared())
 
 
@@ -313,6 +319,8 @@ def test_a_lost_restart_is_a_difference(play: Play, reader: Object):
     restarted = play(config_map(a="1"), reader, config_map(a="2"), "pod/p", reader)
     forgotten = play(config_map(a="1"), reader, config_map(a="2"))
     assert differences(ExpectedState([restarted]), forgotten) == [STALE]
+    [stale] = ExpectedState([restarted]).compare(forgotten).differences
+    assert differences(ExpectedState([restarted], Tolerances([stale.mask])), forgotten) == []
     assert differences(ExpectedState([forgotten]), restarted) == []
 
 

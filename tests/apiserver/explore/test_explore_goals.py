@@ -10,7 +10,7 @@ import pytest
 
 from apiserver.client import Object
 from apiserver.explore.kopf import find_failing_handler
-from apiserver.explore.properties.goals import NAMED_BY_SPEC, SampleStates, Start
+from apiserver.explore.properties.goals import SampleStates, Start
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
 from apiserver.explore.tolerances import Tolerances
@@ -30,23 +30,23 @@ def play() -> Iterator[Play]:
 
 def test_a_larger_number_in_a_status_is_a_violation_unless_it_counts_events(play: Play):
     empty = play()
-    judge = SampleStates(SAMPLE, [empty], [play(site(members=2, reconciles=2))], {"sites"}, Tolerances())
+    known = SampleStates(SAMPLE, [empty], [play(site(members=2, reconciles=2))], {"sites"}, Tolerances())
     state = play(site(members=3, activeRuns=1, reconciles=5, restartCount=1))
-    violations = judge.assess(Goal.SAMPLE, state, Start(empty, empty)).violations
+    violations = known.assess(Goal.SAMPLE, state, Start(empty, empty)).violations
     assert [violation.path for violation in violations] == ["status.activeRuns", "status.members"]
 
 
 def test_a_field_about_the_past_must_follow_the_change_on_which_it_depends(play: Play):
     empty = play()
-    judge = SampleStates(SAMPLE, [empty], [play(site(lastImage="web:1", lastAction="Create"))], {"sites"}, Tolerances())
-    target = judge.learn_target([play(site(lastImage="web:2", lastAction="Create"))])
+    known = SampleStates(SAMPLE, [empty], [play(site(lastImage="web:1", lastAction="Create"))], {"sites"}, Tolerances())
+    target = known.learn_target([play(site(lastImage="web:2", lastAction="Create"))])
     state = play(site(lastImage="web:1", lastAction="Update"))
-    violations = judge.assess(Goal.CHANGED, state, Start(empty, empty), target).violations
+    violations = known.assess(Goal.CHANGED, state, Start(empty, empty), target).violations
     assert [violation.path for violation in violations] == ["status.lastImage"]
 
 
-def judge_beside(play: Play, spec: Object, name: str, *, is_controller: bool = True) -> tuple[SampleStates, set[str]]:
-    """Creates the sample after another object that already has its ConfigMap. Returns the violated objects too."""
+def assess_beside(play: Play, spec: Object, name: str, *, is_controller: bool = True) -> tuple[set[str], set[str]]:
+    """Creates the sample after another object that already has its ConfigMap. Returns warnings and violations."""
 
     def build_config(owner: Object) -> Object:
         names = {key: owner["metadata"][key] for key in ("name", "uid")}
@@ -56,16 +56,16 @@ def judge_beside(play: Play, spec: Object, name: str, *, is_controller: bool = T
     empty, sample, earlier = play(), site(spec=spec), site({"name": "other-blog"}, spec)
     references = [play(sample, build_config) for _ in range(2)]
     schema = {"properties": {"spec": {"properties": {"users": {"additionalProperties": {}}}}}}
-    judge = SampleStates(SAMPLE._replace(schema=schema), [empty], references, {"sites", "configmaps"}, Tolerances())
+    known = SampleStates(SAMPLE._replace(schema=schema), [empty], references, {"sites", "configmaps"}, Tolerances())
     start = Start(empty, play(earlier, build_config))
-    violations = judge.assess(Goal.BESIDE, play(earlier, build_config, sample), start).violations
-    return judge, {str(violation.name) for violation in violations}
+    violations, warnings, _ = known.assess(Goal.BESIDE, play(earlier, build_config, sample), start)
+    return {warning.tolerance for warning in warnings}, {str(violation.name) for violation in violations}
 
 
 def test_a_dependent_must_not_have_an_earlier_object_as_its_controller(play: Play):
-    assert judge_beside(play, {"config": "x"}, "web-config")[1] == {"configmap/web-config"}
-    assert judge_beside(play, {"auth": [None]}, "auth-none")[1] == {"configmap/auth-none"}
-    assert judge_beside(play, {"config": "x"}, "web-config", is_controller=False)[1] == set()
+    assert assess_beside(play, {"config": "x"}, "web-config")[1] == {"configmap/web-config"}
+    assert assess_beside(play, {"auth": [None]}, "auth-none")[1] == {"configmap/auth-none"}
+    assert assess_beside(play, {"config": "x"}, "web-config", is_controller=False)[1] == set()
 
 
 @pytest.mark.parametrize(
@@ -78,14 +78,8 @@ def test_a_dependent_must_not_have_an_earlier_object_as_its_controller(play: Pla
         ({"shard": 7}, "shard.7"),
     ],
 )
-def test_a_shared_dependent_whose_name_may_follow_from_the_spec_is_reported_as_not_compared(
-    play: Play, spec: Object, name: str
-):
-    judge, violated = judge_beside(play, spec, name)
-    assert not violated
-    assert [(one.name.name, one.path, one.reason) for one in judge.list_not_compared()[-1:]] == [
-        (name, "", NAMED_BY_SPEC)
-    ]
+def test_a_shared_dependent_whose_name_may_follow_from_the_spec_is_a_warning(play: Play, spec: Object, name: str):
+    assert assess_beside(play, spec, name) == ({"shared-name"}, set())
 
 
 def test_a_new_time_in_a_dependent_is_no_effect_to_recover_from(play: Play):
@@ -97,12 +91,12 @@ def test_a_new_time_in_a_dependent_is_no_effect_to_recover_from(play: Play):
         return build
 
     empty, before = play(), play(site(), build_config(0))
-    judge, start = SampleStates(SAMPLE, [empty], [before], {"sites", "configmaps"}, Tolerances()), Start(empty, before)
-    assert not judge.has_moved_others(play(site(), build_config(1)), start)
+    known, start = SampleStates(SAMPLE, [empty], [before], {"sites", "configmaps"}, Tolerances()), Start(empty, before)
+    assert not known.has_moved_others(play(site(), build_config(1)), start)
     broken = play(site(), build_config(1, "missing:1"))
-    assert judge.has_moved_others(broken, start)
-    noise = {difference.key for difference in judge.assess(Goal.SAMPLE, broken, start).violations}
-    assert not judge.has_moved_others(broken, start, noise)
+    assert known.has_moved_others(broken, start)
+    noise = {difference.key for difference in known.assess(Goal.SAMPLE, broken, start).violations}
+    assert not known.has_moved_others(broken, start, noise)
 
 
 def test_a_handler_that_kopf_will_retry_is_found_in_both_of_its_storages(play: Play):

@@ -121,7 +121,7 @@ def mutate(state: EndState, mutation: Mutation) -> EndState:
 
 
 def is_listed(recording: Recording, mutation: Mutation) -> bool:
-    """Returns whether an entry names this very field or one around it. One about order excuses only another order."""
+    """Returns whether an entry names this very field or one around it. One about order covers only another order."""
     name, keys, operation = mutation
     patterns = [""]
     for key in keys:

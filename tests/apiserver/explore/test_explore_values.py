@@ -46,6 +46,7 @@ def ready(status: str, **fields: Any) -> Object:
     [
         ({"size": 3}, {"size": 2}, "status.size is 2 instead of 3"),
         ({"size": 3}, {"size": "3"}, 'status.size is "3" instead of 3'),
+        ({"size": 1}, {"size": True}, "status.size is true instead of 1"),
         ({"size": 1 << 31}, {"size": 1 << 30}, "status.size is 1073741824 instead of 2147483648"),
         ({"dns": {"a": 1, "b": 2}, "size": 1}, {"size": 1}, "status.dns is missing"),
         ({"dns": {"a": 1}}, {"dns": "a"}, 'status.dns is "a" instead of {"a": 1}'),
@@ -179,7 +180,7 @@ def test_what_is_not_compared_is_listed_with_its_reason():
     references = [state_with(site(id=word, at="2026-01-02T03:04:05Z", tries=1, size=1)) for word in ("ab", "cd")]
     gaps = ExpectedState(references, Tolerances(["status.tries"])).not_compared()
     assert [(str(gap), gap.is_routine) for gap in gaps] == [
-        ("site/blog: metadata.generation: it counts writes or attempts", True),
+        ("site/blog: metadata.generation: the tolerance bookkeeping ignores it", True),
         ("site/blog: spec: it is empty, which equals an absent field", True),
         ("site/blog: status.at: it has a time of the run", True),
         ("site/blog: status.id: the value differs between the references", False),

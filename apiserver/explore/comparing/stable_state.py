@@ -1,0 +1,117 @@
+"""A state by stable names. The objects with the same stable name form a group.
+
+Most objects of a cluster are never written, so each kind is grouped only when it is needed.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import cached_property
+
+from apiserver.client import Object, is_deleting
+from apiserver.explore.comparing.end_state import Change, EndState
+from apiserver.explore.comparing.fields import Branch, build_tree
+from apiserver.explore.comparing.names import GroupKind, NamePatterns, StableNames
+from apiserver.explore.comparing.places import Place
+from apiserver.explore.comparing.tokens import Tokenizer, is_terminating_pod
+from apiserver.explore.differences import POD, ObjectName
+from apiserver.explore.tolerances import INCIDENTAL, RETIRED_OBJECT, TOLERANCES, Exclusion, Tolerances
+
+
+class StableState:
+    """A state by stable names.
+
+    Attributes:
+        state: The state itself.
+        names: Translates the names of its objects.
+        written: The groups in which an object was written during the run, unless they are excluded.
+        history: The creates and deletes in each group.
+        left_out: The groups with a written object that is not compared, each with the cause.
+    """
+
+    def __init__(self, state: EndState, patterns: NamePatterns, tolerances: Tolerances) -> None:
+        self.state = state
+        self.names = StableNames(state, patterns)
+        self.written: set[ObjectName] = set()
+        self.left_out: set[tuple[ObjectName, Exclusion]] = set()
+        self._tolerances = tolerances
+        self._groups: dict[GroupKind, dict[ObjectName, list[Object]]] = {}
+        self._trees: dict[ObjectName, list[Branch]] = {}
+        self._living: dict[ObjectName, int] = {}
+        self.history: dict[ObjectName, list[Change]] = {}
+        for change in state.history:
+            self.history.setdefault(self.names.translate(change.name), []).append(change)
+        for name in state.written:
+            stable = self.names.translate(name)
+            if exclusion := self._find_exclusion(name):
+                self.left_out.add((stable, exclusion))
+                continue
+            self.written.add(stable)
+            if name in state.objects and self._is_retired(name):
+                self.left_out.add((stable, TOLERANCES[RETIRED_OBJECT]))
+
+    def _find_exclusion(self, name: ObjectName) -> Exclusion | None:
+        """A mask may have the name of the object, or its stable name."""
+        return self._tolerances.find_exclusion(name) or self._tolerances.find_exclusion(self.names.translate(name))
+
+    def _is_retired(self, name: ObjectName) -> bool:
+        """Returns whether an existing object counts as absent. An operator that was down may rightly skip a rollout."""
+        obj = self.state.objects[name]
+        if name.group == "apps" and obj["metadata"].get("ownerReferences"):
+            is_scaled_to_zero = name.kind == "ReplicaSet" and obj.get("spec", {}).get("replicas") == 0
+            is_retired = is_scaled_to_zero or name.kind == "ControllerRevision"
+        else:
+            is_retired = is_terminating_pod(name, obj)
+        return is_retired and self._tolerances.apply(RETIRED_OBJECT)
+
+    def _find_groups(self, kind: GroupKind) -> dict[ObjectName, list[Object]]:
+        if kind not in self._groups:
+            groups: dict[ObjectName, list[Object]] = {}
+            living: dict[ObjectName, int] = {}
+            for name in self.state.names_by_kind.get(kind, ()):
+                stable, obj = self.names.translate(name), self.state.objects[name]
+                if not is_deleting(obj):
+                    living[stable] = living.get(stable, 0) + 1
+                if not self._find_exclusion(name) and not self._is_retired(name):
+                    groups.setdefault(stable, []).append(obj)
+            self._living.update(living)
+            self._groups[kind] = groups
+        return self._groups[kind]
+
+    def list_objects(self, name: ObjectName) -> list[Object]:
+        """Returns the objects of a group that exist and are compared."""
+        return self._find_groups(name.group_kind).get(name, [])
+
+    def count_living(self, name: ObjectName) -> int:
+        """Returns how many objects of a group are not being deleted, whether they are compared or not."""
+        self._find_groups(name.group_kind)
+        return self._living.get(name, 0)
+
+    def list_trees(self, root: Place) -> list[Branch]:
+        """Returns the objects of a group as trees."""
+        if root.name not in self._trees:
+            objects = self.list_objects(root.name)
+            self._trees[root.name] = [build_tree(obj, root, self._tokenizer, self._tolerances) for obj in objects]
+        return self._trees[root.name]
+
+    @cached_property
+    def _tokenizer(self) -> Tokenizer:
+        return Tokenizer(self.state, self.names, is_literal=not self._tolerances.is_enabled(INCIDENTAL))
+
+    @cached_property
+    def outdated_inputs(self) -> Counter[tuple[ObjectName, ObjectName, bool]]:
+        """The running containers with an outdated input, by pod, ConfigMap or Secret, and `PodInput.is_refreshed`.
+
+        An input that is current in all of them has the count 0.
+        """
+        counts: Counter[tuple[ObjectName, ObjectName, bool]] = Counter()
+        for name, pods in self._find_groups(POD).items():
+            for pod in pods:
+                if pod.get("status", {}).get("phase") != "Running":
+                    continue
+                for start in self.state.starts.get(pod["metadata"].get("uid"), {}).values():
+                    for used in start.inputs:
+                        if not self._find_exclusion(used.source):
+                            source = self.names.translate(used.source)
+                            counts[name, source, used.is_refreshed] += used.is_outdated(self.state.objects)
+        return counts

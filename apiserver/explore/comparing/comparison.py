@@ -183,7 +183,8 @@ class ExpectedState:
         if all(map(is_, run.list_objects(name), self._references[0].list_objects(name))):
             return  # the reference is an earlier state of this run, and nothing has written the objects since then
         trees = run.list_trees(self._find_root(name, run))
-        for mismatch in self._expect(name, run).find_mismatches(trees, ()):
+        mismatches = self._expect(name, run).find_mismatches(trees, ())
+        for mismatch in sorted(mismatches, key=lambda one: [segment.label for segment in one.path]):
             path = mismatch.path
             if path == DELETION:
                 predicate = " is not being deleted" if mismatch.is_missing else " is still being deleted"

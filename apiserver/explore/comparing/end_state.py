@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import json
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -21,6 +20,8 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlsplit
 from weakref import WeakValueDictionary
+
+import orjson
 
 from apiserver.client import Object, is_deleting
 from apiserver.explore.comparing.pod_inputs import ContainerStart, update_starts
@@ -153,6 +154,7 @@ class StateRecorder:
         self._registry = cluster.registry
         self._state = EndState(own_values=_find_own_values(cluster))
         self._started_s = self._read_clocks()
+        self._by_key: dict[bytes, _Decoded] = {}  # the event of a deletion has only the key
         self._step = 0
         self._revision = 0
         self._has_progressed = asyncio.Event()
@@ -164,12 +166,13 @@ class StateRecorder:
             if decoded is None and (decoded := _decode(kv.value)):
                 _initial_objects[kv.value] = decoded
             if decoded is not None:
-                self._state.initial.append(decoded)
+                self._by_key[kv.key] = decoded
+        self._state.initial = list(self._by_key.values())
         for decoded in sorted(self._state.initial, key=lambda one: one.name.kind == "Pod"):  # pods read the others
             if decoded.name.group_kind not in ACTIVITY_KINDS or not self._tolerances.is_enabled(EVENTS_AND_LEASES):
                 self._put(decoded.name, decoded.obj)
         self._revision = initial.revision
-        self._watcher = await self._store.watch(b"\0", b"\0", start_revision=initial.revision + 1, prev_kv=True)
+        self._watcher = await self._store.watch(b"\0", b"\0", start_revision=initial.revision + 1)
         self._following = asyncio.create_task(self._follow(self._watcher))
         return self
 
@@ -216,8 +219,10 @@ class StateRecorder:
             self._has_progressed.set()
 
     def _record(self, event: Event) -> None:
-        kv = event.prev_kv if event.is_delete else event.kv
-        decoded = None if kv is None else _decode(kv.value)
+        if event.is_delete:
+            decoded = self._by_key.pop(event.kv.key, None)
+        elif decoded := _decode(event.kv.value):
+            self._by_key[event.kv.key] = decoded
         if decoded is None:
             return
         name, obj = decoded.name, decoded.obj
@@ -265,7 +270,7 @@ def _find_own_values(cluster: AsyncLocalCluster) -> dict[str, str]:
 def _decode(value: bytes) -> _Decoded | None:
     """Decodes a stored value. Returns None if it is not an object."""
     with suppress(ValueError, LookupError, TypeError):
-        obj = json.loads(value)
+        obj = orjson.loads(value)
         metadata, group = obj["metadata"], obj["apiVersion"].rpartition("/")[0]
         return _Decoded(ObjectName(obj["kind"], metadata.get("namespace", ""), metadata["name"], group), obj)
     return None

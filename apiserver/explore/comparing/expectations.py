@@ -9,7 +9,7 @@ import json
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from operator import attrgetter
+from itertools import chain
 from typing import NamedTuple
 
 from apiserver.diagnosis.differences import truncate
@@ -43,7 +43,6 @@ NOT_MAINTAINED = "it is outdated in a reference"
 EMPTY = "it is empty, which equals an absent field"
 NOT_ATOMIC = "the order is not compared, since the schema does not call the list atomic"
 SORTED_BY_CHANCE = "the order is not compared, since it may follow from incidental values"
-_BY_LABEL = attrgetter("label", "role")
 _HASH = re.compile(
     r"(?:(?:md5|sha\d+)[:=-]|-)?[0-9a-fA-F]{7,}"  # hexadecimal or decimal
     rf"|[{NAME_ALPHABET}]{{8,}}"  # as Kubernetes encodes the hash of a pod template
@@ -266,7 +265,7 @@ class _Container(Expectation):
             self.reasons.append(Disagreement.KEYS)
         runs = [self._group(branch.entries) for branch in branches]
         self._entries: dict[Segment, ExpectedItems] = {}
-        for segment in set().union(*runs):
+        for segment in dict.fromkeys(chain(*runs)):
             versions = _fill_absent([run.get(segment, []) for run in runs], is_item=first.is_list)
             self._entries[segment] = ExpectedItems(versions, tolerances)
 
@@ -332,29 +331,29 @@ class _Container(Expectation):
 
     def _compare_entries(self, branch: Branch, path: Path) -> Iterator[Mismatch]:
         same = {key for key, usual in self._literal_members.items() if _is_same(branch.raw.get(key), usual)}
-        if same:
-            groups = self._group(branch.build_members([key for key in branch.raw if key not in same]))
-        else:
-            groups = self._group(branch.entries)
-        segments = {segment for segment in self._entries if segment.label not in same}
-
+        groups = self._group(
+            branch.build_members([key for key in branch.raw if key not in same]) if same else branch.entries
+        )
         is_equal = True
-        for segment in sorted(segments.union(groups), key=_BY_LABEL):
-            nodes = groups.get(segment, [])
-            if segment in self._entries:
-                mismatches = self._entries[segment].find_mismatches(nodes, (*path, segment))
-            else:
-                mismatches = self._describe_extra(nodes, (*path, segment))
-            for mismatch in mismatches:
-                is_equal = False
-                yield mismatch
+        for segment, entries in self._entries.items():
+            if segment.label not in same:
+                for mismatch in entries.find_mismatches(groups.get(segment, ()), (*path, segment)):
+                    is_equal = False
+                    yield mismatch
+        for segment, nodes in groups.items():
+            if segment not in self._entries:
+                for mismatch in self._describe_extra(nodes, (*path, segment)):
+                    is_equal = False
+                    yield mismatch
 
         if not is_equal or self._has_order(branch, groups):
             return
-        if branch.place.is_ordered or not self._tolerances.apply(LIST_ORDER):
-            is_shown = not (self.is_secret or _has_secret(branch))
-            detail = f": {_render_order(branch)} instead of {_render_order(self._first)}" if is_shown else ""
-            yield Mismatch(path, f"has another order{detail}", is_of_order=True)
+        if not branch.place.is_ordered and self._tolerances.apply(LIST_ORDER):
+            return
+        predicate = "has another order"
+        if not self.is_secret and not _has_secret(branch):
+            predicate += f": {_render_order(branch)} instead of {_render_order(self._first)}"
+        yield Mismatch(path, predicate, is_of_order=True)
 
     def _has_order(self, branch: Branch, groups: dict[Segment, list[Node]]) -> bool:
         """Returns whether a list that has the right items has them in the order of the references."""

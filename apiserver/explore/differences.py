@@ -105,7 +105,9 @@ class Difference(NamedTuple):
         path = ""
         for segment in self.field:
             part = format_path((segment,))
-            if part == segment.label:
+            if segment.label not in self.path:  # the name of a field equals the value of a Secret
+                path += "*"
+            elif part == segment.label:
                 path += "." + re.sub(r"<[^>]*>|[^\w-]", "*", part)
             else:
                 path += "[" + re.sub(r"<[^>]*>|[\]\s]", "*", segment.label) + "]"

@@ -5,13 +5,11 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from apiserver.client import Object
+from apiserver.explore.differences import ObjectName
 from apiserver.explore.paths import Path, Role, fields, is_within
-
-if TYPE_CHECKING:
-    from apiserver.explore.comparing.end_state import EndState
 
 STATUS_KEY = "kopf"
 """The field of a status in which kopf keeps its records."""
@@ -27,6 +25,13 @@ _MARKER = "kopf-managed"
 _TOUCH = "touch-dummy"
 _LAST_HANDLED = "last-handled-configuration"
 _STATUS = fields("status", STATUS_KEY)
+
+
+class _State(Protocol):
+    """A part of `EndState`, whose module imports this one."""
+
+    objects: dict[ObjectName, Object]
+    written: set[ObjectName]
 
 
 def is_own_annotation(key: str, annotations: Object) -> bool:
@@ -68,7 +73,7 @@ def is_own_finalizer(name: str) -> bool:
     return name in ("kopf.zalando.org/KopfFinalizerMarker", "KopfFinalizerMarker")
 
 
-def find_failing_handler(state: EndState) -> str:
+def find_failing_handler(state: _State) -> str:
     """Returns a sentence about a handler that kopf is going to retry; "" if there is none.
 
     The backoff of a minute looks like idleness.

@@ -79,7 +79,7 @@ EXPLORE = {
     "The operator": "deployment env patience clock-rate",
     "Properties": "properties all-fields",
     "Faults": "steps faults only skip list all-writes shard",
-    "Results": "output accepted mask strict artifacts rbac",
+    "Results": "output accepted mask disable-tolerance strict artifacts rbac",
     "The cluster": "nodes controllers kubernetes-version",
 }
 

@@ -2,11 +2,13 @@
 
 results           the data types: points, faults, runs, alarms and the result
 hook              what `LocalCluster.explore` calls
-explorer          drives an exploration: the references, the plan, the runs with a fault, and the conclusion
-properties/       checks properties with scenarios that are derived from samples
+explorer          drives an exploration: the references, the plan, and the runs with faults and checks
+properties/       derives the checks of properties, and a scenario for the faults, from samples
 planning/         the points, their faults, and the selection among them
-running/          the runs: the scenario, the fault and the verdict
+running/          the engine for faults and checks: experiments, their runs and their verdicts
 comparing/        the comparison of a run's state with those of the references
+tolerances        the table of all that is ignored, or is only a warning
+kopf              all that is specific to kopf
 reporting/        alarms, warnings, the report and the artifacts
 cluster_copy      a copy of the cluster, which reports the calls of the scenario
 steps             reads the YAML scenario of `apiserver explore`

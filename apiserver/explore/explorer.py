@@ -1,191 +1,327 @@
-"""Drives an exploration: the checks of properties, the references, the plan, the runs with a fault, and the conclusion."""
+"""Drives an exploration: the references, the plan, and the runs with faults and checks. `Explorer.run` is the procedure."""
 
 from __future__ import annotations
 
-import os
-from collections.abc import Callable, Mapping, Sequence
-from math import inf
-from typing import Any
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
 
-from apiserver.client import Object
-from apiserver.explore.cluster_copy import ClusterCopy
-from apiserver.explore.comparing.masks import Masks
+from apiserver.client import Manifests, Object
 from apiserver.explore.planning.selection import Plan, Selection, order_for_execution
-from apiserver.explore.properties.checker import Checker
-from apiserver.explore.properties.samples import Sample
-from apiserver.explore.reporting.accepted import read_accepted
-from apiserver.explore.reporting.artifacts import Artifacts
-from apiserver.explore.reporting.conclusion import conclude, conclude_plan
+from apiserver.explore.properties.accepted_changes import AcceptedChanges
+from apiserver.explore.properties.check_cases import CheckCase, ConvergenceCase, SampleChecks
+from apiserver.explore.properties.first_reference import FirstReference, build_creation
+from apiserver.explore.properties.life_cycle import LifeCycle, Part
+from apiserver.explore.properties.samples import MissingCrdError, Sample, identify, read_samples
+from apiserver.explore.properties.scripts import Script, block, name_convergence
 from apiserver.explore.reporting.layout import pluralize
-from apiserver.explore.reporting.progress import Progress, show_progress
-from apiserver.explore.reporting.slow_timers import suggest_faster_clock
-from apiserver.explore.results import Exploration, ExplorationError, LeftOut, Omission, PlannedFault, Run
-from apiserver.explore.running.baseline import REFERENCES, Baseline, Reference
+from apiserver.explore.results import (
+    PROPERTIES,
+    Alarm,
+    Check,
+    Exploration,
+    ExplorationError,
+    FieldCoverage,
+    LeftOut,
+    Omission,
+    PlannedFault,
+    Run,
+)
+from apiserver.explore.running.cases import Case
+from apiserver.explore.running.experiment import Ending, Experiment, Profile, Recording
+from apiserver.explore.running.fault_cases import ExpectedScenario, FaultCase, StepMeanings
 from apiserver.explore.running.pool import ClusterPool
-from apiserver.explore.running.runs import ReferenceRun, Subject
-from apiserver.explore.running.schedule import Schedule
+from apiserver.explore.running.references import (
+    ReferenceFailedError,
+    describe_pending_pods,
+    merge_profiles,
+    record_reference,
+    record_references,
+)
+from apiserver.explore.running.scheduler import Budget, Scheduler
+from apiserver.explore.running.verdicts import describe_recording, summarize
 from apiserver.explore.steps import build_scenario
-from apiserver.testing.operator.pod.operator_pod import describe_limitations
-from apiserver.testing.operator.supervisor import build_command
-from kvcluster.support.timing.unpatched import monotonic
+from apiserver.explore.tolerances import PENDING_POD, SAMPLE_NOT_CHECKED
+
+ALL_FIELDS_HINT = "all_fields=True (--all-fields) changes them too, and a pattern for `only` selects some."
 
 
-def explore(
-    create_copy: Callable[[], ClusterCopy],
-    selection: Selection,
-    *,
-    scenario: Callable[[Any], object] | None,
-    samples: Sequence[Sample],
-    all_fields: bool,
-    operator: Sequence[str | os.PathLike[str]],
-    env: Mapping[str, str] | None,
-    deployment: Object | None,
-    notes: Sequence[str],
-    masks: Sequence[str],
-    jobs: int | None,
-    patience_s: float,
-    budget_s: float | None,
-    clock_rate: float,
-    list_only: bool,
-    accepted: str | os.PathLike[str] | None,
-    strict: bool,
-    artifacts: str | os.PathLike[str] | None,
-    check: bool,
-) -> Exploration:
-    """Runs an exploration on clusters from `create_copy`. `LocalCluster.explore` documents the arguments and errors."""
-    __tracebackhide__ = True  # pytest shows the report without this source
-    began_s = monotonic()
-    command, checked_masks, entries = (
-        build_command(operator, env or {}, clock_rate)._replace(deployment=deployment),
-        Masks(masks),
-        read_accepted(accepted),
-    )
-    _check_limits(jobs, patience_s, budget_s)
-    subject = Subject(command, patience_s, Artifacts(artifacts))
-    # All arguments are checked by now: the references take seconds, and a typo should not cost them.
-    pool = ClusterPool(create_copy, jobs)
-    deadline_s = inf if budget_s is None or selection.is_replay else began_s + budget_s
-    checker = Checker(pool, subject, samples, checked_masks, selection, all_fields=all_fields, deadline_s=deadline_s)
-    faults = _Faults(pool, checked_masks, selection, has_budget=budget_s is not None)
-    exploration, obstacle = Exploration([], [], 0.0, notes, clock_rate=clock_rate), ""
-    try:
-        with show_progress() as progress, pool:
-            if samples and (selection.has_checks or scenario is None):
-                checker.plan(will_run=selection.has_checks and not list_only)
-            if checker.planned and not list_only:
-                checker.run(progress)
-            if selection.has_faults:  # even after the budget, so that the report names each fault that was left out
-                try:
-                    subject = subject._replace(
-                        scenario=scenario or build_scenario(checker.write_scenario()), is_derived=scenario is None
-                    )
-                    faults.prepare(subject, checker.pause_s)
-                except ExplorationError as error:
-                    if list_only or not checker.planned:
-                        raise
-                    obstacle = f"no fault could be tried: {error}"  # the results of the checks must not get lost
-            if list_only:
-                listed = exploration._replace(
-                    references=faults.references,
-                    planned=[*checker.planned, *faults.order],
-                    left_out=[*checker.left_out, *faults.plan.left_out],
-                    notes=[*notes, *checker.list_gaps(), *faults.notes],
-                    duration_s=monotonic() - began_s,
-                )
-                return conclude_plan(listed, check=check)
-            faults.run(subject, deadline_s, progress)
-    except KeyboardInterrupt:
-        exploration = exploration._replace(interrupted=True)
-    exploration = checker.add_results(faults.add_results(exploration))._replace(duration_s=monotonic() - began_s)
-    hints = [
-        describe_limitations(deployment, command.arguments[0]),
-        *pool.list_notes(),
-        *checked_masks.list_notes(),
-        None if command.clock else suggest_faster_clock(exploration.runs, exploration.duration_s, command.arguments),
-    ]
-    exploration = exploration._replace(notes=[*exploration.notes, *filter(None, hints)])
-    return conclude(
-        exploration,
-        accepted=entries,
-        strict=strict,
-        check=check,
-        only=selection.exact_ids,
-        obstacle=obstacle,
-        artifacts=subject.artifacts,
-    )
+class Inputs(NamedTuple):
+    """What to explore. `crds` and `namespaces` are those of the cluster; `LocalCluster.explore` documents the others."""
+
+    scenario: Callable[[Any], object] | None
+    samples: Manifests | None
+    crds: Sequence[Object]
+    namespaces: Sequence[str]
+    all_fields: bool
+    list_only: bool
 
 
-def _check_limits(jobs: int | None, patience_s: float, budget_s: float | None) -> None:
-    if jobs is not None and (not isinstance(jobs, int) or jobs < 1):
-        raise ValueError(f"jobs {jobs!r}: it must be a whole number, at least 1")
-    durations = {"patience_s": patience_s} | ({} if budget_s is None else {"budget_s": budget_s})
-    for name, seconds in durations.items():
-        if not isinstance(seconds, int | float) or not 0 < seconds < inf:
-            raise ValueError(f"{name} {seconds!r}: it must be a number of seconds above 0")
-
-
-def _run_references(pool: ClusterPool, subject: Subject, pause_s: float) -> list[Reference]:
-    """Gives each reference a copy of its own, so that even what is derived from a cluster's address or CA varies."""
-    references: list[Reference] = []
-    running = 0
-    while len(references) < REFERENCES:
-        while len(references) + running < REFERENCES and pool.has_room:
-            pool.start(ReferenceRun(subject, None, pause_s), on_new_copy=True)
-            running += 1
-        for _, reference in pool.collect():
-            running -= 1
-            references += filter(None, [reference])
-    return references
-
-
-class _Faults:
-    """The second half of an exploration: the runs with a fault.
+class Explorer:
+    """One exploration.
 
     Attributes:
-        references: The runs without a fault.
-        plan: The faults to inject, and those that are left out.
-        order: The former, in the order in which they start.
-        notes: Remarks about the plan and the references.
+        scheduler: It has the results so far.
+        planned: The faults and checks in the order in which they start.
+        is_running_cases: Whether the references have finished, and those faults and checks have begun.
+        obstacle: Why no fault can be tried, although checks can; "" if there is no such reason.
     """
 
-    def __init__(self, pool: ClusterPool, masks: Masks, selection: Selection, *, has_budget: bool) -> None:
-        self.references: list[Run] = []
-        self.plan = Plan([], [], [])
-        self.order: list[PlannedFault] = []
-        self.notes: list[str] = []
+    def __init__(self, pool: ClusterPool, inputs: Inputs, selection: Selection, budget: Budget) -> None:
+        self.scheduler = Scheduler(pool)
+        self.planned: list[PlannedFault | Check] = []
+        self.is_running_cases = False
+        self.obstacle = ""
         self._pool = pool
-        self._masks = masks
+        self._tolerances = pool.settings.tolerances
+        self._inputs = inputs
         self._selection = selection
-        self._has_budget = has_budget
-        self._schedule: Schedule | None = None
+        self._budget = budget
+        self._samples: list[FirstReference] = []
+        self._checks: list[SampleChecks] = []
+        self._references: list[Recording] = []
+        self._expected: ExpectedScenario | None = None
+        self._plan = Plan([], [], [])
+        self._left_out_checks: list[LeftOut] = []
+        self._warnings: list[Alarm] = []
+        self._notes: list[str] = []
 
-    def prepare(self, subject: Subject, pause_s: float) -> None:
-        """Runs the references, and plans the faults. Raises ExplorationError if there can be none."""
-        # libfaketime can break a timer, and what the operator then omits must not become the expected state.
-        references = _run_references(self._pool, subject.at_normal_speed(), pause_s)
-        self._baseline = Baseline(references, self._masks)
-        self.plan = self._selection.choose([reference.trace for reference in references])
-        self.references = [reference.run for reference in references]
-        self.notes = [*self.plan.notes, *self._baseline.list_notes()]
-        self.order = order_for_execution(self.plan.faults, has_budget=self._has_budget)
+    async def run(self, say: Callable[[str], None]) -> None:
+        """Executes all runs. The references run whatever the budget is, so that the report can name what was left out.
 
-    def run(self, subject: Subject, deadline_s: float, progress: Progress) -> None:
-        """Injects the planned faults. None begins after `time.monotonic` has reached the deadline."""
-        if self.order:
-            count = pluralize(len(self.order), "fault")
-            progress.say(f"{REFERENCES} runs without a fault have finished; the plan has {count}")
-            self._schedule = Schedule(self._pool, subject, self._baseline)
-            self._schedule.run(self.order, deadline_s, progress)
+        Raises:
+            ExplorationError: Nothing can be tested.
+        """
+        inputs, selection = self._inputs, self._selection
+        if inputs.samples and (selection.has_checks or inputs.scenario is None):
+            await self._record_first_references()
 
-    def add_results(self, exploration: Exploration) -> Exploration:
-        """Adds all that is known, even if the schedule was stopped."""
-        plan, schedule = self.plan, self._schedule
-        results = {} if schedule is None else schedule.sum_up()
-        reason: Omission = "interrupted" if exploration.interrupted else "over budget"
+        # If the scenario fails without a fault, the checks may still show why.
+        references: list[Recording] = []
+        if selection.has_faults:
+            try:
+                references = await self._record_scenario()
+            except ExplorationError as error:
+                self._give_up_faults(error, can_go_on=selection.has_checks)
+
+        check_cases: list[Case] = []
+        checks: list[Check] = []
+        if selection.has_checks:
+            checks, check_cases = await self._plan_checks(references if inputs.scenario is None else [])
+        if self.obstacle and not checks:
+            raise ExplorationError(self.obstacle)
+
+        fault_cases: list[Case] = []
+        if self._expected is not None:
+            try:
+                self._plan = selection.choose([reference.trace for reference in references])
+            except ExplorationError as error:
+                self._give_up_faults(error, can_go_on=bool(checks))
+            faults = order_for_execution(self._plan.faults, has_budget=self._budget.is_limited)
+            fault_cases = [FaultCase(self._expected, fault) for fault in faults]
+
+        self.planned = [*(case.planned for case in fault_cases), *checks]
+        if not inputs.list_only:
+            size = f"{pluralize(len(fault_cases), 'fault')} and {pluralize(len(checks), 'check')}"
+            say(f"the runs without a fault have finished; the plan has {size}")
+            self.is_running_cases = True
+            await self.scheduler.run([*fault_cases, *check_cases], self._budget)
+
+    def _give_up_faults(self, error: ExplorationError, *, can_go_on: bool) -> None:
+        if self._inputs.list_only or not can_go_on:
+            raise error
+        self.obstacle = f"no fault could be tried: {error}"
+
+    def _warn(self, tolerance: str, symptom: str) -> None:
+        warning = Alarm("not checked", [symptom], tolerance=tolerance)
+        if warning not in self._warnings:
+            self._warnings.append(warning)
+
+    # ---- the samples ----
+
+    async def _read_samples(self) -> list[Sample]:
+        """Reads the samples. If a CRD is missing, the operator gets one run in which to install it."""
+        inputs = self._inputs
+        assert inputs.samples is not None
+        try:
+            return read_samples(inputs.samples, inputs.crds, inputs.namespaces)
+        except MissingCrdError as error:
+            missing = error
+        experiment = Experiment("reference", build_scenario([]), is_reference=True, is_derived=True)
+        try:
+            objects = (await record_reference(self._pool, experiment)).last.state.objects
+        except ExplorationError as error:
+            raise ExplorationError(f"{missing}\n\nThe operator has not installed the CRD either: {error}") from None
+        crds = [obj for name, obj in objects.items() if name.kind == "CustomResourceDefinition"]
+        return read_samples(inputs.samples, crds, inputs.namespaces)
+
+    async def _record_first_references(self) -> None:
+        selection = self._selection
+        samples = await self._read_samples()
+        names = {identify(obj).name for sample in samples for obj in (sample.obj, *sample.companions)}
+        firsts, runs = [], []
+        for sample in samples:
+            changes = AcceptedChanges(
+                sample, names, selection.includes, all_fields=self._inputs.all_fields, deadline_s=self._budget.deadline_s
+            )
+            first = FirstReference(sample, changes)
+            firsts.append(first)
+            runs.append(first.record(self._pool, reports_convergence=selection.will_execute(name_convergence(sample))))
+        await asyncio.gather(*runs)
+        self._samples = firsts
+
+        if not any(first.can_check_convergence for first in firsts):
+            if firsts[0].recording.ending is Ending.STEP_REJECTED:
+                raise ExplorationError(firsts[0].obstacle)
+            raise ExplorationError(describe_recording(firsts[0].obstacle, firsts[0].recording))
+        for first in firsts:
+            self._references.append(first.recording)
+            if first.obstacle:
+                self._warn(SAMPLE_NOT_CHECKED, f"{first.sample.label}: {first.obstacle}")
+                continue
+            for diagnosis in describe_pending_pods(first.recording):
+                self._warn(PENDING_POD, diagnosis)
+            if first.problem:
+                self._notes.append(f"The operator reports a problem when {first.sample.label} is created: {first.problem}")
+
+    @property
+    def _usable_samples(self) -> list[FirstReference]:
+        return [first for first in self._samples if not first.obstacle]
+
+    @property
+    def _known_profile(self) -> Profile:
+        """What the other references must know from the first ones, which have waited for longer."""
+        if not self._usable_samples:
+            return Profile()
+        profile = merge_profiles([first.recording for first in self._usable_samples])
+        return Profile(pause_s=profile.pause_s, stack_traces=profile.stack_traces)
+
+    # ---- the scenario for the faults ----
+
+    async def _record_scenario(self) -> list[Recording]:
+        if self._inputs.scenario is None:
+            references, meanings = await self._record_life_cycle()
+        else:
+            experiment = Experiment("reference", self._inputs.scenario, profile=self._known_profile, is_reference=True)
+            references, meanings = await record_references(self._pool, experiment), StepMeanings()
+            for diagnosis in describe_pending_pods(references[0]):
+                self._warn(PENDING_POD, diagnosis)
+        self._references += references
+        self._expected = ExpectedScenario(references, meanings, self._tolerances)
+        self._notes += self._expected.list_notes()
+        return references
+
+    async def _record_life_cycle(self) -> tuple[list[Recording], StepMeanings]:
+        """Runs the references of the derived scenario, without the changes on which the operator fails by itself."""
+        if not self._usable_samples:
+            raise ExplorationError(describe_recording(self._samples[0].obstacle, self._samples[0].recording))
+        omitted: set[Part] = set()
+        while True:
+            life_cycle = LifeCycle(self._usable_samples, self._budget.duration_s, omitted)
+            experiment = Experiment(
+                "reference",
+                build_scenario(life_cycle.steps),
+                life_cycle.expectations,
+                profile=self._known_profile,
+                is_reference=True,
+                is_derived=True,
+            )
+            try:
+                references = await record_references(self._pool, experiment)
+                break
+            except ReferenceFailedError as error:
+                part, failure = life_cycle.find_failed_part(error.recording), error.recording
+                if part is None:
+                    raise
+            omitted.add(part)
+            omission = f"the scenario for the faults omits {part.description}, which fails without a fault"
+            if failure.ending is Ending.STEP_REJECTED:  # for example, a number may only grow
+                self._notes.append(f"{omission[0].upper()}{omission[1:]}: {failure.error}")
+            else:
+                self._warn(SAMPLE_NOT_CHECKED, f"{omission}: {failure.error}")
+        if fields := life_cycle.fields_over_budget:
+            self._notes.append(f"Because of the budget, no fault was injected into a change of {', '.join(fields)}.")
+        return references, life_cycle.meanings
+
+    # ---- the checks ----
+
+    async def _plan_checks(self, life_cycle: Sequence[Recording]) -> tuple[list[Check], list[Case]]:
+        """Returns the selected checks, and a case for each one that needs a run."""
+        usable = self._usable_samples
+        # The scenario for the faults begins with the creation of the first sample, so they share their references.
+        self._checks = await asyncio.gather(
+            *(self._build_checks(first, life_cycle if first is usable[0] else []) for first in usable)
+        )
+        scripts: list[Script] = []
+        cases: dict[Check, Case] = {}
+        for first in self._samples:
+            if first.can_check_convergence:
+                cases[name_convergence(first.sample)] = ConvergenceCase(first, self._tolerances)
+            if first.obstacle:
+                for kind in PROPERTIES:
+                    if kind == "convergence" and first.can_check_convergence:
+                        scripts.append(Script(name_convergence(first.sample)))
+                    else:
+                        scripts.append(block(first.sample, kind, first.obstacle))
+                continue
+            checks = self._checks[usable.index(first)]
+            scripts += checks.scripts
+            cases |= {script.check: CheckCase(checks, script, self._pool) for script in checks.scripts if script.stages}
+
+        try:
+            chosen, self._left_out_checks = self._selection.choose_checks([script.check for script in scripts])
+        except ExplorationError as error:  # the id may be that of a sample without checks
+            raise ExplorationError("\n".join([str(error), *self._list_warnings()])) from None
+        for script in scripts:
+            if script.obstacle and script.check in chosen:
+                self.scheduler.results[script.check] = Run(None, "not checked", remark=script.obstacle, check=script.check)
+        return chosen, [cases[check] for check in chosen if check in cases]
+
+    async def _build_checks(self, first: FirstReference, references: Sequence[Recording]) -> SampleChecks:
+        if not references:
+            experiment = build_creation(first.sample)._replace(profile=self._known_profile)
+            references = await record_references(self._pool, experiment)
+            self._references += references
+        return SampleChecks(first, references, self._tolerances)
+
+    # ---- the result ----
+
+    def _list_warnings(self) -> list[str]:
+        return [warning.symptoms[0] for warning in self._warnings]
+
+    def build_result(self, *, is_interrupted: bool) -> Exploration:
+        """Returns all that is known, without the alarms. Call it after `run` has ended or has been cancelled."""
+        exploration = Exploration(
+            references=[summarize(reference) for reference in self._references],
+            runs=[],
+            duration_s=0.0,
+            notes=[*self._plan.notes, *self._notes],
+            left_out=[*self._plan.left_out, *self._left_out_checks],
+            interrupted=is_interrupted,
+        )
+        if self._inputs.list_only and not is_interrupted:
+            return exploration._replace(planned=self.planned, notes=[*self._list_warnings(), *exploration.notes])
+
+        results = self.scheduler.collect_results()
+        in_order = [*self._plan.faults, *(planned for planned in self.planned if isinstance(planned, Check))]
+        reason: Omission = "interrupted" if is_interrupted else "over budget"
+        not_compared = self._expected.list_not_compared() if self._expected and self._plan.faults else []
+        coverage: list[FieldCoverage] = []
+        notes = list(exploration.notes)
+        for checks in self._checks:
+            kinds = {script.check.kind for script in checks.scripts if script.check in results}
+            if kinds:
+                not_compared += checks.states.list_not_compared()
+            if "path-independence" in kinds:
+                coverage += checks.list_coverage(results)
+                if not checks.first.changes.is_complete:
+                    hint = "The budget or `only` has left them out." if self._inputs.all_fields else ALL_FIELDS_HINT
+                    notes.append(f"The schema of {checks.sample.label} has further fields. {hint}")
         return exploration._replace(
-            references=self.references,
-            runs=[results[fault] for fault in plan.faults if fault in results],
-            left_out=[*plan.left_out, *(LeftOut(fault, reason) for fault in plan.faults if fault not in results)],
-            not_compared=() if schedule is None else schedule.baseline.list_not_compared(),
-            notes=[*exploration.notes, *self.notes],
+            runs=[results[planned] for planned in in_order if planned in results],
+            left_out=[*exploration.left_out, *(LeftOut(each, reason) for each in in_order if each not in results)],
+            not_compared=list(dict.fromkeys(not_compared)),
+            coverage=coverage,
+            warnings=self._warnings,
+            notes=notes,
         )

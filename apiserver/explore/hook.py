@@ -1,39 +1,73 @@
-"""What `LocalCluster.explore` calls: checks the arguments, and reads the cluster that the runs copy."""
+"""What `LocalCluster.explore` calls: checks the arguments, runs the explorer in a thread, and concludes its result."""
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Collection, Sequence
+import os
+from collections.abc import Callable, Collection, Mapping, Sequence
+from concurrent.futures import wait
+from contextlib import closing
 from functools import partial
-from typing import Any
+from math import inf
 
 from apiserver.client import Manifests
 from apiserver.explore.cluster_copy import ClusterCopy
-from apiserver.explore.explorer import explore
+from apiserver.explore.explorer import Explorer, Inputs
 from apiserver.explore.planning.selection import Selection
-from apiserver.explore.properties.samples import read_samples
+from apiserver.explore.reporting.accepted import read_accepted
+from apiserver.explore.reporting.artifacts import Artifacts
+from apiserver.explore.reporting.conclusion import conclude, conclude_plan
+from apiserver.explore.reporting.progress import show_progress
+from apiserver.explore.reporting.slow_timers import suggest_faster_clock
 from apiserver.explore.results import Exploration, FaultKind, Property
+from apiserver.explore.running.pool import ClusterPool
+from apiserver.explore.running.runner import Settings
+from apiserver.explore.running.scheduler import Budget
+from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.operator.deployment import choose_deployment
+from apiserver.testing.operator.pod.operator_pod import describe_limitations
+from apiserver.testing.operator.supervisor import build_command
 from apiserver.testing.sync import LocalCluster
+from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.timing.unpatched import monotonic
+
+PROGRESS_INTERVAL_S = 0.25
+"""How often the progress is updated. The progress bar is drawn at the same rate."""
 
 
 def explore_cluster(
     kube: LocalCluster,
     scenario: Callable[[LocalCluster], object] | None,
     *,
+    operator: Sequence[str | os.PathLike[str]],
     samples: Manifests | None,
     properties: Collection[Property] | None,
+    all_fields: bool,
+    env: Mapping[str, str] | None,
     deployment: str | None,
     faults: Collection[FaultKind] | None,
+    masks: Sequence[str],
+    disabled_tolerances: Sequence[str],
     only: str | Sequence[str],
     skip: str | Sequence[str],
     all_writes: bool,
     shard: tuple[int, int] | None,
-    **options: Any,
+    budget_s: float | None,
+    list_only: bool,
+    jobs: int | None,
+    patience_s: float,
+    clock_rate: float,
+    accepted: str | os.PathLike[str] | None,
+    strict: bool,
+    artifacts: str | os.PathLike[str] | None,
+    check: bool,
 ) -> Exploration:
     """Runs an exploration on copies of `kube`. `LocalCluster.explore` documents the arguments and errors."""
     __tracebackhide__ = True  # pytest shows the report without this source
+    began_s = monotonic()
+
+    # Check all arguments first: the references take seconds, and a typo should not cost them.
     if scenario is None and not samples:
         raise TypeError("explore needs samples, a scenario, or both")
     if scenario is not None and (not callable(scenario) or inspect.iscoroutinefunction(scenario)):
@@ -46,16 +80,75 @@ def explore_cluster(
         faults=faults, properties=properties, has_samples=bool(samples), only=only, skip=skip, shard=shard,
         all_writes=all_writes,
     )  # fmt: skip
-    loaded = []
-    if samples:
-        namespaces = [namespace["metadata"]["name"] for namespace in kube.list("namespaces")]
-        loaded = read_samples(samples, kube.list("customresourcedefinitions"), namespaces)
+    _check_limits(jobs, patience_s, budget_s)
+    command = build_command(operator, env or {}, clock_rate)
+    tolerances = Tolerances(masks, disabled_tolerances)
+    entries = read_accepted(accepted)
+
+    # Read the cluster that the runs copy.
+    crds = kube.list("customresourcedefinitions") if samples else []
+    namespaces = [namespace["metadata"]["name"] for namespace in kube.list("namespaces")]
     snapshot = kube.snapshot()
     chosen = thread_of(kube).run(choose_deployment, backend.client(user_agent="test/kvcluster"), deployment)
-    notes = list(backend.notes)
-    if chosen.note:
-        notes.insert(0, chosen.note)
     create_copy = partial(ClusterCopy, kube, snapshot, enforces_rbac=chosen.deployment is not None)
-    return explore(
-        create_copy, selection, deployment=chosen.deployment, notes=notes, scenario=scenario, samples=loaded, **options
+
+    # A replay has no deadline, but the same scenario as the exploration that has printed it.
+    duration_s = inf if budget_s is None else budget_s
+    budget = Budget(duration_s, deadline_s=inf if selection.is_replay else began_s + duration_s)
+    settings = Settings(command._replace(deployment=chosen.deployment), patience_s, tolerances, Artifacts(artifacts))
+    pool = ClusterPool(create_copy, settings, jobs)
+    explorer = Explorer(pool, Inputs(scenario, samples, crds, namespaces, all_fields, list_only), selection, budget)
+    is_interrupted = False
+    try:
+        with closing(pool):
+            _run_with_progress(explorer)
+    except KeyboardInterrupt:
+        is_interrupted = True
+
+    exploration = explorer.build_result(is_interrupted=is_interrupted)
+    exploration = exploration._replace(duration_s=monotonic() - began_s, clock_rate=clock_rate)
+    notes: list[str | None] = [chosen.note, *backend.notes, *exploration.notes]
+    if list_only and not is_interrupted:
+        return conclude_plan(exploration._replace(notes=list(filter(None, notes))), check=check)
+    notes += [describe_limitations(chosen.deployment, command.arguments[0]), *pool.list_notes(), *tolerances.list_notes()]
+    if command.clock is None:
+        notes.append(suggest_faster_clock(exploration.runs, exploration.duration_s, command.arguments))
+    return conclude(
+        exploration._replace(notes=list(filter(None, notes))),
+        tolerances=tolerances,
+        accepted=entries,
+        strict=strict,
+        check=check,
+        only=selection.exact_ids,
+        obstacle=explorer.obstacle,
+        artifacts=settings.artifacts,
     )
+
+
+def _check_limits(jobs: int | None, patience_s: float, budget_s: float | None) -> None:
+    if jobs is not None and (not isinstance(jobs, int) or jobs < 1):
+        raise ValueError(f"jobs {jobs!r}: it must be a whole number, at least 1")
+    durations = {"patience_s": patience_s}
+    if budget_s is not None:
+        durations["budget_s"] = budget_s
+    for name, seconds in durations.items():
+        if not isinstance(seconds, int | float) or not 0 < seconds < inf:
+            raise ValueError(f"{name} {seconds!r}: it must be a number of seconds above 0")
+
+
+def _run_with_progress(explorer: Explorer) -> None:
+    """Runs the explorer in an event loop of its own. The calling thread may have one too, and it gets Ctrl-C."""
+    __tracebackhide__ = True
+    thread = LoopThread("explore")
+    with show_progress() as progress:
+        try:
+            running = thread.submit(explorer.run, progress.say)
+            is_done = False
+            while not is_done:
+                is_done = bool(wait([running], PROGRESS_INTERVAL_S).done)
+                if explorer.is_running_cases:
+                    scheduler = explorer.scheduler
+                    progress(scheduler.results.copy().values(), len(explorer.planned), scheduler.waiting)
+            running.result()
+        finally:
+            thread.stop()  # it cancels all runs, which kills their operators

@@ -18,31 +18,16 @@ PROPERTIES: tuple[Property, ...] = get_args(Property)
 
 Verdict = Literal[
     "passed",
-    "recovered late",
-    "not reached",
     "not checked",
-    "unconfirmed",
-    "also without a fault",
-    "transient object",
-    "edit not reverted",
+    "warning",
     "wrong state",
-    "extra creates or deletes",
     "never idle",
+    "operator exited",
     "scenario failed",
     "permission denied",
-    "operator exited",
 ]
-FAILURES: tuple[Verdict, ...] = (
-    "wrong state",
-    "extra creates or deletes",
-    "never idle",
-    "scenario failed",
-    "permission denied",
-    "operator exited",
-)
-"""The verdicts that raise an alarm."""
-WARNINGS: tuple[Verdict, ...] = ("unconfirmed", "also without a fault", "transient object", "edit not reverted")
-"""The verdicts that raise an alarm only in a strict exploration."""
+FAILURES: tuple[Verdict, ...] = ("wrong state", "never idle", "operator exited", "scenario failed", "permission denied")
+"""The verdicts that raise an alarm. A "warning" is a failure that a tolerance covers (tolerances.py)."""
 
 Omission = Literal["interrupted", "over budget", "other shard", "skipped", "not selected", "equal write"]
 """Why a fault or a check got no run."""
@@ -111,10 +96,12 @@ class Step(NamedTuple):
     Attributes:
         number: The position among these calls; 1 is the first.
         title: The call in a few words, such as "delete site/blog".
+        method: The method of the cluster that it calls, such as "delete".
     """
 
     number: int
     title: str
+    method: str = ""
 
     def __str__(self) -> str:
         """Describes the step, such as "step 2: delete site/blog"."""
@@ -197,7 +184,7 @@ class Run(NamedTuple):
         differences: The differences from the references.
         requests: All requests of the operator, oldest first. `faults` is set in those that the fault affected.
         log: The last lines of the operator's output.
-        duration_s: The duration, in seconds of real time.
+        duration_s: The duration, in seconds of real time. Faults or checks that pass may have shared one run.
         step: The step after which the run failed; None if it reached the end of the scenario.
         hit: The request that the fault hit, if it has one.
         remark: How the verdict came about, such as "a second run passed".
@@ -205,6 +192,8 @@ class Run(NamedTuple):
             that names the field and the objects.
         check: The check, if the run is one.
         reproduction: For a check that has failed, its steps as a file for `--steps`.
+        tolerance: For a warning, the id of the tolerance because of which it is no alarm, such as "transient-object".
+        is_late: Whether the state became right only after a delay, such as a retry timer.
     """
 
     fault: PlannedFault | None
@@ -219,6 +208,8 @@ class Run(NamedTuple):
     error: str = ""
     check: Check | None = None
     reproduction: str = ""
+    tolerance: str = ""
+    is_late: bool = False
 
     @property
     def trial(self) -> PlannedFault | Check | None:
@@ -235,17 +226,19 @@ class Alarm(NamedTuple):
     """The runs that went wrong, probably for one cause. Warnings have this type too.
 
     Attributes:
-        verdict: The verdict of the first run; "unused entry" for an entry of the accepted alarms that matches no run,
-            "denied read" for a read that RBAC has denied without a fault, and "sample not checked".
+        verdict: The verdict of the first run.
         symptoms: What went wrong in the first run, in sentences.
-        runs: The runs. The first has the fewest differences, and the others may have more.
+        runs: The runs. The first has the fewest differences, and the others may have more. There are none if the
+            cause needs no fault or check, such as a Pending pod or a denied request.
         reason: Why the alarm is accepted, if it is.
+        tolerance: For a warning, the id of the tolerance because of which it is no alarm.
     """
 
-    verdict: Verdict | Literal["unused entry", "denied read", "sample not checked"]
+    verdict: Verdict
     symptoms: Sequence[str]
     runs: Sequence[Run] = ()
     reason: str = ""
+    tolerance: str = ""
 
 
 class LeftOut(NamedTuple):
@@ -265,7 +258,7 @@ class Exploration(NamedTuple):
 
     Attributes:
         references: The runs without a fault.
-        runs: One run for each check and each fault that was tried, in the order of the plan.
+        runs: One run for each fault and each check that was tried, in the order of the plan.
         duration_s: The duration of all runs together, in seconds of real time.
         notes: Remarks about the exploration itself.
         left_out: The checks and faults that were not tried.
@@ -278,6 +271,7 @@ class Exploration(NamedTuple):
         accepted: The alarms and warnings that the file of accepted alarms covers.
         error: Why the exploration cannot pass even without alarms, such as "no fault was injected".
         coverage: The changes of the samples' fields, each with its outcome.
+        tolerances: The ids of the tolerances that were applied.
     """
 
     references: Sequence[Run]
@@ -294,6 +288,7 @@ class Exploration(NamedTuple):
     accepted: Sequence[Alarm] = ()
     error: str = ""
     coverage: Sequence[FieldCoverage] = ()
+    tolerances: Sequence[str] = ()
 
 
 class ExplorationError(Exception):

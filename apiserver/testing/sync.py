@@ -232,6 +232,7 @@ class LocalCluster(FakeCluster):
         deployment: str | None = None,
         faults: Collection[FaultKind] | None = None,
         masks: Sequence[str] = (),
+        disabled_tolerances: Sequence[str] = (),
         only: str | Sequence[str] = (),
         skip: str | Sequence[str] = (),
         all_writes: bool = False,
@@ -260,7 +261,7 @@ class LocalCluster(FakeCluster):
         Args:
             scenario: A function that takes a cluster, changes objects and waits for the outcome. It must use only the
                 cluster that it receives, and may be called in several threads at once. By default, it creates, changes and
-                deletes the samples.
+                deletes the samples, creates them again, and changes each integer and boolean and back.
             operator: The command, such as `["python", "operator.py"]`. KUBECONFIG names its credentials. `{kubeconfig}`
                 in an argument becomes that path, and each `{port}` a free port.
             samples: Custom resources: a file, a directory, a kustomization, an object, or a list of these. Built-in objects
@@ -277,14 +278,16 @@ class LocalCluster(FakeCluster):
                 "expired", "early" and "stale-restart". The default is all; with an empty list, only the
                 properties are checked.
             masks: Objects or fields to exclude from the comparison, such as "configmap/scratch-*" or "site/*:status.attempts".
+            disabled_tolerances: The ids of the tolerances to turn off, such as "edit-not-reverted". What such a tolerance
+                would ignore, or report as a warning, is then an alarm. The report lists the tolerances that were applied.
             only: The runs to execute: ids from a report, or patterns such as "kill:*". An id overrides all other arguments
                 that select runs.
             skip: The runs to leave out, as ids or patterns.
             all_writes: Whether to inject faults at every write. By default, equal writes are grouped, and one write
                 of each group gets the faults.
             shard: The part of the runs to execute, such as `(2, 4)` for the second of four.
-            budget_s: The seconds after which no further run starts. The most promising runs start first. A run that has
-                begun continues until it has a verdict, which can take a few times `patience_s`.
+            budget_s: The seconds after which no further run starts. Faults come first, for two thirds of that time. A run
+                that has begun continues until it has a verdict, which can take a few times `patience_s`.
             list_only: Whether to stop after the runs without a fault, and only list the faults that would be injected.
                 Such a call has tested nothing, so it raises ExplorationError with the list. If `check` is false, it
                 returns a result that has the list in `planned`.
@@ -317,7 +320,7 @@ class LocalCluster(FakeCluster):
             self, scenario, operator=operator, samples=samples, properties=properties, all_fields=all_fields, env=env,
             deployment=deployment, faults=faults, masks=masks, only=only, skip=skip, all_writes=all_writes, shard=shard,
             budget_s=budget_s, list_only=list_only, jobs=jobs, patience_s=patience_s, clock_rate=clock_rate,
-            accepted=accepted, strict=strict, artifacts=artifacts, check=check,
+            disabled_tolerances=disabled_tolerances, accepted=accepted, strict=strict, artifacts=artifacts, check=check,
         )  # fmt: skip
 
 

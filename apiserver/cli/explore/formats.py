@@ -50,13 +50,11 @@ def _build_case(run: Run, is_failing: bool, accepted_for: str) -> Case:
     assert run.trial is not None
     case = Case(run.trial.kind, run.trial.id)
     if run.verdict == "passed":
-        return case
-    if run.verdict == "recovered late":
-        return case._replace(output=[f"{run.verdict}: {run.trial}"])
-    details = format_alarm(Alarm(run.verdict, run.symptoms, [run]), replay_in_shell)
+        return case._replace(output=[f"passed late: {run.trial}"]) if run.is_late else case
+    details = format_alarm(Alarm(run.verdict, run.symptoms, [run], tolerance=run.tolerance), replay_in_shell)
     if is_failing:
         return case._replace(failure=Failure(run.verdict, "; ".join(run.symptoms), details))
-    return case._replace(skipped=f"accepted: {accepted_for}" if accepted_for else run.verdict, output=[details])
+    return case._replace(skipped=f"accepted: {accepted_for}" if accepted_for else run.tolerance or run.verdict, output=[details])
 
 
 FORMATS: Mapping[str, Callable[[Exploration], str]] = {

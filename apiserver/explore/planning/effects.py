@@ -36,6 +36,11 @@ class Change(NamedTuple):
         return f"{self.path}={self.value}" if self.value else self.path
 
     @property
+    def is_content(self) -> bool:
+        """Whether the field is neither in the metadata nor in the status."""
+        return self.path.partition(".")[0] not in ("metadata", "status")
+
+    @property
     def rank(self) -> tuple[int, bool, bool, str]:
         """A sort key that puts first the change that best names a write.
 

@@ -67,6 +67,26 @@ def find_points(traces: Sequence[Trace]) -> list[dict[LoggedRequest, Point]]:
     return all_points
 
 
+class Location(NamedTuple):
+    """The step in which a point is, and how many of the requests that it counts are in earlier steps."""
+
+    step: int
+    earlier_occurrences: int = 0
+
+
+def locate_points(traces: Sequence[Trace]) -> dict[Point, Location]:
+    """Returns the location of each point, unless the references disagree on it."""
+    locations: defaultdict[Point, set[Location]] = defaultdict(set)
+    for trace, points in zip(traces, find_points(traces), strict=True):
+        for request, point in points.items():
+            step = trace.observations[request.number].step
+            earlier = 0
+            if point.occurrence > 1 and not point.has_step:
+                earlier = sum(other.step < step and other.counts_for(point) for other in trace.observations.values())
+            locations[point].add(Location(step, earlier))
+    return {point: found.pop() for point, found in locations.items() if len(found) == 1}
+
+
 def generalize_names(logs: Sequence[Sequence[LoggedRequest]]) -> Callable[[str], str]:
     """Returns a function that replaces the name of an object by a pattern that also holds in other runs."""
     prefixes = [

@@ -89,6 +89,7 @@ class PointTracker:
     Attributes:
         step: The number of the scenario's latest step; 0 before the first. The run sets it.
         observations: After `record`, what the requests did, by their numbers in the request log.
+        hit_number: The number of the request at the point, once it has arrived.
     """
 
     def __init__(self, injector: ApiFaultInjector, processes: str) -> None:
@@ -99,7 +100,7 @@ class PointTracker:
         self._is_recording = False
         self._awaited: tuple[Point, Callable[[FaultMatch], object]] | None = None
         self._count = 0
-        self._hit_number: int | None = None
+        self.hit_number: int | None = None
         injector.inspector = self._inspect
 
     def __enter__(self) -> Self:
@@ -119,10 +120,15 @@ class PointTracker:
     def on_point(self, point: Point, callback: Callable[[FaultMatch], object]) -> None:
         """Calls a function when the request at a point arrives. A fault that it adds with its argument hits that request."""
         self._awaited = point, callback
+        self._count = 0
+
+    def forget_point(self) -> None:
+        """Stops waiting for the point of `on_point`."""
+        self._awaited = None
 
     def find_hit(self, requests: Iterable[LoggedRequest]) -> LoggedRequest | None:
         """Returns the request at the point; None if it has not arrived, or has no response yet."""
-        return next((request for request in requests if request.number == self._hit_number), None)
+        return next((request for request in requests if request.number == self.hit_number), None)
 
     async def _inspect(self, request: Request, serve: Serve, probe: Serve) -> Response:
         is_needed = self._is_recording or self._awaited is not None
@@ -156,7 +162,7 @@ class PointTracker:
         point, callback = self._awaited
         self._count += observation.counts_for(point)
         if self._count == point.occurrence:
-            self._awaited, self._hit_number = None, number
+            self._awaited, self.hit_number = None, number
             callback({**match_target(point), "process": process, "nth": 1})
 
 

@@ -1,16 +1,13 @@
-"""Checks properties that hold for most operators, with scenarios that are derived from samples. Read `scripts` first.
+"""Derives experiments from samples: the checks of properties, and the scenario for the faults. Read `scripts` first.
 
-samples      reads the samples, and finds the CRD and the companions of each
-changes/     derives changes of a sample from its schema
-survey       finds those that the server accepts
-scripts      the steps of each check, and the goal after each
-dependents   the steps that delete or edit what the operator has created
-goals        decides whether a state meets a goal, with the comparison of the runs with a fault
-history      the differences that may rightly depend on how a state was reached
-contacts     recognizes that the operator has tried to talk to a simulated pod
-sample_runs  the runs that create a sample: references, and the one that watches it stay idle
-check_runs   the runs that execute checks
-wording      the sentence and the steps that describe a violation
-study        all runs for one sample, and the confirmation of failures
-checker      drives the studies of all samples; the entry point
+samples           reads the samples, and finds the schema and the companions of each
+changes/          derives changes of a sample from its schema
+accepted_changes  finds those that the server accepts
+first_reference   the first run of a sample, which shows whether the operator works on it, and converges
+life_cycle        the scenario for the faults
+scripts           the steps of each check, and the goal after each
+dependents        the steps that delete or edit what the operator has created
+check_cases       turns scripts into experiments, and their recordings into results
+goals             decides whether a state meets a goal, with the comparison of the runs with a fault
+wording           the sentence and the steps that describe a violation
 """

@@ -2,7 +2,7 @@
 
 | property          | steps                                           | goals                       |
 |-------------------|-------------------------------------------------|-----------------------------|
-| convergence       | create the sample                               | (sample_runs.WatchRun)      |
+| convergence       | create the sample                               | (first_reference.py)        |
 | restart           | restart the operator                            | UNCHANGED                   |
 | path-independence | change a field; change it back                  | CHANGED; SAMPLE             |
 | drift             | delete or edit a dependent                      | SAMPLE                      |
@@ -70,6 +70,7 @@ class Script(NamedTuple):
         change: For path independence, the change. Runs that create the changed sample define its goal.
         needs_sample: Whether it begins after the sample has been created. Otherwise only the companions exist.
         obstacle: Why it cannot run; "" if it can.
+        is_edit: Whether it edits a dependent.
     """
 
     check: Check
@@ -77,6 +78,7 @@ class Script(NamedTuple):
     change: Change | None = None
     needs_sample: bool = True
     obstacle: str = ""
+    is_edit: bool = False
 
 
 def write_scripts(
@@ -141,7 +143,7 @@ def _change_and_undo(sample: Sample, change: Change) -> Script:
 
 
 def create_directly(script: Script) -> Script:
-    """Returns a check that only creates the changed sample. It confirms that this makes the operator exit or loop."""
+    """Returns a check that only creates the changed sample. Its state is the goal of the change."""
     assert script.change is not None
     return Script(script.check, [Stage([{"apply": script.change.changed}], Goal.HANDLED)], needs_sample=False)
 
@@ -164,7 +166,7 @@ def _damage(sample: Sample, drift: Drift) -> Script:
     check = Check("drift", sample.label, f"{verb}:{place.replace('*', '%')}", action)
     if drift.step is None:
         return Script(check, obstacle="its name is generated, and no labels tell it from other objects")
-    return Script(check, [Stage([drift.step], Goal.SAMPLE, complaint)])
+    return Script(check, [Stage([drift.step], Goal.SAMPLE, complaint)], is_edit=bool(drift.field))
 
 
 def _delete(sample: Sample) -> Iterator[Script]:
@@ -224,20 +226,3 @@ def _apply_elsewhere(sample: Sample, obj: Object) -> list[Object]:
         if companion["kind"] != "Namespace" and (identify(companion).namespace or "default") == sample.name.namespace
     ]
     return [{"apply": other} for other in (build_namespace(OTHER_NAMESPACE), *map(_move, (*neighbors, obj)))]
-
-
-def write_life_cycle(samples: Iterable[tuple[Sample, Change | None]]) -> list[Object]:
-    """Returns the scenario for the faults: each sample is created and changed, and then all are deleted."""
-    steps: list[Object] = []
-    deletions: list[Object] = []
-    applied, handled = set(), set()
-    for sample, change in samples:
-        if sample.name in handled:  # the same object in another version
-            continue
-        handled.add(sample.name)
-        for obj in (*sample.companions, sample.obj):
-            steps += [] if identify(obj) in applied else [{"apply": obj}]
-            applied.add(identify(obj))
-        steps += _patch(sample, change.patch) if change else []
-        deletions.insert(0, sample.build_step("delete") | {"wait": False})
-    return [*steps, *deletions]

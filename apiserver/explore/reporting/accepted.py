@@ -9,6 +9,7 @@ A run is accepted only if each of its symptoms is, so that an entry does not hid
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from collections.abc import Iterable, Sequence
@@ -16,9 +17,14 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from apiserver.explore.list_files import read_list
-from apiserver.explore.results import Check, PlannedFault, Run
+from apiserver.explore.results import Alarm, Check, PlannedFault, Run
+from apiserver.objects.meta import NAME_ALPHABET
 
 KEYS = ("faults", "symptoms", "reason")
+MAX_SUGGESTED = 3
+"""A suggested entry names so many ids at most. For more runs, it names their kinds."""
+_VARYING = re.compile(rf"[\d.]+(?= s\b)|(?<=-)[{NAME_ALPHABET}]{{5,10}}\b")
+"""What differs in the sentences of two explorations: durations, and the generated parts of names."""
 
 
 class Acceptance(NamedTuple):
@@ -56,6 +62,25 @@ def find_reason(run: Run, entries: Iterable[Acceptance]) -> str:
     if set(run.symptoms).difference(*(symptoms for _, symptoms in covering)):
         return ""
     return "; ".join(dict.fromkeys(reason for reason, _ in covering))
+
+
+def suggest_entry(alarm: Alarm) -> list[str]:
+    """Returns the lines of an entry that accepts all runs of an alarm, in this exploration and in the next."""
+    ids = [run.trial.id for run in alarm.runs if run.trial]
+    if len(ids) > MAX_SUGGESTED:
+        ids = [f"{run.trial.kind}:*" for run in alarm.runs if run.trial]
+    sentences = [run.error for run in alarm.runs if run.error] if alarm.runs else list(alarm.symptoms)
+    patterns = [_VARYING.sub("*", sentence) for sentence in sentences]
+    for run in alarm.runs:
+        for difference in run.differences:
+            # The value of a field may be another one next time.
+            before, path, _ = difference.text.partition(f": {difference.path} ")
+            patterns.append(f"{before}{path}*" if path else difference.text)
+
+    lines = [f"faults: {json.dumps(list(dict.fromkeys(ids)))}"] if ids else []
+    lines += ["symptoms:", *(f"  - {json.dumps(pattern, ensure_ascii=False)}" for pattern in dict.fromkeys(patterns))]
+    lines.append("reason: Say here why this is intended.")
+    return [f"- {lines[0]}", *(f"  {line}" for line in lines[1:])]
 
 
 def _parse_entry(entry: Any, place: str) -> Acceptance:

@@ -47,7 +47,7 @@ def group_by_cause(runs: Sequence[Run]) -> list[Alarm]:
     alarms = []
     for first, *others in sorted(groups, key=lambda group: min(damage.position for damage in group)):
         others.sort(key=lambda damage: damage.position)
-        alarms.append(Alarm(first.run.verdict, first.run.symptoms, [damage.run for damage in (first, *others)]))
+        alarms.append(Alarm(first.run.verdict, first.run.symptoms, [damage.run for damage in (first, *others)], tolerance=first.run.tolerance))
     return alarms
 
 
@@ -98,4 +98,9 @@ def _is_analogous(one: _Damage, other: _Damage) -> bool:
 
 def _recreates_in_same_step(one: _Damage, other: _Damage) -> bool:
     is_alike = one.run.verdict == other.run.verdict and one.run.step == other.run.step
-    return is_alike and one.run.verdict in ("extra creates or deletes", "transient object")
+    return is_alike and _has_only_extra_writes(one.run) and _has_only_extra_writes(other.run)
+
+
+def _has_only_extra_writes(run: Run) -> bool:
+    kinds = {difference.kind for difference in run.differences}
+    return not run.error and bool(kinds) and kinds <= {"recreated", "transient"}

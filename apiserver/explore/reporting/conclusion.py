@@ -15,15 +15,16 @@ from apiserver.explore.reporting.denials import blame_missing_rules
 from apiserver.explore.reporting.report import format_plan, format_report
 from apiserver.explore.results import (
     FAILURES,
-    WARNINGS,
     Alarm,
     Check,
     Exploration,
     ExplorationError,
     ExplorationInterrupted,
     ExplorationWarning,
+    PlannedFault,
     Run,
 )
+from apiserver.explore.tolerances import DENIED_READ, TOLERANCES, UNUSED_ENTRY, Effect, Tolerances
 from apiserver.testing.operator.permissions import list_missing_rules
 from kvcluster.support.terminal import echo
 
@@ -31,6 +32,7 @@ from kvcluster.support.terminal import echo
 def conclude(
     exploration: Exploration,
     *,
+    tolerances: Tolerances | None = None,
     accepted: Sequence[Acceptance] = (),
     strict: bool = False,
     check: bool = False,
@@ -48,7 +50,9 @@ def conclude(
         AssertionError: It has alarms, and `check` is true.
     """
     __tracebackhide__ = True  # pytest shows the report without this source
-    exploration = _find_alarms(exploration, accepted, strict)._replace(error=_find_error(exploration, only))
+    error = _find_error(exploration, only)
+    obstacle = obstacle or _find_lack_of_faults(exploration)
+    exploration = _find_alarms(exploration, tolerances or Tolerances(), accepted, strict)._replace(error=error)
     if obstacle and exploration.alarms:
         sentence = obstacle.splitlines()[0]
         exploration = exploration._replace(notes=[*exploration.notes, f"{sentence[0].upper()}{sentence[1:]}."])
@@ -82,42 +86,76 @@ def conclude_plan(exploration: Exploration, *, check: bool) -> Exploration:
     return exploration
 
 
-def _find_alarms(exploration: Exploration, entries: Sequence[Acceptance], strict: bool) -> Exploration:
+def _find_alarms(
+    exploration: Exploration, tolerances: Tolerances, entries: Sequence[Acceptance], strict: bool
+) -> Exploration:
+    """Sorts all findings into alarms, warnings and accepted alarms. `exploration.warnings` has findings without a run."""
     unfaulted = [*exploration.references, *(run for run in exploration.runs if run.check)]
-    usual = list_missing_rules(request for run in unfaulted for request in run.requests)
-    exploration = exploration._replace(runs=[blame_missing_rules(run, usual) for run in exploration.runs])
-    by_reason: defaultdict[str, list[Run]] = defaultdict(list)
-    for run in exploration.runs:
-        if run.verdict in (*FAILURES, *WARNINGS):
-            by_reason[find_reason(run, entries)].append(run)
-    open_runs = by_reason.pop("", [])
-    alarms = group_by_cause([run for run in open_runs if run.verdict in FAILURES])
-    doubts = [
-        warning
-        for verdict in WARNINGS
-        for warning in group_by_cause([run for run in open_runs if run.verdict == verdict])
-    ]
-    accepted = [alarm._replace(reason=reason) for reason, runs in by_reason.items() for alarm in group_by_cause(runs)]
-    without_runs = [
-        *exploration.warnings,
-        *(Alarm("denied read" if missing.is_read else "permission denied", [str(missing)]) for missing in usual),
-    ]
-    for alarm in without_runs:
-        reason = next((entry.reason for entry in entries if entry.covers(alarm.symptoms[0])), "")
-        (accepted if reason else alarms if alarm.verdict in FAILURES else doubts).append(alarm._replace(reason=reason))
+    usual_denials = list_missing_rules(request for run in unfaulted for request in run.requests)
+    runs = [blame_missing_rules(run, usual_denials) for run in exploration.runs]
+
+    # Group the runs that went wrong.
+    groups: defaultdict[tuple[str, str], list[Run]] = defaultdict(list)
+    for run in runs:
+        if run.verdict in (*FAILURES, "warning"):
+            groups[run.tolerance, find_reason(run, entries)].append(run)
+    findings = []
+    for (_, reason), group in groups.items():
+        findings += [alarm._replace(reason=reason) for alarm in group_by_cause(group)]
+
+    # Add the findings that need no fault or check.
+    without_runs = list(exploration.warnings)
+    for missing in usual_denials:
+        without_runs.append(Alarm("permission denied", [str(missing)], tolerance=DENIED_READ if missing.is_read else ""))
+    for finding in without_runs:
+        reason = next((entry.reason for entry in entries if entry.covers(finding.symptoms[0])), "")
+        findings.append(_tolerate(finding._replace(reason=reason), tolerances))
+
+    # Report the accepted alarms that have not occurred.
     notes = list(exploration.notes)
     for entry in entries:
-        is_used = any(entry.covers(alarm.symptoms[0]) for alarm in without_runs)
-        if is_used or any(map(entry.find_symptoms, exploration.runs)):
+        if any(entry.covers(finding.symptoms[0]) for finding in without_runs) or any(map(entry.find_symptoms, runs)):
             continue
         sentence = f"{entry.place} matches no run ({entry.reason})"
         if _has_untried_faults(entry, exploration):
             notes.append(f"{sentence}, but not all of its faults were tried.")
         else:
-            doubts.append(Alarm("unused entry", [sentence]))
+            findings.append(_tolerate(Alarm("not checked", [sentence], tolerance=UNUSED_ENTRY), tolerances))
+
+    alarms = [finding for finding in findings if not finding.reason and finding.verdict != "warning"]
+    warned = [finding for finding in findings if not finding.reason and finding.verdict == "warning"]
     if strict:
-        alarms, doubts = [*alarms, *doubts], []
-    return exploration._replace(alarms=alarms, warnings=doubts, accepted=accepted, notes=notes)
+        alarms, warned = [*alarms, *warned], []
+    # A tolerance that warns has also been applied to states that became right later. Only its findings count.
+    applied = {finding.tolerance for finding in findings}
+    applied.update(tolerance.id for tolerance in tolerances.list_applied() if tolerance.effect is Effect.IGNORE)
+    return exploration._replace(
+        runs=runs,
+        alarms=alarms,
+        warnings=warned,
+        accepted=[finding for finding in findings if finding.reason],
+        notes=notes,
+        tolerances=[tolerance_id for tolerance_id in TOLERANCES if tolerance_id in applied],
+    )
+
+
+def _tolerate(finding: Alarm, tolerances: Tolerances) -> Alarm:
+    """Returns a finding as a warning if it names a tolerance that is not turned off, and otherwise as an alarm."""
+    if finding.tolerance and tolerances.apply(finding.tolerance):
+        return finding._replace(verdict="warning")
+    return finding._replace(tolerance="")
+
+
+def _find_lack_of_faults(exploration: Exploration) -> str:
+    """Returns why no fault was injected, although some were selected. Checks alone must not pass for a whole exploration."""
+    fault_runs = [run for run in exploration.runs if run.fault]
+    if any(run.verdict != "not checked" for run in fault_runs):
+        return ""
+    if fault_runs:
+        return "no fault was injected: no run reached its point"
+    if any(isinstance(fault, PlannedFault) and reason == "over budget" for fault, reason in exploration.left_out):
+        return "no fault was injected: the runs without a fault have used up the budget"
+    return ""
 
 
 def _has_untried_faults(entry: Acceptance, exploration: Exploration) -> bool:
@@ -128,12 +166,12 @@ def _has_untried_faults(entry: Acceptance, exploration: Exploration) -> bool:
 def _find_error(exploration: Exploration, only: Collection[str]) -> str:
     if exploration.interrupted:
         return "the exploration was interrupted"
-    missed = [run.fault.id for run in exploration.runs if run.fault and run.verdict == "not reached"]
+    missed = [run.fault.id for run in exploration.runs if run.fault and run.verdict == "not checked"]
     if wanted := [run_id for run_id in missed if run_id in only]:
         return f"the fault {', '.join(wanted)} was not injected, because the run did not reach its point"
     if wanted := [fault.id for fault, _ in exploration.left_out if fault.id in only]:
         return f"the fault {', '.join(wanted)} got no result within the budget"
-    unchecked = [run for run in exploration.runs if run.verdict == "not checked"]
+    unchecked = [run for run in exploration.runs if run.check and run.verdict == "not checked"]
     for run in unchecked:
         if run.check and run.check.id in only:
             return f"{run.check.id} could not be checked: {run.remark}"
@@ -145,11 +183,7 @@ def _find_error(exploration: Exploration, only: Collection[str]) -> str:
         reasons = ", ".join(sorted({left_out.reason for left_out in exploration.left_out}))
         why = f"all were left out ({reasons})" if reasons else "none of these kinds can happen in this scenario"
         return f"no fault was injected: {why}"
-    return (
-        "no fault was injected: no run reached its point"
-        if len(missed) + len(unchecked) == len(exploration.runs)
-        else ""
-    )
+    return ""
 
 
 def _find_callers_level() -> int:

@@ -15,11 +15,17 @@ MAX_REASON_CHARS = 200
 
 
 def count_verdicts(runs: Iterable[Run]) -> str:
-    """Returns a phrase such as "21 passed, 3 failed"."""
-    counts = Counter("failed" if run.verdict in FAILURES else run.verdict for run in runs)
-    order = sorted(counts, key=lambda verdict: (verdict != "passed", verdict != "recovered late", verdict != "failed",
-                                                verdict.startswith("not "), verdict))  # fmt: skip
-    return ", ".join(f"{counts[verdict]} {verdict}" for verdict in order)
+    """Returns a phrase such as "21 passed (2 of them late), 3 failed"."""
+    runs = list(runs)
+    verdicts = Counter(run.verdict for run in runs)
+    late = sum(run.verdict == "passed" and run.is_late for run in runs)
+    counts = {
+        f"passed ({late} of them late)" if late else "passed": verdicts["passed"],
+        "failed": sum(verdicts[verdict] for verdict in FAILURES),
+        "with a warning": verdicts["warning"],
+        "not checked": verdicts["not checked"],
+    }
+    return ", ".join(f"{count} {label}" for label, count in counts.items() if count)
 
 
 def format_coverage(exploration: Exploration) -> list[str]:

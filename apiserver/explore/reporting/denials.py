@@ -5,13 +5,18 @@ A denial needs no confirmation, since it does not depend on timing. What it mean
     only in a run with a fault     an alarm: the error path needs a right that ordinary tests never use
     a write without a fault        an alarm
     a read without a fault         a warning, because operators probe for optional rights and go on without them
+    the list of its own kind       an error, because the operator can do nothing at all
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 
+from apiserver.explore.planning.plan import COMMANDS_CLIENT
 from apiserver.explore.results import FAILURES, Run
+from apiserver.objects.kinds.builtin import catalog
+from apiserver.server.fault_injection import LoggedRequest
+from apiserver.testing.operator.writes import is_write
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
 
 
@@ -22,4 +27,26 @@ def blame_missing_rules(run: Run, usual: Iterable[MissingRule]) -> Run:
     if not further:
         return run
     differences, remark = (run.differences, run.error or run.remark) if run.verdict in FAILURES else ((), "")
-    return run._replace(verdict="permission denied", error="\n".join(further), differences=differences, remark=remark)
+    return run._replace(verdict="permission denied", error="\n".join(further), differences=differences, remark=remark, tolerance="", is_late=False)
+
+
+def list_written_custom_resources(requests: Iterable[LoggedRequest]) -> set[tuple[str, str]]:
+    """Returns the API groups and resources that a scenario has written, except for the built-in ones."""
+    built_in = {resource.group for resource in catalog.resources()}
+    return {
+        (request.group, request.resource)
+        for request in requests
+        if request.client == COMMANDS_CLIENT and is_write(request) and request.group not in built_in
+    }
+
+
+def find_denied_list(requests: Sequence[LoggedRequest], kinds: Collection[tuple[str, str]]) -> MissingRule | None:
+    """Returns the rule that the operator lacks to list one of these API groups and resources.
+
+    An operator may try all namespaces first, and then fall back to its own. So one list or watch that succeeds is enough.
+    """
+    for kind in kinds:
+        reads = [each for each in requests if (each.group, each.resource) == kind and each.verb in ("list", "watch")]
+        if all(read.denial for read in reads) and (missing := list_missing_rules(reads)):
+            return missing[0]
+    return None

@@ -24,6 +24,7 @@ def format_json(exploration: Exploration) -> str:
             {"object": str(item.name), "path": item.path, "reason": item.reason} for item in exploration.not_compared
         ],
         "coverage": [entry._asdict() for entry in exploration.coverage],
+        "tolerances": exploration.tolerances,
         "notes": exploration.notes,
         "clock_rate": exploration.clock_rate,
         "seconds": round(exploration.duration_s, 3),
@@ -40,7 +41,7 @@ def format_plan_json(exploration: Exploration) -> str:
 
 def _describe_alarm(alarm: Alarm) -> dict[str, Any]:
     runs = [run.trial.id for run in alarm.runs if run.trial]
-    return {"verdict": alarm.verdict, "symptoms": alarm.symptoms, "runs": runs}
+    return {"verdict": alarm.verdict, "tolerance": alarm.tolerance, "symptoms": alarm.symptoms, "runs": runs}
 
 
 def _describe_fault(fault: PlannedFault | Check) -> dict[str, Any]:
@@ -59,6 +60,8 @@ def describe_run(run: Run) -> dict[str, Any]:
     return {
         **(_describe_fault(run.trial) if run.trial else {}),
         "verdict": run.verdict,
+        "tolerance": run.tolerance,
+        "late": run.is_late,
         "symptoms": run.symptoms,
         "remark": run.remark,
         "seconds": round(run.duration_s, 3),

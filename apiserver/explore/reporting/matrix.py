@@ -12,9 +12,9 @@ LEGEND = {
     "A": "alarm",
     "W": "warning",
     "=": "accepted",
-    "~": "recovered late",
+    "~": "passed late",
     ".": "passed",
-    "?": "not reached",
+    "?": "not checked",
     "-": "left out",
 }
 """The meaning of the first character of a mark. A cell with several runs lists their marks in this order."""
@@ -38,7 +38,7 @@ def format_matrix(exploration: Exploration) -> list[str]:
 
 
 def _find_marks(exploration: Exploration) -> dict[PlannedFault, str]:
-    marks = {run.fault: _MARKS.get(run.verdict, "") for run in exploration.runs}
+    marks = {run.fault: _MARKS["passed late"] if run.is_late else _MARKS.get(run.verdict, "") for run in exploration.runs}
     for letter, alarms in (("A", exploration.alarms), ("W", exploration.warnings)):
         marks |= {run.fault: f"{letter}{number}" for number, alarm in enumerate(alarms, 1) for run in alarm.runs}
     marks |= {run.fault: _MARKS["accepted"] for alarm in exploration.accepted for run in alarm.runs}

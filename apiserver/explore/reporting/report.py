@@ -1,7 +1,7 @@
 """The report of an exploration as text. It is written for a reader who has nothing but the log of a CI job.
 
-In order: alarms, warnings, accepted alarms, what was not compared, what was left out, the matrix, the
-coverage, notes and a summary.
+In order: alarms, warnings, accepted alarms, what was not compared, the tolerances, what was left out, the matrix,
+the coverage, notes and a summary.
 """
 
 from __future__ import annotations
@@ -15,23 +15,16 @@ from apiserver.explore.reporting.evidence import format_evidence
 from apiserver.explore.reporting.layout import align, indent, limit, pluralize, section
 from apiserver.explore.reporting.matrix import format_matrix
 from apiserver.explore.results import Alarm, Check, Exploration, Omission, PlannedFault, Run
+from apiserver.explore.reporting.accepted import suggest_entry
+from apiserver.explore.tolerances import OPAQUE_ANNOTATION, TOLERANCES, UNUSED_ENTRY
 from kvcluster.support.terminal import sanitize
 
 MAX_SYMPTOMS = 10
-"""This limit and the next three keep each part on one screen. The result and the JSON output have everything."""
+"""This limit and the next four keep each part on one screen. The result and the JSON output have everything."""
 MAX_FURTHER_SYMPTOMS = 3
 MAX_LISTED = 12
 MAX_NAMES = 2
-EXPLANATIONS: Mapping[str, str] = {
-    "unconfirmed": "This failure is not confirmed; the remark says why. It may still be a bug, such as a race.",
-    "also without a fault": "This also happens without a fault, so the fault is not to blame.",
-    "transient object": "A surplus object existed for a while. It is gone again, and the state is right.",
-    "denied read": "This happens without a fault. If the operator only probes for an optional right, accept this warning.",
-    "edit not reverted": "Many operators leave edits alone on purpose. If yours does, skip the checks drift:*:edit:*.",
-    "sample not checked": "If that is intended, as for a stub, leave the sample out or accept this warning.",
-    "unused entry": "If the bug is fixed, remove the entry from the accepted alarms.",
-}
-"""What each kind of warning means."""
+MAX_MASKS = 3
 OMISSIONS: Mapping[Omission, str] = {
     "interrupted": "interrupted",
     "over budget": "over the budget",
@@ -66,6 +59,7 @@ def format_report(exploration: Exploration, replay: Replay = replay_in_python) -
         *(line for alarm in exploration.accepted for line in _format_accepted(alarm)),
         *_format_not_reached(exploration),
         *_format_not_compared(exploration),
+        *section("Tolerances that were applied:", _list_tolerances(exploration)),
         *_format_left_out(exploration),
         *section("What was tried:", format_matrix(exploration)),
         *format_coverage(exploration),
@@ -86,8 +80,9 @@ def format_plan(exploration: Exploration) -> str:
 def format_alarm(alarm: Alarm, replay: Replay) -> str:
     """Returns the symptoms and the evidence of the first run, and what the other runs have besides."""
     lines = limit([line for symptom in alarm.symptoms for line in symptom.splitlines()], MAX_SYMPTOMS)
-    if alarm.verdict in EXPLANATIONS:
-        lines += ["", EXPLANATIONS[alarm.verdict]]
+    if alarm.tolerance:
+        tolerance = TOLERANCES[alarm.tolerance]
+        lines += ["", f"{tolerance.condition} {tolerance.reason}"]
     if alarm.runs:
         first, *others = alarm.runs
         assert first.trial is not None
@@ -102,8 +97,29 @@ def format_alarm(alarm: Alarm, replay: Replay) -> str:
         lines += format_evidence(first)
         heading = f"Probably the same cause in {pluralize(len(others), 'more run')}:"
         lines += section(heading, _list_runs(others, first.symptoms))
-    check = alarm.runs[0].check if alarm.runs else None
-    return "\n".join([f"{check.kind} ({alarm.verdict})" if check else alarm.verdict, *indent(lines)])
+    lines += _format_silencing(alarm)
+    title = alarm.tolerance or alarm.verdict
+    if alarm.runs and alarm.runs[0].check:
+        title = f"{alarm.runs[0].check.kind} ({title})"
+    return "\n".join([title, *indent(lines)])
+
+
+def _format_silencing(alarm: Alarm) -> list[str]:
+    """Returns the masks that would silence a result if it is only about a few fields, and otherwise an accepted alarm."""
+    if alarm.tolerance == UNUSED_ENTRY:
+        return []
+    is_about_fields = bool(alarm.runs)
+    masks: dict[str, None] = {}
+    for run in alarm.runs:
+        masks |= dict.fromkeys(difference.mask for difference in run.differences)
+        kinds = {difference.kind for difference in run.differences}
+        # A failed check does not list the differences that follow from others, and a mask would reveal those.
+        is_complete = run.tolerance == OPAQUE_ANNOTATION if run.check else not run.error
+        if not is_complete or not kinds or not kinds <= {"field", "order"}:
+            is_about_fields = False
+    if is_about_fields and len(masks) <= MAX_MASKS:
+        return section("If this is intended, add these masks:", [f"--mask {shlex.quote(mask)}" for mask in masks])
+    return section("If this is intended, add this entry to the accepted alarms:", suggest_entry(alarm))
 
 
 def summarize(exploration: Exploration) -> str:
@@ -176,7 +192,7 @@ def _format_not_reached(exploration: Exploration) -> list[str]:
     """Most such runs need only their mark in the matrix. The others have a remark, or went wrong without the fault."""
     lines = []
     for run in exploration.runs:
-        if run.verdict == "not reached" and (details := [*filter(None, [run.remark]), *run.symptoms]):
+        if run.fault and run.verdict == "not checked" and (details := [*filter(None, [run.remark]), *run.symptoms]):
             lines += [*_list_runs([run], run.symptoms), *indent(limit(details, MAX_FURTHER_SYMPTOMS))]
     return section("Not injected:", limit(lines, 2 * MAX_LISTED))
 
@@ -195,6 +211,10 @@ def _format_not_compared(exploration: Exploration) -> list[str]:
         fields = [f"{_name_some(names)}: {path}".removesuffix(": ") for path, names in by_path.items()]
         lines += [f"{reason}:", *indent(limit(fields, MAX_LISTED))]
     return section("Not compared:", [*lines, *(f"{reason}: {_name_some(paths)}" for reason, paths in routine.items())])
+
+
+def _list_tolerances(exploration: Exploration) -> list[str]:
+    return align([(tolerance_id, TOLERANCES[tolerance_id].condition) for tolerance_id in exploration.tolerances])
 
 
 def _name_some(names: Sequence[str]) -> str:

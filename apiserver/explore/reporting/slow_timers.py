@@ -15,7 +15,7 @@ MIN_TIMER_S = 20.0
 
 def suggest_faster_clock(runs: Sequence[Run], duration_s: float, operator: Sequence[str]) -> str | None:
     """Returns a note if waiting for timers has taken most of an exploration, and a faster clock could work."""
-    waits_s = [run.duration_s for run in runs if run.verdict == "recovered late" and run.duration_s >= MIN_TIMER_S]
+    waits_s = [run.duration_s for run in runs if run.is_late and run.duration_s >= MIN_TIMER_S]
     if sum(waits_s) < duration_s / 2 or not waits_s or is_go(operator[0]):
         return None
     return (

@@ -1,15 +1,17 @@
-"""Executes the runs of an exploration, and decides their verdicts. Read `states` first.
+"""The engine: it runs experiments, and decides their verdicts. Read `experiment` first.
 
-states            a run as a table of states and events
+experiment        what a run does and expects, and what it records
+runner            executes one experiment, and has the rules for waiting at a checkpoint
+scenario          runs the steps in a thread, and pauses them at each checkpoint
+injections        injects a fault, and ends it
 durations         the durations on which a verdict depends, each with its reason
-runs              what all runs share, and the references
-baseline          what the references have shown: the state at each checkpoint, and the operator's habits
-checked_runs      the runs that are compared with it: those with a fault, and the controls
-injections        injects the fault of a run, and ends it
-scenario          runs the user's function in a thread, and pauses it before each step
-kopf_retries      finds the handlers that kopf is going to retry
-variation         gives each run other resourceVersions, UIDs, generated names and addresses
-pool              the copies, for parallel runs
-schedule          decides which run starts next: a new fault, a confirmation or a control
-confirmation      decides whether a fault is to blame for a failure
+pods              the pods that do not start, or are about to become ready
+pool              the copies of the cluster, for parallel runs
+references        the runs without a fault, and what they have in common
+cases             the interface through which faults and checks add themselves to an experiment
+fault_cases       that interface for faults; properties/check_cases.py has it for checks
+verdicts          the verdict of one recorded run
+stack_traces      the stack traces in the operator's log
+scheduler         lets cases share runs, splits a run that fails, and divides the budget
+confirmation      decides whether a failure is an alarm
 """

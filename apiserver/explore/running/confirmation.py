@@ -1,92 +1,201 @@
-"""Decides whether a fault is to blame for a failure. It must fail twice, in a way that the controls do not show.
+"""Decides whether a failure is an alarm. The rule is the same for faults and for checks:
+
+1. The case has failed alone, at normal speed, and with the whole patience.
+2. Controls without the fault or the check do not show all of its symptoms.
+3. A second run of the case has failed too, or all of its symptoms have been confirmed for other cases.
 
 Like Hypothesis with a flaky example, an exploration never drops a failure that it cannot repeat: it becomes a warning.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Literal
+import asyncio
+from collections import defaultdict
+from collections.abc import Hashable
+from functools import partial
 
-from apiserver.explore.results import FAILURES, PlannedFault, Run
-from apiserver.explore.running.checked_runs import Outcome, Symptoms
+from apiserver.explore.results import FAILURES, Run
+from apiserver.explore.running.cases import Case, Control
+from apiserver.explore.running.experiment import Recording, Symptoms
+from apiserver.explore.running.pool import ClusterPool
+from apiserver.explore.running.verdicts import mark_not_checked, summarize, tolerate
+from apiserver.explore.tolerances import ALSO_WITHOUT_FAULT, UNCONFIRMED
 
-Role = Literal["run", "confirmation"]
-ATTEMPTS: dict[Role, int] = {"run": 2, "confirmation": 3}
-"""How often a run may miss its point. Whether an operator makes a write can depend on a race.
+CONTROLS = 3
+"""The controls for each checkpoint at which a run fails. If that run has waited for a timer, so does one control.
 
-A confirmation gets more attempts, because the point is known to exist, and an alarm depends on it.
+They double the runs without a fault that a race must escape to cause a false alarm.
 """
+MORE_CONTROLS = 6
+"""The controls if only the order of a list differs. That of two items from a Go map is the same in most runs."""
+CONTROL_ATTEMPTS = 2
+"""How often a control may fail on the way to its checkpoint. Once can be chance; twice shows a flaky scenario or operator."""
+REPEAT_ATTEMPTS = 3
+"""How often a repeated run may miss its point. The point is known to exist, and an alarm depends on it."""
 
-FindNoise = Callable[[Outcome], Symptoms | None]
-"""Returns what is also wrong without a fault, where and when a run has failed; None while the controls are running."""
+
+def judge_alone(case: Case, recording: Recording) -> Run:
+    """Returns the result of a run in which no other case has begun, and perhaps not even this one."""
+    if any(record.has_begun for record in recording.trials):
+        return case.judge(recording)
+    return describe_miss(case, recording)
 
 
-class Case:
-    """The runs of one fault: the first, and the one that confirms its failure.
+def describe_miss(case: Case, recording: Recording) -> Run:
+    """Returns the result of a run in which a case has not begun."""
+    run = summarize(recording, case.planned)
+    reason = ""
+    if recording.has_failed and not recording.last.is_tested:
+        reason = "; ".join(["the run failed before it got there", *run.symptoms[:1]])
+    return mark_not_checked(run, reason)
 
-    Args:
-        fault: The fault.
-        spans: Whether the fault continues when the next step is due.
-        is_fast: Whether the first run has a faster clock. Its timeouts may then expire only because the host is not faster
-            too, so the confirmation runs at normal speed, and is the one that counts.
+
+class Confirmation:
+    """The confirmations and the controls of one exploration.
+
+    Attributes:
+        suspects: The cases that have failed or are in a wrong state, and are not decided yet, each with its result so far.
     """
 
-    def __init__(self, fault: PlannedFault, *, spans: bool = False, is_fast: bool = False) -> None:
-        self.fault = fault
-        self.spans = spans
-        self.is_fast = is_fast
-        self._outcomes: dict[Role, Outcome] = {}
-        self._attempts = dict.fromkeys(ATTEMPTS, 0)
+    def __init__(self, pool: ClusterPool) -> None:
+        self.suspects: dict[Case, Run] = {}
+        self._pool = pool
+        self._tolerances = pool.settings.tolerances
+        self._controls: dict[Hashable, asyncio.Task[Symptoms | None]] = {}
+        self._confirmed: defaultdict[Hashable, set[Hashable]] = defaultdict(set)  # by the key of the control
+        self._locks: defaultdict[Hashable, asyncio.Lock] = defaultdict(asyncio.Lock)
 
-    def record(self, role: Role, outcome: Outcome) -> None:
-        """Takes the result of a run."""
-        self._attempts[role] += 1
-        if outcome.run.verdict != "not reached" or self._attempts[role] == ATTEMPTS[role]:
-            self._outcomes[role] = outcome
-        elif role == "run":
-            self.is_fast = False  # the faster clock may be the reason
+    def note_interim(self, case: Case, recording: Recording) -> None:
+        """Takes a run that is waiting in a wrong state. Its long control starts now, so that the two waits overlap."""
+        run = case.judge(recording)
+        if run.verdict in FAILURES and run.symptoms:
+            self.suspects[case] = run
+        if not self._pool.takes_turns and not recording.experiment.is_fast:
+            self._start_control(case, recording, 0)
 
-    def needs(self, role: Role) -> bool:
-        """Returns whether this run has no result yet."""
-        return role not in self._outcomes
+    async def run_alone(self, case: Case, *, is_fast: bool = False, is_patient: bool = True) -> Recording:
+        """Runs a case again, without others."""
+        experiment = case.build([case])
+        experiment = experiment._replace(
+            role="confirmation", is_fast=experiment.is_fast and is_fast, is_patient=is_patient
+        )
+        for _ in range(REPEAT_ATTEMPTS):
+            recording = await self._pool.run(experiment, partial(self._on_interim, case))
+            if recording.trials and recording.trials[0].has_begun:
+                break
+        return recording
 
-    @property
-    def failures(self) -> list[Outcome]:
-        """The runs that have failed. The one to report is first."""
-        roles: list[Role] = ["confirmation", "run"] if self.is_fast else ["run", "confirmation"]
-        outcomes = [self._outcomes[role] for role in roles if role in self._outcomes]
-        return [outcome for outcome in outcomes if outcome.run.verdict in FAILURES]
+    def _on_interim(self, case: Case, recording: Recording | None) -> None:
+        if recording is not None:
+            self.note_interim(case, recording)
 
-    def decide(self, find_noise: FindNoise) -> Run | None:
-        """Returns the final result; None while a run or a control is still needed."""
-        first, second, failures = self._outcomes.get("run"), self._outcomes.get("confirmation"), self.failures
-        if first is None or not failures:
-            return first and first.run
-        if second is None:
+    async def decide(self, case: Case, recording: Recording, earlier: Recording | None = None) -> Run:
+        """Returns the final result of a case.
+
+        Args:
+            case: The case.
+            recording: A run in which only this case has begun. If it has failed, it has had the whole patience.
+            earlier: Another run in which the case has failed, if there is one.
+        """
+        run = judge_alone(case, recording)
+        if run.verdict not in FAILURES:
+            return run
+        assert recording.is_conclusive
+        self.suspects[case] = run
+
+        # With a faster clock, a timeout may expire only because the host is not faster too.
+        if recording.experiment.is_fast:
+            at_normal_speed = await self.decide(case, await self.run_alone(case), recording)
+            if at_normal_speed.verdict in FAILURES:
+                remarks = [at_normal_speed.remark, "confirmed at normal speed"]
+                return at_normal_speed._replace(remark="; ".join(filter(None, remarks)))
+            if at_normal_speed.verdict == "warning":
+                return at_normal_speed
+            return self.doubt(run, "another run did not fail at normal speed")
+
+        run = case.tolerate(run, recording)
+        if run.verdict not in FAILURES:
+            return run
+
+        # What the controls show too is not the case's doing.
+        noise = await self._find_noise(case, recording)
+        if noise is None:
+            return self.doubt(run, "control runs fail before they get as far")
+        if recording.symptoms <= noise:
+            return tolerate(run, ALSO_WITHOUT_FAULT, self._tolerances, "a control run shows the same")
+        blamed = [difference for difference in run.differences if difference.key not in noise]
+        if blamed and len(blamed) < len(run.differences) and self._tolerances.apply(ALSO_WITHOUT_FAULT):
+            run = run._replace(differences=blamed)
+
+        if await self._is_repeatable(case, recording, earlier, noise):
+            return run
+        return self.doubt(run, "another run did not show the same")
+
+    def doubt(self, failure: Run, reason: str) -> Run:
+        """Returns a failure as unconfirmed."""
+        return tolerate(failure, UNCONFIRMED, self._tolerances, reason)
+
+    async def _is_repeatable(self, case: Case, failure: Recording, other: Recording | None, noise: Symptoms) -> bool:
+        control = case.build_control(failure, 0.0)
+        place = case if control is None else control.key
+        symptoms = failure.symptoms - noise
+        async with self._locks[place, symptoms]:  # one bug shows under many faults, whose runs fail at the same time
+            if symptoms <= self._confirmed[place]:
+                return True
+            if other is None or not _shows_same_failure(other, failure, noise):
+                # The first run has shown that no timer repairs this, so the second need not wait for one.
+                other = await self.run_alone(case, is_patient=False)
+                if judge_alone(case, other).verdict not in FAILURES or not _shows_same_failure(other, failure, noise):
+                    return False
+            self._confirmed[place] |= symptoms
+            return True
+
+    async def _find_noise(self, case: Case, failure: Recording) -> Symptoms | None:
+        """Returns what is also wrong in the controls; None if they do not get as far as the failure."""
+        kinds = {difference.kind for difference in failure.last.assessment.violations}
+        count = MORE_CONTROLS if kinds == {"order"} else CONTROLS
+        noise: Symptoms = frozenset()
+        for task in [self._start_control(case, failure, number) for number in range(count)]:
+            if task is not None:
+                symptoms = await task
+                if symptoms is None:
+                    return None
+                noise |= symptoms
+        control = case.build_control(failure, 0.0)
+        return noise if control is None else noise | control.known_symptoms
+
+    def _start_control(self, case: Case, failure: Recording, number: int) -> asyncio.Task[Symptoms | None] | None:
+        hold_s = self._pool.settings.patience_s if number == 0 and failure.is_late else 0.0
+        control = case.build_control(failure, hold_s)
+        if control is None:
             return None
-        failure, *others = failures
-        if not others:
-            other = second if failure is first else first
-            how = "passed" if other.run.verdict != "not reached" else "did not reach the point"
-            speed = " at normal speed" if self.is_fast and other is second else ""
-            return _doubt(failure, f"another run with this fault {how}{speed}")
-        if (noise := find_noise(failure)) is None:
-            return None
-        if failure.symptoms <= noise:
-            remark = f"{failure.run.verdict}, but a run without a fault shows the same"
-            return failure.run._replace(verdict="also without a fault", remark=remark)
-        if others[0].checkpoint == failure.checkpoint and others[0].symptoms <= noise:
-            return _doubt(failure, "another run with this fault showed only what also happens without one")
-        remarks = [failure.run.remark, "confirmed at normal speed" if self.is_fast else ""]
-        blamed = [difference for difference in failure.run.differences if difference.key not in noise]
-        return failure.run._replace(differences=blamed, remark="; ".join(filter(None, remarks)))
+        key = (control.key, number, hold_s)
+        if key not in self._controls:
+            self._controls[key] = asyncio.create_task(self._run_control(control))
+        return self._controls[key]
 
-    def abandon(self, reason: str = "the exploration ended before it was confirmed") -> Run | None:
-        """Returns what is known of a case that cannot be decided; None if nothing is."""
-        return _doubt(self.failures[0], reason) if self.failures else None
+    async def _run_control(self, control: Control) -> Symptoms | None:
+        experiment = control.experiment
+        target = experiment.last_checkpoint
+        if target is None:
+            target = len(experiment.expectations) - 1
+        for _ in range(CONTROL_ATTEMPTS):
+            recording = await self._pool.run(experiment)
+            if recording.last.number >= target:
+                return recording.symptoms
+        return None
 
 
-def _doubt(failure: Outcome, reason: str) -> Run:
-    remarks = [failure.run.remark, f"{failure.run.verdict}, but {reason}"]
-    return failure.run._replace(verdict="unconfirmed", remark="; ".join(filter(None, remarks)))
+def _shows_same_failure(other: Recording, failure: Recording, noise: Symptoms) -> bool:
+    """Returns whether a second run supports a failure.
+
+    Races decide how much damage a bug does, so any lasting damage counts. A run that has given up might only have been
+    late, so it must have a difference in common with the failure, or be stuck at the same checkpoint.
+    """
+    if not other.has_failed:
+        return False
+    if other.is_conclusive or not other.is_late:
+        return not other.symptoms <= noise
+    if other.symptoms & failure.symptoms - noise:
+        return True
+    return bool(failure.error) and other.last.number == failure.last.number

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from apiserver.testing.operator.durations import BACKOFF_S, QUIET_S, SETTLED_S, SLEEP_S
+from apiserver.testing.operator.durations import BACKOFF_S, POLL_S, QUIET_S, SETTLED_S, SLEEP_S
 
 START_S = 30.0
 """How long an operator may take to start. Operators start within seconds, but `go run` compiles first."""
-SUSPECT_SHARE = 1 / 15
-"""After this share of the patience, a run that is still wrong gets its confirmation and its controls, so that all overlap.
+TIMER_S = QUIET_S - 2 * POLL_S
+"""A longer pause between two requests of a reference is a timer, which could fire after QUIET_S in another run.
 
-That is twice BACKOFF_S with the default patience. It changes when a verdict is known, and not the verdict.
+A pause is measured between samples, so it can seem up to two intervals shorter than it is.
 """
 
 

@@ -1,4 +1,4 @@
-"""Injects the planned fault of one run, and ends it.
+"""Injects a planned fault, and ends it.
 
 A lasting fault (held events, an operator that is down) ends when the run is blocked: nothing makes progress, because the
 scenario is at a checkpoint, or waits for something that the fault prevents.
@@ -11,8 +11,10 @@ from functools import partial
 from typing import Any
 
 from apiserver.explore.planning.tracker import PointTracker, in_any_group
-from apiserver.explore.results import PlannedFault, Point, Step
-from apiserver.server.fault_injection import ApiFaults, FaultMatch
+from apiserver.explore.results import Check, PlannedFault, Point, Step
+from apiserver.explore.running.experiment import Trial, TrialRecord
+from apiserver.server.fault_injection import ApiFaults, FaultMatch, LoggedRequest
+from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.testing.operator.durations import QUIET_S, SETTLED_S
 from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.support.faults.rules import FaultRule
@@ -25,28 +27,41 @@ AddRule = Callable[[FaultMatch], FaultRule[Any]]
 
 
 class Injection:
-    """The base class of all faults; a no-op in a run without one. The run calls these methods.
+    """The base class of all faults, which does nothing. The runner calls these methods.
 
     Attributes:
         has_begun: Whether the fault has begun.
         is_lasting: Whether it has begun and waits for `end`.
+        began_s: When it has begun, on the clock of the run.
+        ended_s: When it has ended.
+        spans_until: As in its `Trial`.
+        could_span: As in its `TrialRecord`. The runner sets it.
         min_idle_s: How long the operator must have been idle before it ends, on the operator's clock.
+        is_at_step: Whether it begins right before a step, and not at a request.
     """
 
     min_idle_s = QUIET_S
+    is_at_step = False
 
     def __init__(self, faults: ApiFaults, operator: Supervisor) -> None:
         self.has_begun = False
         self.is_lasting = False
+        self.began_s = self.ended_s = 0.0
+        self.spans_until = 0
+        self.could_span = False
         self._faults = faults
         self._operator = operator
 
-    def find_miss(self) -> str | None:
-        """Returns None if the fault has happened. Otherwise returns the reason, or "" if the run did not get there."""
-        return None if self.has_begun else ""
+    def skips_checkpoint(self, number: int) -> bool:
+        """Returns whether the step after a checkpoint starts without waiting for the operator."""
+        return False
 
-    def skips_checkpoint(self, next_step: int) -> bool:
-        """Returns whether a step starts without waiting for the operator."""
+    def awaits_request(self, checkpoint: int, *, is_last: bool) -> bool:
+        """Returns whether a checkpoint is the last chance for the request that the fault is to hit."""
+        return False
+
+    def awaits_retry(self) -> bool:
+        """Returns whether the fault has failed a request, to which the operator has not reacted yet."""
         return False
 
     async def poll(self) -> None:
@@ -55,44 +70,89 @@ class Injection:
     async def before_step(self, number: int) -> None:
         """Called before each step of the scenario."""
 
-    async def after_scenario(self) -> None:
-        """Called when the scenario has finished and the operator is idle."""
+    async def after_scenario(self) -> bool:
+        """Called when the scenario has finished and the operator is idle. Returns whether the fault begins now."""
+        return False
 
     async def end(self) -> None:
         """Ends a lasting fault."""
         self.is_lasting = False
+        self.ended_s = self._operator.now_s
+
+    def build_record(self) -> TrialRecord:
+        return TrialRecord(self.has_begun, self._find_miss(), self._find_hit(), self.could_span)
+
+    def _mark_begun(self) -> None:
+        self.has_begun = True
+        self.began_s = self.ended_s = self._operator.now_s
+
+    def _find_miss(self) -> str:
+        return ""
+
+    def _find_hit(self) -> LoggedRequest | None:
+        return None
 
 
-class _AtRequest(Injection):
-    """A fault that a rule of the server injects into one request."""
+class _AtPoint(Injection):
+    """A fault that is defined by one request of the operator."""
+
+    def __init__(self, faults: ApiFaults, operator: Supervisor, tracker: PointTracker, point: Point) -> None:
+        super().__init__(faults, operator)
+        self._point = point
+        self._tracker = tracker
+        self._hit_number: int | None = None
+        tracker.on_point(point, self._on_point)
+
+    def _on_point(self, request: FaultMatch) -> None:
+        self._hit_number = self._tracker.hit_number
+
+    def _find_hit(self) -> LoggedRequest | None:
+        return next((request for request in self._operator.own_requests if request.number == self._hit_number), None)
+
+
+class _WithRule(_AtPoint):
+    """A fault that a rule of the server injects into that request."""
 
     def __init__(
         self, faults: ApiFaults, operator: Supervisor, tracker: PointTracker, point: Point, add_rule: AddRule
     ) -> None:
-        super().__init__(faults, operator)
-        self._tracker = tracker
+        super().__init__(faults, operator, tracker, point)
         self._add_rule = add_rule
         self._rule: FaultRule[Any] | None = None
-        tracker.on_point(point, self._arm)
 
-    def _arm(self, request: FaultMatch) -> None:
+    def _on_point(self, request: FaultMatch) -> None:
+        super()._on_point(request)
         self._rule = self._add_rule(request)
+
+    def awaits_request(self, checkpoint: int, *, is_last: bool) -> bool:
+        if self.has_begun:
+            return False
+        return checkpoint == self._point.step if self._point.has_step else is_last
 
     async def poll(self) -> None:
         if not self.has_begun and self._rule is not None and self._rule.hits:
-            self.has_begun = True
+            self._mark_begun()
             await self._on_hit(self._rule)
 
     async def _on_hit(self, rule: FaultRule[Any]) -> None:
         pass
 
 
-class _Kill(_AtRequest):
-    def find_miss(self) -> str | None:
-        hit = self._tracker.find_hit(self._operator.own_requests)
+class _RequestError(_WithRule):
+    def awaits_retry(self) -> bool:
+        # An Event that reports the error is no retry, and neither is the renewal of a Lease.
+        for request in reversed(self._operator.own_requests):
+            if request.resource not in ROUTINE_RESOURCES:
+                return self.has_begun and bool(request.faults)
+        return False
+
+
+class _Kill(_WithRule):
+    def _find_miss(self) -> str:
+        hit = self._find_hit()
         if hit is not None and hit.status >= 300:
             return f"the write failed by itself, with status {hit.status}"
-        return super().find_miss()
+        return ""
 
     async def _on_hit(self, rule: FaultRule[Any]) -> None:
         await self._operator.kill()
@@ -100,7 +160,7 @@ class _Kill(_AtRequest):
         await self._operator.start()
 
 
-class _StaleCache(_AtRequest):
+class _StaleCache(_WithRule):
     min_idle_s = SETTLED_S
 
     async def _on_hit(self, rule: FaultRule[Any]) -> None:
@@ -112,25 +172,57 @@ class _StaleCache(_AtRequest):
         self._rule.end()
 
 
-class _AtStep(Injection):
-    """A fault that begins right before a step."""
+class _StaleRestart(_AtPoint):
+    _version = 0
+    _lag: FaultRule[Any] | None = None
 
-    def __init__(self, faults: ApiFaults, operator: Supervisor, step: Step) -> None:
+    def _on_point(self, request: FaultMatch) -> None:
+        super()._on_point(request)
+        versions = (int(earlier.written.get("resourceVersion") or 0) for earlier in self._operator.requests)
+        self._version = max(versions, default=0)
+
+    def _find_miss(self) -> str:
+        if self._lag is not None and not self._lag.hits:
+            return "the operator made no read that can be stale"
+        return ""
+
+    async def after_scenario(self) -> bool:
+        if not self._version:
+            return False
+        await self._operator.kill()
+        self._lag = self._faults.lag(self._version, process=self._operator.processes)
+        await self._operator.start()
+        self._mark_begun()
+        self.is_lasting = True
+        return True
+
+    async def end(self) -> None:
+        await super().end()
+        assert self._lag is not None
+        self._lag.end()
+
+
+class _AtStep(Injection):
+    """A fault that begins right before a step. This class itself only marks the beginning of a check."""
+
+    is_at_step = True
+
+    def __init__(self, faults: ApiFaults, operator: Supervisor, step: int) -> None:
         super().__init__(faults, operator)
         self._step = step
 
     async def before_step(self, number: int) -> None:
-        if number == self._step.number:
+        if number == self._step:
             await self._begin()
-            self.has_begun = True
+            self._mark_begun()
 
     async def _begin(self) -> None:
         pass
 
 
 class _EarlyStep(_AtStep):
-    def skips_checkpoint(self, next_step: int) -> bool:
-        return next_step == self._step.number
+    def skips_checkpoint(self, number: int) -> bool:
+        return number == self._step - 1
 
 
 class _OperatorDown(_AtStep):
@@ -154,43 +246,26 @@ class _WatchExpired(_AtStep):
         self._held.end()
 
 
-class _StaleRestart(Injection):
-    def __init__(self, faults: ApiFaults, operator: Supervisor, tracker: PointTracker, point: Point) -> None:
-        super().__init__(faults, operator)
-        self._version = 0
-        self._lag: FaultRule[Any] | None = None
-        tracker.on_point(point, self._note_version)
-
-    def _note_version(self, _: FaultMatch) -> None:
-        versions = (int(request.written.get("resourceVersion") or 0) for request in self._operator.requests)
-        self._version = max(versions, default=0)
-
-    def find_miss(self) -> str | None:
-        if self._lag is not None and not self._lag.hits:
-            return "the operator made no read that can be stale"
-        return super().find_miss()
-
-    async def after_scenario(self) -> None:
-        if self._version and not self.has_begun:
-            await self._operator.kill()
-            self._lag = self._faults.lag(self._version, process=self._operator.processes)
-            await self._operator.start()
-            self.has_begun = self.is_lasting = True
-
-    async def end(self) -> None:
-        await super().end()
-        assert self._lag is not None
-        self._lag.end()
-
-
-def inject(fault: PlannedFault | None, faults: ApiFaults, operator: Supervisor, tracker: PointTracker) -> Injection:
-    """Prepares a fault. Call it before the operator starts, whose first writes are points too."""
-    if fault is None:
-        return Injection(faults, operator)
-    if isinstance(fault.at, Step):
+def arm(trial: Trial, faults: ApiFaults, operator: Supervisor, tracker: PointTracker) -> Injection:
+    """Prepares the fault of a trial."""
+    planned = trial.planned
+    injection: Injection
+    if isinstance(planned, Check):
+        injection = _AtStep(faults, operator, trial.step)
+    elif isinstance(planned.at, Step):
         kinds = {"down": _OperatorDown, "expired": _WatchExpired, "early": _EarlyStep}
-        return kinds[fault.kind](faults, operator, fault.at)
-    place = (faults, operator, tracker, fault.at)
+        injection = kinds[planned.kind](faults, operator, planned.at.number)
+    else:
+        point = planned.at._replace(occurrence=planned.at.occurrence - trial.earlier_occurrences)
+        injection = _arm_at_point(planned, point, faults, operator, tracker)
+    injection.spans_until = trial.spans_until
+    return injection
+
+
+def _arm_at_point(
+    fault: PlannedFault, point: Point, faults: ApiFaults, operator: Supervisor, tracker: PointTracker
+) -> Injection:
+    place = (faults, operator, tracker, point)
     match fault.kind:
         case "kill":
             return _Kill(*place, lambda request: faults.fence(**request))
@@ -200,7 +275,7 @@ def inject(fault: PlannedFault | None, faults: ApiFaults, operator: Supervisor, 
         case "stale-restart":
             return _StaleRestart(*place)
         case "lost-response":
-            return _AtRequest(*place, lambda request: faults.lose_response(**request))
+            return _RequestError(*place, lambda request: faults.lose_response(**request))
         case status:
             retry_after = RETRY_AFTER_S if status == "429" else None
-            return _AtRequest(*place, lambda request: faults.fail(int(status), retry_after=retry_after, **request))
+            return _RequestError(*place, lambda request: faults.fail(int(status), retry_after=retry_after, **request))

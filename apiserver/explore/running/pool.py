@@ -1,18 +1,17 @@
-"""Starts runs on copies of the user's cluster, as many at once as the host allows."""
+"""Runs experiments on copies of the user's cluster, as many at once as the host allows."""
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import os
 from collections.abc import Callable
-from concurrent.futures import Future, wait
-from functools import partial
-from typing import Any
 
 from apiserver.explore.cluster_copy import ClusterCopy
-from apiserver.explore.running.runs import BaseRun, InterferenceError, RejectedSampleError, Seat, SharedPortError
-from apiserver.explore.running.states import State
+from apiserver.explore.running.experiment import Experiment, Recording
+from apiserver.explore.running.runner import SLOW_POLL_S, InterferenceError, Runner, Settings, SharedPortError
 from apiserver.testing.operator.durations import POLL_S
+from kvcluster.support.timing import unpatched
 
 MAX_WAITING = 24
 """How many runs may wait at once, each with a cluster and an operator. Further runs start later.
@@ -27,7 +26,8 @@ TURNS_NOTE = (
 )
 WEBHOOK_TURNS_NOTE = "The operator's webhooks listen on a fixed port of the host, so the runs took turns."
 
-AnyRun = BaseRun[Any]
+OnInterim = Callable[[Recording | None], None]
+"""Takes each new value of `Runner.interim`."""
 
 
 def count_cores() -> int:
@@ -36,29 +36,29 @@ def count_cores() -> int:
 
 
 class ClusterPool:
-    """Starts runs on copies of a cluster. Leaving the `with` block stops all runs and copies.
+    """The copies of a cluster. Each has a thread of its own. Use the pool in one event loop, and close it afterwards.
 
     Args:
         create_copy: Returns a new copy.
+        settings: What all runs share.
         jobs: The number of runs at once, apart from those that wait for a timer. With None, a run starts whenever a core
             is free. The next operator then starts while the others are idle, and no wait costs time.
     """
 
-    def __init__(self, create_copy: Callable[[], ClusterCopy], jobs: int | None) -> None:
+    def __init__(self, create_copy: Callable[[], ClusterCopy], settings: Settings, jobs: int | None) -> None:
+        self.settings = settings
         self._jobs = jobs
         self._cores = count_cores()
         self._create_copy = create_copy
         self._clusters: list[ClusterCopy] = []
-        self._running: dict[AnyRun, tuple[ClusterCopy, Future[Any]]] = {}
+        self._free: list[ClusterCopy] = []
+        self._running: set[Runner] = set()
+        self._admission = asyncio.Lock()  # runs start in the order of their calls
         self._numbers = itertools.count()
         self._interferences: list[InterferenceError] = []
 
-    def __enter__(self) -> ClusterPool:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        for _cluster, future in self._running.values():
-            future.cancel()  # all operators are killed first, in case a second Ctrl-C interrupts the rest
+    def close(self) -> None:
+        """Stops all copies."""
         for cluster in self._clusters:
             cluster.stop()
 
@@ -78,63 +78,51 @@ class ClusterPool:
         return [f"One run was repeated, because {error}" for error in self._interferences]
 
     @property
-    def has_room(self) -> bool:
-        """Whether another run may start, even if it has to share a core."""
-        if self.takes_turns:
-            return not self._running
-        runs = [
-            run for run in self._running if run.state is not State.HOLDING
-        ]  # controls stay until they are cancelled
-        if self._jobs is None:
-            return len(runs) < MAX_WAITING + self._cores
-        return len(runs) < MAX_WAITING + self._jobs and sum(not run.is_waiting for run in runs) < self._jobs
+    def has_capacity(self) -> bool:
+        """Whether another run would start at once."""
+        return not self._admission.locked() and self._has_room
 
     @property
-    def has_capacity(self) -> bool:
-        """Whether another run may start without slowing down the others."""
-        return self.has_room and (self._jobs is not None or sum(run.is_busy for run in self._running) < self._cores)
+    def _has_room(self) -> bool:
+        if self.takes_turns:
+            return not self._running
+        if len(self._running) >= MAX_WAITING + (self._jobs or self._cores):
+            return False
+        if self._jobs is None:
+            return sum(runner.is_busy for runner in self._running) < self._cores
+        return sum(not runner.is_waiting for runner in self._running) < self._jobs
 
-    def start(self, run: AnyRun, *, on_new_copy: bool = False) -> None:
-        """Starts a run. `collect` returns its result."""
-        taken = [cluster for cluster, _ in self._running.values()]
-        free = [] if on_new_copy else [cluster for cluster in self._clusters if cluster not in taken]
-        cluster = free[0] if free else self._add_cluster()
-        seat = Seat(cluster, next(self._numbers), is_alone=self.takes_turns)
-        self._running[run] = (cluster, cluster.submit(partial(run.execute, seat)))
+    async def run(self, experiment: Experiment, on_interim: OnInterim | None = None) -> Recording:
+        """Runs an experiment as soon as there is room. Raises ExplorationError if the operator cannot run at all."""
+        while True:
+            try:
+                return await self._run_once(experiment, on_interim)
+            except InterferenceError as error:
+                self._interferences.append(error)
 
-    def cancel(self, run: AnyRun) -> None:
-        """Stops a run and its cluster, which the scenario might keep using."""
-        if run in self._running:
-            cluster, future = self._running.pop(run)
-            future.cancel()
-            cluster.stop()
-            self._clusters.remove(cluster)
-
-    def collect(self) -> list[tuple[AnyRun, Any]]:
-        """Waits briefly, and returns the runs that have finished, each with its result.
-
-        The result is None if another run may have disturbed the operator. Such a run must be repeated. If the server has
-        rejected its sample, the result is that RejectedSampleError.
-
-        Raises:
-            ExplorationError: A run has raised it.
-        """
-        wait([future for _, future in self._running.values()], POLL_S, "FIRST_COMPLETED")
-        results = []
-        for run, (_, future) in list(self._running.items()):
-            if future.done():
-                del self._running[run]
-                try:
-                    results.append((run, future.result()))
-                except RejectedSampleError as error:
-                    results.append((run, error))
-                except InterferenceError as error:
-                    self._interferences.append(error)
-                    results.append((run, None))
-        return results
-
-    def _add_cluster(self) -> ClusterCopy:
-        cluster = self._create_copy()
-        self._clusters.append(cluster)
-        cluster.start()
-        return cluster
+    async def _run_once(self, experiment: Experiment, on_interim: OnInterim | None) -> Recording:
+        async with self._admission:
+            while not self._has_room:
+                await unpatched.sleep(POLL_S)
+        # Each reference has a copy of its own, so that even what is derived from a cluster's address or CA varies.
+        if experiment.is_reference or not self._free:
+            cluster = self._create_copy()
+            self._clusters.append(cluster)
+            cluster.start()
+        else:
+            cluster = self._free.pop()
+        runner = Runner(experiment, self.settings, cluster, next(self._numbers), is_alone=self.takes_turns)
+        self._running.add(runner)
+        result = asyncio.wrap_future(cluster.submit(runner.execute))
+        try:
+            interim = None
+            while not result.done():
+                await asyncio.wait([result], timeout=SLOW_POLL_S)
+                if on_interim is not None and runner.interim is not interim:
+                    interim = runner.interim
+                    on_interim(interim)
+        finally:
+            self._running.remove(runner)
+            result.cancel()
+        self._free.append(cluster)  # but not after a cancellation, when the run may still be cleaning up
+        return result.result()

@@ -129,7 +129,7 @@ class Scenario:
         self._director.wake()
         await gate.wait()
         number = len(self.steps) + 1
-        self.steps.append(Step(number, call.describe(None)))
+        self.steps.append(Step(number, call.describe(None), call.method))
         self.has_step_failed = False
         await self._director.before_step(number)
         try:
@@ -137,7 +137,7 @@ class Scenario:
         except Exception as error:
             self.has_step_failed = not isinstance(error, TimeoutError)
             raise
-        self.steps[number - 1] = Step(number, call.describe(result))
+        self.steps[number - 1] = Step(number, call.describe(result), call.method)
         return result
 
     async def _execute(self, call: Call) -> object:

@@ -18,7 +18,7 @@ from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.durations import BACKOFF_S, MAX_DELAY_S, POLL_S, QUIET_S, SETTLED_S
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
 from apiserver.testing.operator.redaction import read_hidden_values, redact
-from apiserver.testing.operator.supervisor import LOG_LINES, Command, Habits, Supervisor
+from apiserver.testing.operator.supervisor import LOG_LINES, Command, IdleCriteria, Supervisor
 from kvcluster.support.process.loop_thread import AsyncFacade, SyncFacade, blocking
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.terminal import sanitize
@@ -156,7 +156,7 @@ class OperatorRunner:
         """Samples the operator's activity. If the operator exits, it fails the call that the test is waiting for."""
         while (supervisor := self._open_supervisor) is not None:
             await supervisor.observe(POLL_S + MAX_DELAY_S)
-            supervisor.habits = Habits.assume(supervisor.watched)
+            supervisor.idle_criteria = IdleCriteria.assume(supervisor.watched)
             if not self._is_exit_reported:
                 error = await self._find_exit()
                 # If the test is in no call, there is nothing to interrupt, and the next sample tries again.

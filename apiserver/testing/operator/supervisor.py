@@ -79,7 +79,7 @@ def build_command(
     return Command(arguments, variables, make_kubeconfig_key(), find_faster_clock(clock_rate, arguments))
 
 
-class Habits(NamedTuple):
+class IdleCriteria(NamedTuple):
     """What the operator does when it has no work.
 
     Attributes:
@@ -93,8 +93,8 @@ class Habits(NamedTuple):
     sleep_s: float = 0.0
 
     @classmethod
-    def assume(cls, watched: frozenset[str]) -> Habits:
-        """Returns the habits of an unknown operator, which is watching these resources. Without watches, it must poll."""
+    def assume(cls, watched: frozenset[str]) -> IdleCriteria:
+        """Returns the criteria for an unknown operator, which is watching these resources. Without watches, it must poll."""
         return cls(may_poll=True, sleep_s=0.0 if watched else SLEEP_S)
 
 
@@ -107,7 +107,7 @@ class Supervisor:
         requests: The requests of all clients and components since the start of the run.
         own_requests: Those of the operator.
         exit_codes: The codes with which the operator has exited by itself.
-        habits: What does not count as work.
+        idle_criteria: What does not count as work.
         now_s: The run's clock: the seconds until the last `observe`, without those in which the operator or its cluster
             waited for a CPU. So a busy host rarely changes a verdict.
         changed_s: When an object last changed, or `note_change` was called.
@@ -121,7 +121,7 @@ class Supervisor:
         self.requests: list[LoggedRequest] = []
         self.own_requests: list[LoggedRequest] = []
         self.exit_codes: list[int] = []
-        self.habits = Habits()
+        self.idle_criteria = IdleCriteria()
         self.now_s = self.changed_s = self._active_s = self._computing_s = self._due_s = 0.0
         self.changes = self._observed_changes = 0
         self.is_busy = True
@@ -301,7 +301,7 @@ class Supervisor:
     @property
     def is_ready(self) -> bool:
         """Whether the operator has connected, its webhooks respond, and its usual watches are open or overdue."""
-        has_watches = self.watched >= self.habits.watched or self.unchanged_s > SLEEP_S
+        has_watches = self.watched >= self.idle_criteria.watched or self.unchanged_s > SLEEP_S
         return self.has_connected and not self._awaits_webhooks and has_watches
 
     def describe_unready(self) -> str:
@@ -374,6 +374,6 @@ class Supervisor:
             return self.quiet_s
         if not self.is_ready:
             return 0.0
-        quiet_s = self.quiet_s if self.quiet_s >= self.habits.sleep_s else 0.0
-        is_polling = self.habits.may_poll and self.repeats >= POLLING_ROUNDS
+        quiet_s = self.quiet_s if self.quiet_s >= self.idle_criteria.sleep_s else 0.0
+        is_polling = self.idle_criteria.may_poll and self.repeats >= POLLING_ROUNDS
         return max(quiet_s, (self.now_s - max(self.changed_s, self._due_s)) / 2 if is_polling else 0.0)

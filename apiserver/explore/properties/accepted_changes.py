@@ -8,7 +8,7 @@ from math import inf
 
 from apiserver.client import Client
 from apiserver.errors import StatusError
-from apiserver.explore.properties.changes import Change, derive_broken, derive_changes, find_rejection, list_unchanged
+from apiserver.explore.properties.changes import Change, derive_broken, derive_changes, derive_toggles, find_rejection, list_unchanged
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import name_change
 from apiserver.explore.results import Check, ExplorationError
@@ -21,7 +21,7 @@ FURTHER_DRY_RUNS = 5 * FURTHER_FIELDS
 _MAIN_FIELD = re.compile(r"(?i)(replicas|size|count|image)$")
 
 
-class Survey:
+class AcceptedChanges:
     """The changes of one sample.
 
     Args:
@@ -34,6 +34,7 @@ class Survey:
     Attributes:
         changes: The accepted changes, the most promising first.
         broken: The accepted specs that cannot work.
+        toggles: An accepted change for each integer and boolean of the sample.
         left_out: The fields with a change that is not tried, each with the reason.
         is_complete: Whether all fields of the schema were considered.
     """
@@ -49,6 +50,7 @@ class Survey:
     ) -> None:
         self.changes: list[Change] = []
         self.broken: list[Change] = []
+        self.toggles: list[Change] = []
         self.left_out: list[tuple[str, str]] = []
         self.is_complete = True
         self._sample = sample
@@ -66,13 +68,19 @@ class Survey:
             (change for change in values if _MAIN_FIELD.search(change.field)), next(iter(values or present), None)
         )
 
-    async def run(self, client: Client) -> None:
+    async def find(self, client: Client) -> None:
         """Fills the attributes. Raises ExplorationError if the server cannot decide on a change."""
         sample = self._sample
         self.changes, self.left_out = [], list(list_unchanged(sample.obj, sample.schema, self._names).items())
         self.broken = [
             change for change in derive_broken(sample.obj, sample.schema) if not await self._reject(client, change)
         ]
+        self.toggles = []
+        for alternatives in derive_toggles(sample.obj, sample.schema, self._names):
+            for change in alternatives:
+                if not await self._reject(client, change):
+                    self.toggles.append(change)
+                    break
         accepted = tried = 0
         for change in derive_changes(sample.obj, sample.schema, self._names):
             if not change.in_sample:

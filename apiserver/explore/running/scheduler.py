@@ -1,0 +1,235 @@
+"""Decides which cases start next, lets them share runs, and splits a shared run that does not pass.
+
+The start of an operator costs more than most faults and checks, and most of them pass. So several cases follow each other
+in one run, with a comparison between them. Such a run can only pass its cases. Any other result is decided by a run
+that has one case alone, like the replay that the report prints.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from functools import partial
+from math import inf
+from typing import NamedTuple
+
+from apiserver.explore.results import FAILURES, Check, PlannedFault, Run
+from apiserver.explore.running.cases import Case
+from apiserver.explore.running.confirmation import Confirmation, describe_miss
+from apiserver.explore.running.experiment import Ending, Recording
+from apiserver.explore.running.pool import ClusterPool
+from apiserver.testing.operator.durations import POLL_S
+from apiserver.testing.operator.permissions import list_missing_rules
+from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.unpatched import monotonic
+
+FAULTS_SHARE = 2 / 3
+"""The share of a budget in which faults go before checks.
+
+On nine public operators, all five alarms from faults were bugs, but only one of 13 alarms from checks was.
+"""
+ATTEMPTS = 2
+"""How often a fault may miss its point. Whether an operator makes a write can depend on a race."""
+
+
+class Budget(NamedTuple):
+    """The duration of a budget, and when it ends by `time.monotonic`. Both are infinite if there is no budget."""
+
+    duration_s: float
+    deadline_s: float
+
+    @property
+    def is_limited(self) -> bool:
+        return self.duration_s < inf
+
+
+class Scheduler:
+    """Runs the cases of an exploration.
+
+    Attributes:
+        results: The result of each fault and check that is decided. Another thread may copy this dict.
+    """
+
+    def __init__(self, pool: ClusterPool) -> None:
+        self.results: dict[PlannedFault | Check, Run] = {}
+        self._pool = pool
+        self._confirmation = Confirmation(pool)
+        self._queue: list[Case] = []
+        self._misses: Counter[Case] = Counter()
+        self._decided: dict[Case, Run] = {}
+        self._variants: defaultdict[PlannedFault | Check, list[Run]] = defaultdict(list)
+
+    @property
+    def waiting(self) -> int:
+        """The number of cases that wait for a retry of the operator, or for their confirmation."""
+        return len(self._confirmation.suspects)
+
+    async def run(self, cases: Sequence[Case], budget: Budget) -> None:
+        """Runs the cases in about this order, until the budget is spent.
+
+        The cases that have begun by then are decided: a run that was cut off in a wrong state could neither pass nor fail.
+        """
+        self._queue = list(cases)
+        checks_first_s = monotonic() + FAULTS_SHARE * budget.duration_s
+        tasks: set[asyncio.Task[None]] = set()
+        while self._queue or tasks:
+            now_s = monotonic()
+            if now_s >= budget.deadline_s:
+                self._queue = [case for case in self._queue if case.has_started]
+            if self._queue and self._pool.has_capacity:
+                preferred = PlannedFault if now_s < checks_first_s else Check
+                self._queue.sort(key=lambda case: not isinstance(case.planned, preferred))  # noqa: B023 - it is used at once
+                group, self._queue = take_group(self._queue)
+                tasks.add(asyncio.create_task(self._prepare_and_run(group)))
+            await unpatched.sleep(POLL_S)
+            for task in [task for task in tasks if task.done()]:
+                tasks.remove(task)
+                task.result()
+
+    def collect_results(self) -> dict[PlannedFault | Check, Run]:
+        """Returns all that is known, even if `run` was cancelled. A case that was in a wrong state then is a warning."""
+        results = dict(self.results)
+        for planned, runs in self._variants.items():
+            if runs[0].verdict == "warning":
+                results.setdefault(planned, runs[0])
+        for case, run in self._confirmation.suspects.items():
+            results[case.planned] = self._confirmation.doubt(run, "the exploration ended before it was confirmed")
+        return results
+
+    async def _prepare_and_run(self, group: Sequence[Case]) -> None:
+        recordings = await asyncio.gather(*(case.prepare() for case in group))
+        work = []
+        remaining = []
+        for case, recording in zip(group, recordings, strict=True):
+            if recording is None:
+                remaining.append(case)
+            else:
+                work.append(self._evaluate([case], recording))
+        await asyncio.gather(self._run_group(remaining), *work)
+
+    async def _run_group(self, group: Sequence[Case]) -> None:
+        if not group:
+            return
+        experiment = group[0].build(group)
+        if self._misses[group[0]]:
+            experiment = experiment._replace(is_fast=False)  # the faster clock may have been the reason
+        await self._evaluate(group, await self._pool.run(experiment, partial(self._on_interim, group)))
+
+    def _on_interim(self, group: Sequence[Case], recording: Recording | None) -> None:
+        for case in group:
+            self._confirmation.suspects.pop(case, None)
+        if recording is not None:
+            [case] = _list_begun(group, recording)
+            self._confirmation.note_interim(case, recording)
+
+    async def _evaluate(self, group: Sequence[Case], recording: Recording) -> None:
+        """Decides the cases that have begun in a run, and queues the others again."""
+        begun = _list_begun(group, recording)
+        for case in begun:
+            case.has_started = True
+        for position, case in reversed(list(enumerate(group))):
+            # A later case has had its chance only if the run has got to it, and has not been stopped by an earlier case.
+            has_missed = position == 0 or (position < len(recording.trials) and not recording.has_failed)
+            if case in begun:
+                continue
+            if has_missed:
+                self._retry(case, describe_miss(case, recording))
+            else:
+                self._queue.insert(0, case)
+
+        if len(begun) == 1 and (recording.is_conclusive or not recording.has_failed):
+            self._accept(begun[0], await self._confirmation.decide(begun[0], recording), recording)
+        elif begun:
+            runs = [case.judge(recording) for case in begun]
+            if _is_uneventful(recording, runs):
+                for case, run in zip(begun, runs, strict=True):
+                    self._accept(case, run, recording)
+            else:
+                await self._split(begun, recording, runs[-1])
+
+    async def _split(self, cases: Sequence[Case], recording: Recording, result: Run) -> None:
+        """Repeats a run that cannot decide its cases. `result` is what that run has shown for the last case."""
+        *earlier, last = cases
+        confirmation = self._confirmation
+        has_failed = result.verdict in FAILURES
+        if has_failed and result.symptoms:
+            confirmation.suspects[last] = result
+
+        # A run takes no further case after a difference, so the last case is its most likely cause. But any case may have
+        # caused a stack trace or a denial.
+        is_due_to_last = recording.ending is not Ending.FINISHED or bool(result.differences)
+        groups = [earlier] if is_due_to_last else [[case] for case in earlier]
+        others = asyncio.gather(*(self._run_group(group) for group in groups))
+
+        is_explained = await last.refine(recording)
+        alone = await confirmation.run_alone(last, is_fast=True)
+        run = await confirmation.decide(last, alone, recording if has_failed and not is_explained else None)
+        await others
+
+        # What no case shows by itself needs a race or several cases, and must not get lost.
+        results = [run, *(self._decided[case] for case in earlier if case in self._decided)]
+        is_shown = any(other.symptoms or other.is_late for other in results)
+        if result.symptoms and not is_explained and not is_shown:
+            reason = "it did not show again in a run of its own; it may need a race"
+            if earlier:
+                reason += f", or these before it: {', '.join(case.planned.id for case in earlier)}"
+            run = confirmation.doubt(result, reason) if has_failed else result._replace(remark=reason)
+        self._accept(last, run, alone)
+
+    def _accept(self, case: Case, run: Run, recording: Recording) -> None:
+        """Takes the result of a case that has begun. A fault may still have missed its effect."""
+        self._confirmation.suspects.pop(case, None)
+        if run.fault is not None and run.verdict == "not checked":
+            self._retry(case, run)
+            return
+        variant = case.learn(recording)
+        if variant is None or run.verdict in FAILURES:
+            self._finish(case, run)
+            return
+        self._decided[case] = run
+        self._variants[case.planned].append(run)
+        variant.has_started = True
+        self._queue.insert(0, variant)
+
+    def _retry(self, case: Case, miss: Run) -> None:
+        self._misses[case] += 1
+        case.has_started = True
+        if self._misses[case] < ATTEMPTS:
+            self._queue.insert(0, case)
+        else:
+            self._finish(case, miss)
+
+    def _finish(self, case: Case, run: Run) -> None:
+        self._decided[case] = run
+        self.results[case.planned] = max([*self._variants.pop(case.planned, ()), run], key=_rank_severity)
+
+
+def take_group(queue: Sequence[Case]) -> tuple[list[Case], list[Case]]:
+    """Returns the first case with those that can share its run, in the order of that run; and the remaining cases."""
+    first = queue[0]
+    group = [first]
+    # Restarts can only follow their own kind, so they would be left over if other kinds took their places.
+    for case in sorted(queue[1:], key=lambda other: other.planned.kind != first.planned.kind):
+        larger = sorted([*group, case], key=lambda member: member.position)
+        if all(larger[index].can_follow(larger[:index]) for index in range(1, len(larger))):
+            group = larger
+    return group, [case for case in queue if case not in group]
+
+
+def _list_begun(group: Sequence[Case], recording: Recording) -> list[Case]:
+    return [case for case, record in zip(group, recording.trials, strict=False) if record.has_begun]
+
+
+def _is_uneventful(recording: Recording, runs: Sequence[Run]) -> bool:
+    """Returns whether a shared run has nothing that would have to be attributed to one of its cases."""
+    missing_rules = {missing.rule for missing in list_missing_rules(recording.requests)}
+    return (
+        recording.ending is Ending.FINISHED
+        and missing_rules <= recording.experiment.profile.missing_rules
+        and all(run.verdict in ("passed", "not checked") for run in runs)
+    )
+
+
+def _rank_severity(run: Run) -> tuple[bool, ...]:
+    return run.verdict in FAILURES, run.verdict == "warning", run.is_late, run.verdict == "passed"

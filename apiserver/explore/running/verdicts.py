@@ -1,0 +1,96 @@
+"""The verdict of one recorded run, before any confirmation. This module reads no clock and no cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from apiserver.explore.reporting.evidence import describe_failure
+from apiserver.explore.results import FAILURES, Check, PlannedFault, Run, Verdict
+from apiserver.explore.running.experiment import Ending, Recording
+from apiserver.explore.running.stack_traces import find_stack_traces
+from apiserver.explore.tolerances import INJECTED_ERROR, STACK_TRACE, Tolerances
+from apiserver.testing.operator.supervisor import LOG_LINES
+from kvcluster.support.terminal import sanitize
+
+VERDICTS: Mapping[Ending, Verdict] = {
+    Ending.FINISHED: "passed",
+    Ending.DIVERGED: "passed",
+    Ending.WRONG_STATE: "wrong state",
+    Ending.NEVER_IDLE: "never idle",
+    Ending.HOT_LOOP: "never idle",
+    Ending.EXITED: "operator exited",
+    Ending.SCENARIO_FAILED: "scenario failed",
+    Ending.STEP_REJECTED: "scenario failed",
+}
+
+
+def summarize(recording: Recording, planned: PlannedFault | Check | None = None) -> Run:
+    """Returns the result of a run for one of its faults or checks, by its ending and its differences."""
+    run = Run(
+        fault=planned if isinstance(planned, PlannedFault) else None,
+        check=planned if isinstance(planned, Check) else None,
+        verdict=VERDICTS[recording.ending],
+        requests=recording.requests,
+        log=_quote_log(recording, recording.log),
+        duration_s=recording.duration_s,
+        error=recording.error,
+    )
+    if recording.has_failed:
+        return run._replace(differences=recording.last.assessment.violations)
+    run = run._replace(is_late=recording.is_late)
+    warnings = [warning for each in recording.checkpoints if each.is_tested for warning in each.assessment.warnings]
+    if not warnings:
+        return run
+    differences = {warning.difference.key: warning.difference for warning in reversed(warnings)}
+    return run._replace(
+        verdict="warning", tolerance=warnings[0].tolerance, differences=list(reversed(differences.values()))
+    )
+
+
+def _quote_log(recording: Recording, log: Sequence[str]) -> list[str]:
+    lines = [line for line in log if line.strip()][-LOG_LINES:]
+    return [recording.last.state.redact(sanitize(line)) for line in lines]
+
+
+def mark_not_checked(run: Run, reason: str) -> Run:
+    """Returns a run that has tested nothing."""
+    return run._replace(verdict="not checked", remark=reason, error="", differences=(), tolerance="", is_late=False)
+
+
+def tolerate(run: Run, tolerance: str, tolerances: Tolerances, reason: str = "") -> Run:
+    """Turns a failure into a warning, unless the tolerance is turned off. `reason` continues "wrong state, but"."""
+    remarks = [run.remark]
+    if reason:
+        remarks.append(f"{run.verdict}, but {reason}")
+    run = run._replace(remark="; ".join(filter(None, remarks)))
+    if tolerances.apply(tolerance):
+        return run._replace(verdict="warning", tolerance=tolerance)
+    return run
+
+
+def report_stack_traces(run: Run, recording: Recording, tolerances: Tolerances) -> Run:
+    """Adds the stack traces that no reference has logged to a result. The log never makes a verdict weaker."""
+    if run.verdict in FAILURES:
+        return run
+    experiment = recording.experiment
+    errors = []
+    for trace in find_stack_traces(recording.log):
+        if trace.frame in experiment.profile.stack_traces:
+            continue
+        if experiment.has_faults and trace.reports_failure_of(recording.requests) and tolerances.apply(INJECTED_ERROR):
+            continue
+        errors.append(recording.last.state.redact(sanitize(str(trace))))
+    if not errors:
+        return run
+    error = "\n".join(dict.fromkeys([*run.error.splitlines(), *errors]))
+    crashed = run._replace(verdict="operator exited", error=error, tolerance="", log=_quote_log(recording, recording.log))
+    return tolerate(crashed, STACK_TRACE, tolerances)
+
+
+def describe_recording(message: str, recording: Recording) -> str:
+    """Returns the message of an error, followed by the Pending pods, the requests and the log of the run."""
+    lines = [message]
+    for diagnosis in recording.last.pending_pods.values():
+        if diagnosis not in message:
+            lines.append(f"A pod stays Pending: {diagnosis}")
+    return describe_failure(recording.last.state.redact("\n".join(lines)), summarize(recording))

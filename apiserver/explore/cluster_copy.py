@@ -13,13 +13,15 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.diagnosis.verdicts import name_of
-from apiserver.testing.access import arguments_of, backend_of, thread_of
+from apiserver.testing.access import arguments_of, backend_of, copy_pod_rules, thread_of
 from apiserver.testing.sync import FakeCluster, LocalCluster
 from kvcluster.support.process.loop_thread import Effect, effect_of
 
 Result = TypeVar("Result")
 RESTART = "restart"
 """The method of the step that restarts the operator. The run executes it, and not the cluster."""
+REVISIONS_PER_RUN = 1_000_000
+"""The distance between the first revisions of two runs. It is far more than the writes of one run."""
 
 
 class Call(NamedTuple):
@@ -45,11 +47,22 @@ Intercept = Callable[[Call], Awaitable[object]]
 """Executes a call of the scenario, in the cluster's event loop."""
 
 
+def vary_snapshot(snapshot: ClusterSnapshot, number: int) -> ClusterSnapshot:
+    """Returns a snapshot that leads to other resourceVersions, UIDs, generated names, cluster IPs, node ports and pod IPs.
+
+    So the references show by themselves which values are incidental. Existing objects change only their resourceVersions.
+    The scheduler keeps its seed, since another placement could rightly lead to other objects.
+    """
+    store = snapshot.store._replace(first_revision=(number + 1) * REVISIONS_PER_RUN)
+    return snapshot._replace(store=store, server=snapshot.server._replace(variant=number + 1))
+
+
 class ClusterCopy:
-    """Holds a copy of the user's cluster, which has the arguments of the original, and a snapshot's objects and time.
+    """Holds a copy of the user's cluster, with the original's arguments and pod rules, and a snapshot's objects and time.
 
     Attributes:
         backend: The cluster itself, for functions that `submit` runs. Its calls are not intercepted.
+        has_exec_handlers: Whether the test has set a handler with `on_exec`.
     """
 
     def __init__(self, original: LocalCluster, snapshot: ClusterSnapshot, *, enforces_rbac: bool) -> None:
@@ -65,7 +78,9 @@ class ClusterCopy:
             "install": (),
         }
         self._kube = LocalCluster(**{**arguments, **changes})
-        self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}))
+        pod_rules = copy_pod_rules(original)
+        self.has_exec_handlers = any(rule.method == "on_exec" for rule in pod_rules)
+        self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}), pod_rules=pod_rules)
         self._enforces_rbac = enforces_rbac
         self.backend = backend_of(self._kube)
 
@@ -85,6 +100,15 @@ class ClusterCopy:
             await self.backend.enforce_rbac()
         await self.backend.settle_briefly()
         await self.backend.set_baseline()
+
+    async def reset(self, number: int) -> None:
+        """Restores the baseline with its pod rules. Call it in the cluster's event loop.
+
+        Args:
+            number: The number of the run, from 0. Runs with different numbers get different incidental values.
+        """
+        assert self.backend.baseline is not None, "the copy is not started"
+        await self.backend.restore(vary_snapshot(self.backend.baseline, number))
 
     def stop(self) -> None:
         self._kube.stop()

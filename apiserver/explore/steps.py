@@ -47,12 +47,13 @@ _RESOURCE = _Type(
 _EXIT_CODE = _Type("a number from 1 to 255", lambda value: type(value) is int and 1 <= value <= 255)
 _MANIFESTS = _Type("a path or an object", lambda value: bool(value) and isinstance(value, str | dict))
 _PATCH = _Type("a map, or a list of JSON Patch operations", lambda value: isinstance(value, dict | list))
+_PATCH_TYPE = _Type("strategic, merge or json", lambda value: value in ("strategic", "merge", "json"))
 _STATE = _Type('a state such as "Ready", or a map of fields', lambda value: isinstance(value, str | dict))
 
 KEYS: Mapping[str, Mapping[str, _Type]] = {
     "apply": {"apply": _MANIFESTS},
     "create": {"create": _MANIFESTS},
-    "patch": {"patch": _REFERENCE, "with": _PATCH},
+    "patch": {"patch": _REFERENCE, "with": _PATCH, "patch_type": _PATCH_TYPE},
     "set_status": {"set_status": _REFERENCE, "with": _MAP},
     "scale": {"scale": _REFERENCE, "replicas": _COUNT},
     "delete": {"delete": _REFERENCE, "wait": _BOOLEAN, "timeout_s": _SECONDS},

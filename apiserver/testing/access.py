@@ -6,11 +6,14 @@ These are functions and not attributes, so that editors do not offer them to the
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.sync import FakeCluster, LocalCluster
 from kvcluster.support.process.loop_thread import LoopThread
+
+if TYPE_CHECKING:
+    from apiserver.nodes.simulated import PodRule
 
 
 def backend_of(kube: FakeCluster) -> AsyncLocalCluster:
@@ -26,3 +29,11 @@ def thread_of(kube: FakeCluster) -> LoopThread:
 def arguments_of(kube: LocalCluster) -> Mapping[str, Any]:
     """Returns the keyword arguments with which `LocalCluster` creates an equal cluster."""
     return kube._arguments
+
+
+def copy_pod_rules(kube: FakeCluster) -> list[PodRule]:
+    """Returns copies of the active rules of `kube.pods`, for a snapshot that another cluster restores."""
+    fleet = backend_of(kube)._started_plane.builtin.fleet
+    if fleet is None:
+        return []
+    return [rule.copy() for rule in fleet.rules.active]

@@ -1,12 +1,16 @@
-"""Reads the samples, and finds the CRD and the companions of each.
+"""Reads the samples, and finds the schema and the companions of each.
 
 Each custom resource of a source is a sample. Its *companions* are applied before it: the built-in objects of that source,
 such as a Secret, and the custom resources that it names, such as the queue of a job.
+
+If a source has no custom resource, its built-in objects are the samples, except for the Namespaces that hold the others.
+The companions of such a sample are the Namespaces of the source, and the objects that it names.
 """
 
 from __future__ import annotations
 
 import os
+from base64 import b64encode
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -14,11 +18,22 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Manifests, Object, load_manifests
 from apiserver.explore.differences import ObjectName
+from apiserver.explore.properties.changes import build_schema
+from apiserver.explore.properties.changes.values import BYTES
 from apiserver.explore.results import ExplorationError
+from apiserver.objects.kinds.builtin import catalog
+from apiserver.testing.operator.redaction import REDACTED
+
+_NAMESPACE = ("", "Namespace")
+_SECRET = ("", "Secret")
+
+
+class MissingCrdError(ExplorationError):
+    """An object is of a kind that is not built in, and has no CRD. The operator may install that CRD when it starts."""
 
 
 class Sample(NamedTuple):
-    """A custom resource whose properties are checked.
+    """An object whose properties are checked.
 
     Attributes:
         label: Its name in ids, such as "site/blog".
@@ -26,7 +41,7 @@ class Sample(NamedTuple):
         plural: The plural of its resource.
         schema: The openAPIV3Schema of its version.
         companions: The objects that are applied before it, in order.
-        has_versions: Whether its CRD serves several versions.
+        has_versions: Whether its kind is served in several versions.
         file: A file that has exactly the companions and the sample; "" if there is none.
     """
 
@@ -50,8 +65,24 @@ class Sample(NamedTuple):
     def build_step(self, method: str, obj: Object | None = None) -> Object:
         """Returns the beginning of a step for the sample, or for another object of its kind. The step uses its version."""
         name, version = identify(obj or self.obj), self.obj["apiVersion"].rpartition("/")[2]
-        resource = ".".join([self.plural, *[version] * self.has_versions, name.group])
-        return name_in_step(method, f"{resource}/{name.name}", name.namespace)
+        resource = self.plural
+        if self.has_versions:
+            resource += f".{version}"
+        if name.group:
+            resource += f".{name.group}"
+        step = name_in_step(method, f"{resource}/{name.name}", name.namespace)
+        if method == "patch" and catalog.find_kind(name.group, version, name.kind):
+            step["patch_type"] = "merge"  # the default for a built-in kind would never remove an item from a list
+        return step
+
+
+class _Kind(NamedTuple):
+    """What a CRD, or the catalog of built-in kinds, says about one version of a kind."""
+
+    plural: str
+    is_namespaced: bool
+    schema: Object
+    has_versions: bool
 
 
 def name_in_step(method: str, reference: str, namespace: str) -> Object:
@@ -70,6 +101,32 @@ def build_namespace(name: str) -> Object:
     return {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
 
 
+def hide_secret_values(step: Object) -> Object:
+    """Returns a derived step for printing. If it applies or patches a Secret, it has placeholders for the values.
+
+    The step stays valid, and a change still differs from its undo.
+    """
+    if isinstance(step.get("apply"), dict) and identify(step["apply"]).group_kind == _SECRET:
+        body_key = "apply"
+    elif step.get("patch", "").startswith("secrets/") and isinstance(step["with"], dict):
+        body_key = "with"
+    else:
+        return step
+    body = dict(step[body_key])
+    placeholders = dict.fromkeys(body.get("stringData") or (), REDACTED)
+    if body.get("data"):
+        for key, value in body.pop("data").items():
+            if value is None:  # the patch removes this key
+                body.setdefault("data", {})[key] = None
+            elif value == BYTES:
+                placeholders[key] = "<changed>"
+            else:
+                placeholders[key] = REDACTED
+    if placeholders:
+        body["stringData"] = placeholders
+    return step | {body_key: body}
+
+
 def read_samples(sources: Manifests, crds: Sequence[Object], namespaces: Collection[str]) -> list[Sample]:
     """Returns the samples of one source or several.
 
@@ -80,7 +137,8 @@ def read_samples(sources: Manifests, crds: Sequence[Object], namespaces: Collect
 
     Raises:
         ManifestError: A source cannot be read.
-        ExplorationError: A source has no custom resource with a CRD.
+        MissingCrdError: The kind of an object is neither built in nor in `crds`.
+        ExplorationError: A source is empty, or the version of a sample is not served.
     """
     is_list = isinstance(sources, list | tuple) and all(isinstance(source, str | Path) for source in sources)
     by_kind = {(crd["spec"]["group"], crd["spec"]["names"]["kind"]): crd for crd in crds}
@@ -96,26 +154,62 @@ def read_samples(sources: Manifests, crds: Sequence[Object], namespaces: Collect
 
 def _read_source(source: Any, crds: Mapping[tuple[str, str], Object], namespaces: Collection[str]) -> Iterator[Sample]:
     written = load_manifests(source)
-    objects = [_drop_nulls(obj) if identify(obj).group_kind in crds else obj for obj in written]
-    custom = [_complete(obj, crd) for obj in objects if (crd := crds.get(identify(obj).group_kind))]
-    others = [obj for obj in objects if identify(obj).group_kind not in crds]
-    if not custom:
-        kinds = ", ".join(dict.fromkeys(f"{obj['kind']} of {obj['apiVersion']}" for obj in objects)) or "nothing"
-        raise ExplorationError(f"the sample has no CRD: it is {kinds}; add the CRD to the setup")
-    for obj in custom:
+    if not written:
+        raise ExplorationError("the sample has no objects")
+    _check_kinds(written, crds)
+
+    # Separate the samples from the objects that all of them need.
+    chosen = [obj for obj in written if identify(obj).group_kind in crds]
+    if not chosen:
+        chosen = [obj for obj in written if not _holds_others(obj, written)]
+    shared = [obj for obj in written if obj not in chosen or identify(obj).group_kind == _NAMESPACE]
+    shared.sort(key=lambda obj: identify(obj).group_kind != _NAMESPACE)
+    known_namespaces = {"", *namespaces}
+    known_namespaces.update(identify(obj).name for obj in shared if identify(obj).group_kind == _NAMESPACE)
+
+    kinds = [_find_kind(obj, crds) for obj in chosen]
+    objects = [_complete(_drop_nulls(obj), kind) for obj, kind in zip(chosen, kinds, strict=True)]
+    nameable = [obj for obj in objects if identify(obj).group_kind != _NAMESPACE]
+    has_nulls = _drop_nulls(chosen) != chosen
+    for obj, kind in zip(objects, kinds, strict=True):
         name = identify(obj)
-        spec, version = crds[name.group_kind]["spec"], obj["apiVersion"].rpartition("/")[2]
+        companions = [other for other in shared if identify(other) != name]
+        companions += _find_named(obj, nameable, [obj])
+        absent = sorted({identify(other).namespace for other in (*companions, obj)} - known_namespaces)
+        file = _find_file(source, not has_nulls and not absent and len(written) == len(companions) + 1)
+        companions = [*map(build_namespace, absent), *companions]
+        label = f"{name.kind.lower()}/{name.name}"
+        yield Sample(label, obj, kind.plural, kind.schema, companions, kind.has_versions, file)
+
+
+def _check_kinds(objects: Sequence[Object], crds: Mapping[tuple[str, str], Object]) -> None:
+    known = {*crds, *((resource.group, resource.kind) for resource in catalog.resources())}
+    unknown = [f"{obj['kind']} of {obj['apiVersion']}" for obj in objects if identify(obj).group_kind not in known]
+    if unknown:
+        kinds = ", ".join(dict.fromkeys(unknown))
+        raise MissingCrdError(f"the sample has no CRD: it is {kinds}; add the CRD to the setup")
+
+
+def _holds_others(obj: Object, objects: Sequence[Object]) -> bool:
+    name = identify(obj)
+    return name.group_kind == _NAMESPACE and any(identify(other).namespace == name.name for other in objects)
+
+
+def _find_kind(obj: Object, crds: Mapping[tuple[str, str], Object]) -> _Kind:
+    name = identify(obj)
+    version = obj["apiVersion"].rpartition("/")[2]
+    if name.group_kind in crds:
+        spec = crds[name.group_kind]["spec"]
         served = {entry["name"]: entry for entry in spec["versions"] if entry["served"]}
         if version not in served:
             raise ExplorationError(f"the sample {name} has the version {version}, which its CRD does not serve")
-        companions = [*sorted(others, key=lambda other: other["kind"] != "Namespace"), *_find_named(obj, custom, [obj])]
-        file = _find_file(source, objects == written and len(objects) == len(companions) + 1)
-        known = {"", *namespaces, *(identify(other).name for other in others if other["kind"] == "Namespace")}
-        if absent := sorted({identify(other).namespace for other in (*companions, obj)} - known):
-            companions, file = [*map(build_namespace, absent), *companions], ""
         schema = served[version]["schema"]["openAPIV3Schema"]
-        label = f"{name.kind.lower()}/{name.name}"
-        yield Sample(label, obj, spec["names"]["plural"], schema, companions, len(served) > 1, file)
+        return _Kind(spec["names"]["plural"], spec["scope"] == "Namespaced", schema, len(served) > 1)
+    resource = catalog.find_kind(name.group, version, name.kind)
+    if resource is None:
+        raise ExplorationError(f"the sample {name} has the version {version}, which Kubernetes does not serve")
+    versions = [other for other in catalog.resources() if (other.group, other.kind) == name.group_kind]
+    return _Kind(resource.plural, resource.namespaced, build_schema(resource), len(versions) > 1)
 
 
 def _drop_nulls(value: Any) -> Any:
@@ -125,14 +219,27 @@ def _drop_nulls(value: Any) -> Any:
     return [*map(_drop_nulls, value)] if isinstance(value, list) else value
 
 
-def _complete(obj: Object, crd: Object) -> Object:
+def _complete(obj: Object, kind: _Kind) -> Object:
     """Gives an object a fixed name, so that steps can refer to it, and the namespace that it will have."""
     metadata = dict(obj.get("metadata") or {})
     prefix, namespace = metadata.pop("generateName", ""), metadata.pop("namespace", "")
     metadata.setdefault("name", f"{prefix}sample")
-    if crd["spec"]["scope"] == "Namespaced":
+    if kind.is_namespaced:
         metadata["namespace"] = namespace or "default"
+    if identify(obj).group_kind == _SECRET:
+        obj = _encode_string_data(obj)
     return {**obj, "metadata": metadata}
+
+
+def _encode_string_data(secret: Object) -> Object:
+    """Moves `stringData` into `data`, as the server does. A patch of `stringData` could not remove a key."""
+    strings = secret.get("stringData")
+    if not isinstance(strings, dict) or not all(isinstance(value, str) for value in strings.values()):
+        return secret  # it has none, or the server will reject it
+    encoded = {key: b64encode(value.encode()).decode() for key, value in strings.items()}
+    stored = {**secret, "data": secret.get("data", {}) | encoded}
+    del stored["stringData"]
+    return stored
 
 
 def _find_named(obj: Object, candidates: Sequence[Object], seen: list[Object]) -> Iterator[Object]:

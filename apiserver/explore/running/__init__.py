@@ -8,7 +8,6 @@ checked_runs      the runs that are compared with it: those with a fault, and th
 injections        injects the fault of a run, and ends it
 scenario          runs the user's function in a thread, and pauses it before each step
 kopf_retries      finds the handlers that kopf is going to retry
-variation         gives each run other resourceVersions, UIDs, generated names and addresses
 pool              the copies, for parallel runs
 schedule          decides which run starts next: a new fault, a confirmation or a control
 confirmation      decides whether a fault is to blame for a failure

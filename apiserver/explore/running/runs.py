@@ -23,7 +23,6 @@ from apiserver.explore.running.durations import START_S, Timers
 from apiserver.explore.running.injections import inject
 from apiserver.explore.running.scenario import Scenario, describe_error
 from apiserver.explore.running.states import TRANSITIONS, Event, State, find_next_state
-from apiserver.explore.running.variation import reset_varied
 from apiserver.testing.operator.durations import MAX_DELAY_S, POLL_S, QUIET_S, SETTLED_S
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.faster_clock import set_cluster_rate
@@ -112,7 +111,7 @@ class BaseRun(Generic[Result]):
         self._seat = seat
         self._began_s = monotonic()
         self._woken = asyncio.Event()
-        await reset_varied(cluster, seat.number)
+        await seat.kube.reset(seat.number)
         set_cluster_rate(cluster, self._timers.rate)
         self._faults = cluster.fault_injector.faults
         # A run need not reach its fault, and that fault may keep the operator from reaching those of the scenario.

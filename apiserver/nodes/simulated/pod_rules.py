@@ -62,6 +62,7 @@ class PodRule:
         pods: The pods that it applies to.
         action: An Override, or a callback for requests.
         owner: The rules of the fleet that has this rule. A restore changes it.
+        original: The rule that the test has added: this one, unless it is a copy.
     """
 
     def __init__(self, method: str, pods: PodSelection, action: Any, owner: PodRules) -> None:
@@ -70,6 +71,13 @@ class PodRule:
         self.pods = pods
         self.action = action
         self.owner = owner
+        self.original = self
+
+    def copy(self) -> PodRule:
+        """Returns a rule for `adopt` in another cluster. If it affects a pod there, this rule counts as used."""
+        copy = PodRule(self.method, self.pods, self.action, self.owner)
+        copy.original = self.original
+        return copy
 
     def end(self) -> None:
         """Ends the rule, so that the pods behave normally again. It is idempotent.
@@ -406,11 +414,10 @@ class PodRules:
 
     def record_hits(self, pod: Object) -> None:
         """Notes which rules affect a pod. Call it when a pod on a working node, or a rule for that pod, changes."""
-        if self._faults is None or not self._faults.unchecked:
-            return
         for rule in self.active:
-            if rule in self._faults.unchecked and _affects(rule, pod):
-                del self._faults.unchecked[rule]
+            faults = rule.original.owner._faults
+            if faults is not None and rule.original in faults.unchecked and _affects(rule, pod):
+                faults.unchecked.pop(rule.original, None)  # a copy in another thread may have done so meanwhile
 
     def check_used(self, rule: PodRule) -> None:
         """Raises UnusedFaultError, once, if a rule that is not optional has affected no pod."""

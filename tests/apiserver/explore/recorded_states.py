@@ -11,8 +11,8 @@ from typing import Any
 
 from apiserver import AsyncLocalCluster
 from apiserver.client import Object
+from apiserver.explore.cluster_copy import vary_snapshot
 from apiserver.explore.comparing.end_state import EndState, StateRecorder
-from apiserver.explore.running.variation import reset_varied
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 Action = Object | str | Callable[[Object], Object]
@@ -64,7 +64,7 @@ def player() -> Iterator[Play]:
         await cluster.set_baseline()
 
     async def run(actions: tuple[Action, ...]) -> EndState:
-        await reset_varied(cluster, next(numbers))
+        await cluster.restore(vary_snapshot(cluster.baseline, next(numbers)))
         async with StateRecorder(cluster) as recorder:
             last: Object = {}
             for action in actions:

@@ -144,8 +144,8 @@ def test_a_custom_resource_needs_no_spec_and_its_data_stays_base64():
     patches = {change.id: change.patch for change in derive_changes(sample, ANY)}
     assert patches == {
         "value:matchNamespace": {"matchNamespace": ["kube-public"]},
-        "value:data.key": {"data": {"key": "b3RoZXI="}},
-        "add-item:data": {"data": {"other": "b3RoZXI="}},
+        "value:data.key": {"data": {"key": "b3RoZXItYnl0ZXM="}},
+        "add-item:data": {"data": {"other": "b3RoZXItYnl0ZXM="}},
         "add-item:matchNamespace": {"matchNamespace": ["team-*", "kube-public"]},
         "remove:data.key": {"data": {"key": None}},
     }

@@ -1,6 +1,7 @@
 """Derives changes of a sample from the schema of its CRD.
 
 derivation   the changes and their order, and the specs that cannot work
+built_in     the schemas of built-in kinds, which have no CRD
 fields       the fields of a sample, and those that its schema adds
 meaning      what the name and the place of a field say about it: a reference, a selector, a part of a pod
 values       plausible values
@@ -10,7 +11,23 @@ dry_run      whether the server accepts it, with its CEL rules and webhooks
 
 from __future__ import annotations
 
-from apiserver.explore.properties.changes.derivation import Change, derive_broken, derive_changes, list_unchanged
+from apiserver.explore.properties.changes.built_in import build_schema
+from apiserver.explore.properties.changes.derivation import (
+    Change,
+    derive_broken,
+    derive_changes,
+    derive_toggles,
+    list_unchanged,
+)
 from apiserver.explore.properties.changes.dry_run import REJECTIONS, find_rejection
 
-__all__ = ["REJECTIONS", "Change", "derive_broken", "derive_changes", "find_rejection", "list_unchanged"]
+__all__ = [
+    "REJECTIONS",
+    "Change",
+    "build_schema",
+    "derive_broken",
+    "derive_changes",
+    "derive_toggles",
+    "find_rejection",
+    "list_unchanged",
+]

@@ -51,6 +51,7 @@ class Change(NamedTuple):
         text: What happens in words, such as 'set to "nginx:1.28"'.
         patch: The JSON merge patch that turns the sample into `changed`.
         undo: The one that turns `changed` into the sample.
+        is_increase: Whether it raises a number that the sample has.
     """
 
     field: str
@@ -60,6 +61,7 @@ class Change(NamedTuple):
     text: str
     patch: Object
     undo: Object
+    is_increase: bool = False
 
     @property
     def id(self) -> str:
@@ -73,13 +75,41 @@ def derive_changes(sample: Object, schema: Object, names: Collection[str] = ()) 
     fields are removed. Last, absent fields are added: the well-known ones first, and then from the top down.
 
     Args:
-        sample: A custom resource.
+        sample: The object to change.
         schema: The openAPIV3Schema of its version.
         names: The names of other objects, such as the other samples. A field with such a value is a reference.
     """
     derivation = _Derivation(sample, schema, names)
     yield from derivation.change_present_fields()
     yield from derivation.add_absent_fields()
+
+
+def derive_toggles(sample: Object, schema: Object, names: Collection[str] = ()) -> list[list[Change]]:
+    """Returns the changes that scale something or switch it, for each integer and boolean of a sample.
+
+    The fields nearest to the top come first. Each has one or two alternatives that are valid by the schema, the preferred
+    one first. Scaling down is preferred, because the undo then needs again what the operator has just removed.
+    `derive_changes` documents the arguments.
+    """
+    derivation = _Derivation(sample, schema, names)
+    toggles = []
+    for field in sorted(derivation.fields, key=lambda field: len(field.lineage)):
+        if not isinstance(field.value, int) or derivation.ties.find(field):
+            continue
+        candidates: list[int]
+        if isinstance(field.value, bool):
+            candidates = [not field.value]
+        elif field.value > 1:
+            candidates = [field.value - 1, field.value + 1]
+        else:
+            candidates = [field.value + 1]
+        alternatives = []
+        for value in candidates:
+            if change := derivation.choose(field, "value", [value]):
+                alternatives.append(change)
+        if alternatives:
+            toggles.append(alternatives)
+    return toggles
 
 
 def list_unchanged(sample: Object, schema: Object, names: Collection[str] = ()) -> dict[str, str]:
@@ -142,7 +172,8 @@ class _Derivation:
             if list_problems(changed, self._schema) <= self._problems:
                 changed, text = deep_copy(changed), _describe(kind, field.value, value)
                 patch, undo = _build_patch(self._sample, changed), _build_patch(changed, self._sample)
-                return Change(field.path, kind, changed, field.value is not None, text, patch, undo)
+                is_increase = _is_number(value) and _is_number(field.value) and value > field.value
+                return Change(field.path, kind, changed, field.value is not None, text, patch, undo, is_increase)
         return None
 
     def change_present_fields(self) -> Iterator[Change]:
@@ -238,6 +269,10 @@ class _Derivation:
                 yield field
             if is_struct and is_custom and levels > 1 and known in (None, "image"):
                 yield from self._find_absent(field, levels - 1)
+
+
+def _is_number(value: Any) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool)
 
 
 def _describe(kind: Kind, old: Any, new: Any) -> str:

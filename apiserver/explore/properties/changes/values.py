@@ -25,6 +25,8 @@ from apiserver.objects.meta.structural import Schema
 
 WORD = "other"
 KEY = "example.com/other"
+BYTES = b64encode(b"other-bytes").decode()
+"""Reports hide each value that a Secret has had. So this is not WORD, which is also part of names."""
 NAMESPACES = ("kube-public", "default")
 """They exist in every cluster."""
 IMAGE = "registry.k8s.io/pause:3.10"
@@ -76,7 +78,7 @@ _QUANTITY = re.compile(r"\d+(\.\d+)?([KMGTPE]i|[mkMGT])?")
 _LAST_NUMBER = re.compile(r"\d{1,9}(?=\D*$)")
 _SCHEDULE = re.compile(r"@(hourly|daily|weekly|monthly|yearly|every .+)|([\d*][\d*/,-]* ){2}\S+ \S+ \S+")
 _BY_FORMAT = {
-    "byte": b64encode(WORD.encode()).decode(),
+    "byte": BYTES,
     "cidr": "192.0.2.0/24",
     "date": "2100-01-01",
     "date-time": "2100-01-01T00:00:00Z",
@@ -209,6 +211,14 @@ def _count(text: str) -> Iterator[str]:
 def _is_base64(field: Field) -> bool:
     if field.schema and field.schema.format == "byte":
         return True
+    owner = field.parent and field.parent.parent
+    if (
+        owner
+        and isinstance(owner.value, dict)
+        and owner.value.get("kind") == "ConfigMap"
+        and field.parent_name == "data"
+    ):
+        return False  # although a text such as "8080" is valid base64
     if field.parent_name in ("data", "binaryData") and field.value:
         with suppress(ValueError):
             b64decode(field.value, validate=True)

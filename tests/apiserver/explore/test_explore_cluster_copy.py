@@ -1,0 +1,51 @@
+"""What a copy of the user's cluster has in each run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+
+import pytest
+
+from apiserver import LocalCluster
+from apiserver.explore.cluster_copy import ClusterCopy
+from kvcluster.support.errors import UnusedFaultError
+
+POD = "{apiVersion: v1, kind: Pod, metadata: {name: db}, spec: {containers: [{name: db, image: db}]}}"
+
+
+@contextmanager
+def start_copy(kube: LocalCluster) -> Iterator[ClusterCopy]:
+    copy = ClusterCopy(kube, kube.snapshot(), enforces_rbac=False)
+    copy.start()
+    try:
+        yield copy
+    finally:
+        copy.stop()
+
+
+async def read_log_in_run(copy: ClusterCopy, number: int) -> str:
+    await copy.reset(number)
+    await copy.backend.objects.create(POD)
+    await copy.backend.objects.wait("pod/db", "Ready")
+    return await copy.backend.objects.logs("pod/db")
+
+
+def test_handlers_apply_in_each_run_and_afterwards_in_the_original(kube: LocalCluster):
+    rule = kube.pods(name="db").on_logs(lambda pod, container: "ready\n")
+    with start_copy(kube) as copy:
+        assert not copy.has_exec_handlers
+        for number in range(2):
+            assert copy.submit(partial(read_log_in_run, copy, number)).result() == "ready\n"
+    assert not rule.is_over
+    rule.end()  # it counts as used, although the original has no pod
+
+
+def test_a_handler_that_matches_no_pod_in_any_run_is_unused(kube: LocalCluster):
+    rule = kube.pods(name="cache").on_exec(lambda pod, container, command, stdin: "")
+    with start_copy(kube) as copy:
+        assert copy.has_exec_handlers
+        copy.submit(partial(read_log_in_run, copy, 0)).result()
+    with pytest.raises(UnusedFaultError):
+        rule.end()

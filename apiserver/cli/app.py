@@ -336,6 +336,13 @@ def try_(
     help="Objects or fields that are not compared. Can be repeated.",
 )
 @option(
+    "--disable-tolerance",
+    "disabled_tolerances",
+    multiple=True,
+    metavar="ID",
+    help="Raise an alarm for what this tolerance ignores or only warns of. Can be repeated.",
+)
+@option(
     "--only",
     multiple=True,
     metavar="PATTERN",

@@ -162,7 +162,11 @@ class Explorer:
         firsts, runs = [], []
         for sample in samples:
             changes = AcceptedChanges(
-                sample, names, selection.includes, all_fields=self._inputs.all_fields, deadline_s=self._budget.deadline_s
+                sample,
+                names,
+                selection.includes,
+                all_fields=self._inputs.all_fields,
+                deadline_s=self._budget.deadline_s,
             )
             first = FirstReference(sample, changes)
             firsts.append(first)
@@ -182,7 +186,9 @@ class Explorer:
             for diagnosis in describe_pending_pods(first.recording):
                 self._warn(PENDING_POD, diagnosis)
             if first.problem:
-                self._notes.append(f"The operator reports a problem when {first.sample.label} is created: {first.problem}")
+                self._notes.append(
+                    f"The operator reports a problem when {first.sample.label} is created: {first.problem}"
+                )
 
     @property
     def _usable_samples(self) -> list[FirstReference]:
@@ -274,7 +280,9 @@ class Explorer:
             raise ExplorationError("\n".join([str(error), *self._list_warnings()])) from None
         for script in scripts:
             if script.obstacle and script.check in chosen:
-                self.scheduler.results[script.check] = Run(None, "not checked", remark=script.obstacle, check=script.check)
+                self.scheduler.results[script.check] = Run(
+                    None, "not checked", remark=script.obstacle, check=script.check
+                )
         return chosen, [cases[check] for check in chosen if check in cases]
 
     async def _build_checks(self, first: FirstReference, references: Sequence[Recording]) -> SampleChecks:
@@ -303,7 +311,8 @@ class Explorer:
             return exploration._replace(planned=self.planned, notes=[*self._list_warnings(), *exploration.notes])
 
         results = self.scheduler.collect_results()
-        in_order = [*self._plan.faults, *(planned for planned in self.planned if isinstance(planned, Check))]
+        in_order: list[PlannedFault | Check] = list(self._plan.faults)
+        in_order += [planned for planned in self.planned if isinstance(planned, Check)]
         reason: Omission = "interrupted" if is_interrupted else "over budget"
         not_compared = self._expected.list_not_compared() if self._expected and self._plan.faults else []
         coverage: list[FieldCoverage] = []

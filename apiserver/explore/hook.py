@@ -110,7 +110,11 @@ def explore_cluster(
     notes: list[str | None] = [chosen.note, *backend.notes, *exploration.notes]
     if list_only and not is_interrupted:
         return conclude_plan(exploration._replace(notes=list(filter(None, notes))), check=check)
-    notes += [describe_limitations(chosen.deployment, command.arguments[0]), *pool.list_notes(), *tolerances.list_notes()]
+    notes += [
+        describe_limitations(chosen.deployment, command.arguments[0]),
+        *pool.list_notes(),
+        *tolerances.list_notes(),
+    ]
     if command.clock is None:
         notes.append(suggest_faster_clock(exploration.runs, exploration.duration_s, command.arguments))
     return conclude(

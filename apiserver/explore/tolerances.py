@@ -12,6 +12,7 @@ from apiserver.explore.differences import ObjectName
 MISSED_STEP = "missed-step"
 TRANSIENT_OBJECT = "transient-object"
 RECREATED_DEPENDENT = "recreated-dependent"
+OPAQUE_ANNOTATION = "opaque-annotation"
 UNCONFIRMED = "unconfirmed"
 ALSO_WITHOUT_FAULT = "also-without-fault"
 EDIT_NOT_REVERTED = "edit-not-reverted"

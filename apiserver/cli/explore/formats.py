@@ -54,7 +54,9 @@ def _build_case(run: Run, is_failing: bool, accepted_for: str) -> Case:
     details = format_alarm(Alarm(run.verdict, run.symptoms, [run], tolerance=run.tolerance), replay_in_shell)
     if is_failing:
         return case._replace(failure=Failure(run.verdict, "; ".join(run.symptoms), details))
-    return case._replace(skipped=f"accepted: {accepted_for}" if accepted_for else run.tolerance or run.verdict, output=[details])
+    return case._replace(
+        skipped=f"accepted: {accepted_for}" if accepted_for else run.tolerance or run.verdict, output=[details]
+    )
 
 
 FORMATS: Mapping[str, Callable[[Exploration], str]] = {

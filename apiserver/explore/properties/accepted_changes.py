@@ -8,7 +8,14 @@ from math import inf
 
 from apiserver.client import Client
 from apiserver.errors import StatusError
-from apiserver.explore.properties.changes import Change, derive_broken, derive_changes, derive_toggles, find_rejection, list_unchanged
+from apiserver.explore.properties.changes import (
+    Change,
+    derive_broken,
+    derive_changes,
+    derive_toggles,
+    find_rejection,
+    list_unchanged,
+)
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import name_change
 from apiserver.explore.results import Check, ExplorationError

@@ -64,7 +64,9 @@ class SampleChecks:
 
         states = [checkpoint.state for checkpoint in self.created]
         written = {request.resource for each in self.created for request in each.requests if is_write(request)}
-        self.states = SampleStates(sample, [each.state for each in empty], states, {*written, sample.plural}, tolerances)
+        self.states = SampleStates(
+            sample, [each.state for each in empty], states, {*written, sample.plural}, tolerances
+        )
         drifts = [
             drift
             for drift in derive_drifts(states, list_dependents(self.created[0]))

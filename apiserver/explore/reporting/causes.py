@@ -47,7 +47,14 @@ def group_by_cause(runs: Sequence[Run]) -> list[Alarm]:
     alarms = []
     for first, *others in sorted(groups, key=lambda group: min(damage.position for damage in group)):
         others.sort(key=lambda damage: damage.position)
-        alarms.append(Alarm(first.run.verdict, first.run.symptoms, [damage.run for damage in (first, *others)], tolerance=first.run.tolerance))
+        alarms.append(
+            Alarm(
+                first.run.verdict,
+                first.run.symptoms,
+                [damage.run for damage in (first, *others)],
+                tolerance=first.run.tolerance,
+            )
+        )
     return alarms
 
 

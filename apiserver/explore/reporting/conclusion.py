@@ -106,7 +106,9 @@ def _find_alarms(
     # Add the findings that need no fault or check.
     without_runs = list(exploration.warnings)
     for missing in usual_denials:
-        without_runs.append(Alarm("permission denied", [str(missing)], tolerance=DENIED_READ if missing.is_read else ""))
+        without_runs.append(
+            Alarm("permission denied", [str(missing)], tolerance=DENIED_READ if missing.is_read else "")
+        )
     for finding in without_runs:
         reason = next((entry.reason for entry in entries if entry.covers(finding.symptoms[0])), "")
         findings.append(_tolerate(finding._replace(reason=reason), tolerances))

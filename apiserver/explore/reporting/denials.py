@@ -16,8 +16,8 @@ from apiserver.explore.planning.plan import COMMANDS_CLIENT
 from apiserver.explore.results import FAILURES, Run
 from apiserver.objects.kinds.builtin import catalog
 from apiserver.server.fault_injection import LoggedRequest
-from apiserver.testing.operator.writes import is_write
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
+from apiserver.testing.operator.writes import is_write
 
 
 def blame_missing_rules(run: Run, usual: Iterable[MissingRule]) -> Run:
@@ -27,7 +27,14 @@ def blame_missing_rules(run: Run, usual: Iterable[MissingRule]) -> Run:
     if not further:
         return run
     differences, remark = (run.differences, run.error or run.remark) if run.verdict in FAILURES else ((), "")
-    return run._replace(verdict="permission denied", error="\n".join(further), differences=differences, remark=remark, tolerance="", is_late=False)
+    return run._replace(
+        verdict="permission denied",
+        error="\n".join(further),
+        differences=differences,
+        remark=remark,
+        tolerance="",
+        is_late=False,
+    )
 
 
 def list_written_custom_resources(requests: Iterable[LoggedRequest]) -> set[tuple[str, str]]:

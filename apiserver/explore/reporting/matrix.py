@@ -38,7 +38,9 @@ def format_matrix(exploration: Exploration) -> list[str]:
 
 
 def _find_marks(exploration: Exploration) -> dict[PlannedFault, str]:
-    marks = {run.fault: _MARKS["passed late"] if run.is_late else _MARKS.get(run.verdict, "") for run in exploration.runs}
+    marks = {
+        run.fault: _MARKS["passed late"] if run.is_late else _MARKS.get(run.verdict, "") for run in exploration.runs
+    }
     for letter, alarms in (("A", exploration.alarms), ("W", exploration.warnings)):
         marks |= {run.fault: f"{letter}{number}" for number, alarm in enumerate(alarms, 1) for run in alarm.runs}
     marks |= {run.fault: _MARKS["accepted"] for alarm in exploration.accepted for run in alarm.runs}

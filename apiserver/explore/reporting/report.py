@@ -10,12 +10,12 @@ import shlex
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
+from apiserver.explore.reporting.accepted import suggest_entry
 from apiserver.explore.reporting.coverage import count_verdicts, format_coverage
 from apiserver.explore.reporting.evidence import format_evidence
 from apiserver.explore.reporting.layout import align, indent, limit, pluralize, section
 from apiserver.explore.reporting.matrix import format_matrix
 from apiserver.explore.results import Alarm, Check, Exploration, Omission, PlannedFault, Run
-from apiserver.explore.reporting.accepted import suggest_entry
 from apiserver.explore.tolerances import OPAQUE_ANNOTATION, TOLERANCES, UNUSED_ENTRY
 from kvcluster.support.terminal import sanitize
 

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from functools import reduce
 from statistics import median_high
 
+from apiserver.explore.differences import ObjectName
 from apiserver.explore.results import ExplorationError
 from apiserver.explore.running.durations import TIMER_S
 from apiserver.explore.running.experiment import Activity, Checkpoint, Ending, Experiment, Profile, Recording
@@ -89,7 +90,7 @@ def merge_profiles(references: Sequence[Recording]) -> Profile:
 
 def describe_pending_pods(reference: Recording) -> list[str]:
     """Returns a diagnosis for each pod that is Pending until the end of a run, or until its deletion."""
-    diagnoses = {}
+    diagnoses: dict[ObjectName, str] = {}
     for checkpoint in reference.checkpoints:
         if checkpoint.is_skipped:
             continue

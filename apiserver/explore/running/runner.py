@@ -615,9 +615,7 @@ class Runner:
             is_incomplete = any(difference.kind == "missing" for difference in violations)
             if not (is_incomplete and self._experiment.trials):
                 return has_settled or is_out_of_patience
-        elif all(difference.kind == "recreated" for difference in violations):
-            raise _RunFailedError(Ending.WRONG_STATE)
-        elif expectation.is_irreversible and has_settled:
+        elif all(difference.kind == "recreated" for difference in violations) or expectation.is_irreversible and has_settled:
             raise _RunFailedError(Ending.WRONG_STATE)
 
         await self._note_lateness()
@@ -782,7 +780,9 @@ class Runner:
             is_conclusive=self._is_patient,
             has_ended_midway=not scenario.has_ended or scenario.error is not None,
             has_exec_handlers=self._cluster.has_exec_handlers,
-            trace=Trace(list(operator.requests), operator.is_operator, list(scenario.steps), self._tracker.observations),
+            trace=Trace(
+                list(operator.requests), operator.is_operator, list(scenario.steps), self._tracker.observations
+            ),
             requests=list(operator.own_requests),
             log=operator.read_whole_log(),
             profile=Profile(

@@ -61,7 +61,7 @@ class StackTrace(NamedTuple):
 def find_stack_traces(log: Sequence[str]) -> list[StackTrace]:
     """Returns the stack traces of Python, Go, Rust, Node and the JVM, each once."""
     text = "".join(f"{part}\n" for line in log for part in _unquote(line))
-    traces = {}
+    traces: dict[StackTrace, None] = {}
     for pattern in _FORMATS:
         for match in pattern.finditer(text):
             if match.groupdict().get("is_cause") is None:

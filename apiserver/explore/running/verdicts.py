@@ -83,7 +83,9 @@ def report_stack_traces(run: Run, recording: Recording, tolerances: Tolerances) 
     if not errors:
         return run
     error = "\n".join(dict.fromkeys([*run.error.splitlines(), *errors]))
-    crashed = run._replace(verdict="operator exited", error=error, tolerance="", log=_quote_log(recording, recording.log))
+    crashed = run._replace(
+        verdict="operator exited", error=error, tolerance="", log=_quote_log(recording, recording.log)
+    )
     return tolerate(crashed, STACK_TRACE, tolerances)
 
 

@@ -59,19 +59,18 @@ class Bug(NamedTuple):
         assert self.symptom in "\n".join(run.symptoms)
 
 
-WRONG, EXTRA, FAILED = "wrong state", "extra creates or deletes", "scenario failed"
+WRONG, FAILED, WARNING = "wrong state", "scenario failed", "warning"
 ROUTE = "409:update:configmaps:routes:data.blog=hash-5943@1:1"
-TRANSIENT = "transient object"
 BUGS = [
     Bug("crash", create, "kill:create:secrets:blog:1", WRONG, "configmap/blog is missing"),
     Bug("lost_response", create, "lost-response:create:secrets:blog-database:1", WRONG, "password does not match"),
     Bug("server_error", create_and_delete, "500:delete:configmaps:blog:1", WRONG, "configmap/blog remains"),
     Bug("rate_limit", create, "429:create:configmaps:blog:1", FAILED, "site/blog"),
     Bug("conflict", create, ROUTE, WRONG, "configmap/routes: data is missing"),
-    Bug("stale_cache", create, "stale-cache:create:pods:blog-%:1:pods", TRANSIENT, "created once too often"),
+    Bug("stale_cache", create, "stale-cache:create:pods:blog-%:1:pods", WARNING, "created once too often"),
     Bug("downtime", create_and_delete, "down:step:2", WRONG, "service/blog remains"),
     Bug("expired_watch", create, "expired:step:1", FAILED, "site/blog"),
-    Bug("stale_restart", create_and_upgrade, "stale-restart:delete:pods:blog:1", EXTRA, "pod/blog was deleted twice"),
+    Bug("stale_restart", create_and_upgrade, "stale-restart:delete:pods:blog:1", WRONG, "pod/blog was deleted twice"),
 ]
 ALL = [pytest.param(bug, id=bug.module) for bug in BUGS]
 ONE_IS_QUICK = [ALL[0], *(pytest.param(bug, id=bug.module, marks=pytest.mark.slow) for bug in BUGS[1:])]

@@ -71,7 +71,10 @@ def test_the_sample_reveals_the_bug(kube, bug, tmp_path, monkeypatch):
     result = explore(kube, bug, faults=[], check=False)
     assert BUGS[bug] in list_complaints(result, bug)
 
-    steps = next(run.reproduction for run in result.runs if BUGS[bug] in run.error)
+    failure = next(run for run in result.runs if BUGS[bug] in run.error)
+    assert BUGS[bug] in list_complaints(explore(kube, bug, only=failure.check.id, check=False), bug)
+
+    steps = failure.reproduction
     (tmp_path / "steps.yaml").write_text(steps)
     corrected = replay(tmp_path / "steps.yaml", "")
     assert corrected.returncode == 0, corrected.stderr

@@ -6,7 +6,7 @@ fault may reject the write. So it first sends each candidate as a dry run, which
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple, Self
 
@@ -14,7 +14,7 @@ from apiserver.errors import StatusError
 from apiserver.explore.planning.effects import Change, find_changes
 from apiserver.explore.results import Point
 from apiserver.server.auth.user import MASTERS, User
-from apiserver.server.fault_injection import ApiFaultInjector, FaultMatch, LoggedRequest
+from apiserver.server.fault_injection import ApiFaultInjector, FaultMatch
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.server.fault_injection.contents import object_name, read_body, sent_name
 from apiserver.server.http import Request, Response, Serve, decode_content, error_response
@@ -125,10 +125,6 @@ class PointTracker:
     def forget_point(self) -> None:
         """Stops waiting for the point of `on_point`."""
         self._awaited = None
-
-    def find_hit(self, requests: Iterable[LoggedRequest]) -> LoggedRequest | None:
-        """Returns the request at the point; None if it has not arrived, or has no response yet."""
-        return next((request for request in requests if request.number == self.hit_number), None)
 
     async def _inspect(self, request: Request, serve: Serve, probe: Serve) -> Response:
         is_needed = self._is_recording or self._awaited is not None

@@ -127,4 +127,4 @@ class LifeCycle:
 
 
 def _name_part(sample: Sample, change: Change) -> Part:
-    return Part((sample.name, change.id), f"the change of {sample.label} ({change.field}: {change.text})")
+    return Part((sample.name, change.id, change.text), f"the change of {sample.label} ({change.field}: {change.text})")

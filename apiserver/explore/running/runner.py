@@ -615,7 +615,11 @@ class Runner:
             is_incomplete = any(difference.kind == "missing" for difference in violations)
             if not (is_incomplete and self._experiment.trials):
                 return has_settled or is_out_of_patience
-        elif all(difference.kind == "recreated" for difference in violations) or expectation.is_irreversible and has_settled:
+        elif (
+            all(difference.kind == "recreated" for difference in violations)
+            or expectation.is_irreversible
+            and has_settled
+        ):
             raise _RunFailedError(Ending.WRONG_STATE)
 
         await self._note_lateness()

@@ -10,25 +10,25 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from apiserver.server.fault_injection import LoggedRequest
 
-_PYTHON = re.compile(
-    r"Traceback \(most recent call last\):\n(?:[ \t].*\n)*?"
-    r'[ \t]+(?P<frame>File ".*)\n(?:[ \t]{4}.*\n|[ \t]+\[Previous.*\n)*(?P<error>\w.*)'
-    r"(?P<is_cause>(?=\n(?:(?!Traceback).*\n){0,8}?(?:During handling of the above|The above exception was)))?"
-)
-"""The innermost frame comes last. An exception that has caused the next one is only a part of that stack trace."""
-_GO = re.compile(
-    r"^(?:(?P<error>(?:panic|fatal error): .*)\n(?:.*\n){0,4}?)?.*goroutine \d+ \[running\]:\n"
-    r"(?:(?:.*\n){0,24}?[ \t]*panic\(.*\n.*\n)?[ \t]*.*\n[ \t]*(?P<frame>\S+\.go:\d+)",
-    re.MULTILINE,
-)
-"""In a panic that was recovered, the frames of the handler come first, and the frame of `panic` follows them."""
-_JVM_OR_NODE = re.compile(r"^(?![ \t]+at )(?P<error>.*)\n[ \t]+(?P<frame>at .*(?::\d+|\))).*$", re.MULTILINE)
-_RUST = re.compile(r"thread '.*panicked at (?P<frame>\S+\.rs:\d+)\S*\n(?P<error>.*)")
-_FORMATS = (_PYTHON, _GO, _JVM_OR_NODE, _RUST)
+_PYTHON_START = "Traceback (most recent call last):"
+_PYTHON_CHAINS = ("During handling of the above exception", "The above exception was the direct cause")
+_PYTHON_FRAME = re.compile(r'File ".*", line \d+.*')
+_PYTHON_ERROR = re.compile(r"([\w<>]+\.)*[A-Z]\w*[a-z]\w*(: .*)?")
+_GO_START = re.compile(r"goroutine \d+ \[running\]:$")
+_GO_ERROR = re.compile(r"\b(panic|fatal error): .*")
+_GO_FRAME = re.compile(r"\s+(\S+\.go:\d+)")
+_JVM_OR_NODE_FRAME = re.compile(r"\s+(at (\S+:\d+:\d+|.*\(.*\)))")
+_JVM_OR_NODE_ERROR = re.compile(r"\b[\w.]*(Error|Exception)\b.*")
+_RUST_START = re.compile(r"thread '.*panicked at (\S+\.rs:\d+)")
+ERROR_LINES = 8
+"""How far above its first frame the error of a stack trace may be. Its message can have several lines."""
+HANDLER_LINES = 24
+"""How many lines a Go stack may have above the frame of `panic`. These are the frames of the handler that has recovered."""
 
 _REQUEST_ERROR = re.compile(
     r"(?i)\b\w*(api|http|client|connect|protocol|retry)\w*(error|exception)\b|disconnected|socket hang up|fetch failed"
@@ -60,13 +60,62 @@ class StackTrace(NamedTuple):
 
 def find_stack_traces(log: Sequence[str]) -> list[StackTrace]:
     """Returns the stack traces of Python, Go, Rust, Node and the JVM, each once."""
-    text = "".join(f"{part}\n" for line in log for part in _unquote(line))
-    traces: dict[StackTrace, None] = {}
-    for pattern in _FORMATS:
-        for match in pattern.finditer(text):
-            if match.groupdict().get("is_cause") is None:
-                traces[StackTrace((match["error"] or "panic").strip(), match["frame"])] = None
-    return list(traces)
+    lines = [line for entry in log for text in _unquote(entry) for line in text.splitlines()]
+    traces = [*_find_in_python(lines), *_find_in_go(lines), *_find_in_jvm_or_node(lines), *_find_in_rust(lines)]
+    return list(dict.fromkeys(traces))
+
+
+def _find_in_python(lines: Sequence[str]) -> list[StackTrace]:
+    """The innermost frame comes last. Of chained exceptions only the last counts, since the others were handled."""
+    traces: list[StackTrace] = []
+    frame = None  # None outside of a traceback
+    for line in lines:
+        if line.endswith(_PYTHON_START):
+            frame = ""
+        elif line.startswith(_PYTHON_CHAINS):
+            del traces[-1:]
+        elif frame is not None and (match := _PYTHON_FRAME.search(line)):
+            frame = match[0]
+        elif frame and _PYTHON_ERROR.fullmatch(error := line.removeprefix("  | ")):  # the prefix of an ExceptionGroup
+            traces.append(StackTrace(error, frame))
+            frame = None
+    return traces
+
+
+def _find_in_go(lines: Sequence[str]) -> Iterator[StackTrace]:
+    for position, line in enumerate(lines):
+        if not _GO_START.search(line):
+            continue
+        stack = lines[position + 1 : position + 1 + HANDLER_LINES]
+        for offset, call in enumerate(stack):
+            if call.lstrip().startswith("panic("):
+                stack = lines[position + offset + 3 :][:HANDLER_LINES]  # each frame has two lines
+                break
+        if frame := next(filter(None, map(_GO_FRAME.match, stack)), None):
+            yield StackTrace(_find_above(lines, position, _GO_ERROR) or "panic", frame[1])
+
+
+def _find_in_jvm_or_node(lines: Sequence[str]) -> Iterator[StackTrace]:
+    previous_frame = -1
+    for position, line in enumerate(lines):
+        if frame := _JVM_OR_NODE_FRAME.match(line):
+            above = lines[previous_frame + 1 : position]
+            if error := _find_above(above, len(above), _JVM_OR_NODE_ERROR):
+                yield StackTrace(error, frame[1])
+            previous_frame = position
+
+
+def _find_in_rust(lines: Sequence[str]) -> Iterator[StackTrace]:
+    for line, following in pairwise([*lines, ""]):
+        if start := _RUST_START.search(line):
+            yield StackTrace(following, start[1])
+
+
+def _find_above(lines: Sequence[str], position: int, pattern: re.Pattern[str]) -> str:
+    for line in reversed(lines[max(0, position - ERROR_LINES) : position]):
+        if match := pattern.search(line):
+            return match[0]
+    return ""
 
 
 def _unquote(line: str) -> Iterator[str]:

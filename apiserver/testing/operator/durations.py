@@ -21,7 +21,7 @@ BACKOFF_S = 2.5
 """An operator that is idle for longer is waiting for a timer. It covers a first backoff of one second, twice.
 
 So it is how long the operator gets to react to a failed request if the state is already right. A run that needs a longer
-wait has "recovered late".
+wait is late.
 """
 SLEEP_S = 10.0
 """The longest interval of periodic work that is awaited: the sleep of an operator without watches, or a probe's period.

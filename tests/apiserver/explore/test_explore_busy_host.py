@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.explore.explorer import REFERENCES
-from apiserver.explore.running import runs
+from apiserver.explore.running import runner
+from apiserver.explore.running.references import REFERENCES
 from apiserver.testing.operator import supervisor
 from apiserver.testing.operator.pod.process import OperatorProcess
 
@@ -36,7 +36,7 @@ class SlowStarts:
         self._jumps: Counter[threading.Thread] = Counter()
         self._read_real_wait_s = OperatorProcess.read_cpu_waits_s
         monkeypatch.setattr(OperatorProcess, "read_cpu_waits_s", lambda process: self._read_cpu_waits_s(process))
-        for module in (runs, supervisor):
+        for module in (runner, supervisor):
             monkeypatch.setattr(module, "monotonic", self._monotonic)
 
     def _monotonic(self) -> float:
@@ -66,5 +66,5 @@ def test_slow_starts_neither_hide_a_bug_nor_raise_an_alarm(monkeypatch: pytest.M
     command = [sys.executable, EXAMPLES / "stale_restart.py", "faulty"]
     with LocalCluster(nodes=1, apply=[EXAMPLES / "site-crd.yaml"]) as kube:
         harmful, harmless = kube.explore(upgrade, operator=command, only=ids, check=False).runs
-    assert harmful.verdict == "extra creates or deletes"
-    assert harmless.verdict in ("passed", "recovered late")
+    assert harmful.verdict == "wrong state"
+    assert harmless.verdict == "passed"

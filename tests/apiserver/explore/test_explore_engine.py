@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import itertools
 import signal
 import socket
@@ -16,10 +15,8 @@ from pathlib import Path
 import pytest
 
 from apiserver import Exploration, ExplorationError, ExplorationInterrupted, LocalCluster
-from apiserver.explore.explorer import REFERENCES
 from apiserver.explore.reporting.progress import Lines
-from apiserver.explore.running.checked_runs import ControlRun
-from apiserver.explore.running.states import Event
+from apiserver.explore.running.references import REFERENCES
 from tests.apiserver.testing.installations import BLOG, mirror
 from tests.waiting import WAIT_S
 
@@ -75,7 +72,7 @@ def test_a_correct_operator_passes_with_each_fault_that_can_happen(kube: LocalCl
     points = [f"{kind}:create:secrets:blog-{each}:1" for each in "ab" for kind in ("kill", "lost-response", 500, 429)]
     reads = [f"500:get:secrets:blog-{suffix}:missing@1:1" for suffix in "ab"]
     assert set(verdicts(result)) == {*points, *reads, "down:step:1", "expired:step:1"}
-    assert set(verdicts(result).values()) <= {"passed", "recovered late"}
+    assert set(verdicts(result).values()) == {"passed"}
 
 
 @slow
@@ -104,7 +101,7 @@ def test_with_a_fixed_port_the_runs_take_turns(kube: LocalCluster, jobs: int | N
     with socket.create_server(("127.0.0.1", 0)) as free:
         operator = mirror("slow-retry=8", f"port={free.getsockname()[1]}")
     result = kube.explore(scenario, operator=operator, only="500:create:*", jobs=jobs)
-    assert set(verdicts(result).values()) == {"recovered late"}
+    assert {(run.verdict, run.is_late) for run in result.runs} == {("passed", True)}
     assert any("fixed port" in note for note in result.notes)
 
 
@@ -120,7 +117,7 @@ def test_an_alarm_is_confirmed_even_if_the_runs_take_turns(kube: LocalCluster):
 def test_the_log_does_not_turn_an_exit_into_a_port_conflict(kube: LocalCluster):
     result = kube.explore(scenario, operator=mirror("exit-on-error"), only="500:create:secrets:blog-a:1")
     assert "failed to bind" in result.runs[0].log[0]
-    assert result.runs[0].verdict in ("passed", "recovered late")
+    assert result.runs[0].verdict == "passed"
     assert not any("fixed port" in note for note in result.notes)
 
 
@@ -155,7 +152,7 @@ def test_a_late_removal_of_the_last_finalizer_is_noticed(kube: LocalCluster):
 def test_an_event_about_an_error_is_not_taken_for_the_retry(kube: LocalCluster):
     operator = mirror("start-afresh", "event-on-error", "slow-retry=1")
     result = kube.explore(scenario, operator=operator, only="lost-response:create:secrets:blog-b:1", check=False)
-    assert [alarm.verdict for alarm in result.alarms] == ["extra creates or deletes"]
+    assert [alarm.verdict for alarm in result.alarms] == ["wrong state"]
 
 
 @slow
@@ -164,7 +161,7 @@ def test_a_failure_after_a_restart_counts_even_if_the_rest_of_the_fault_has_miss
     result = kube.explore(
         scenario, operator=without_stale_reads, only="stale-restart:create:secrets:blog-b:1", check=False
     )
-    assert [alarm.verdict for alarm in result.alarms] == ["extra creates or deletes"]
+    assert [alarm.verdict for alarm in result.alarms] == ["wrong state"]
 
 
 @slow
@@ -215,7 +212,7 @@ def test_a_step_waits_for_the_operator_unless_it_starts_early(kube: LocalCluster
 
     result = kube.explore(label_its_secret, operator=mirror(), faults=["early", "kill"])
     [early] = [run for run in result.runs if run.fault and run.fault.kind == "early"]
-    assert early.verdict == "not reached"
+    assert early.verdict == "not checked"
     assert early.remark.startswith("step 2 cannot start before the operator has finished")
 
 
@@ -225,21 +222,22 @@ def test_what_also_happens_without_a_fault_is_a_warning(kube: LocalCluster, tmp_
     operator = mirror(f"starts={tmp_path / 'starts'}", *flags)
     result = kube.explore(scenario, operator=operator, only="500:create:secrets:blog-a:1", patience_s=6, check=False)
     assert not result.alarms
-    assert [(warning.verdict, warning.symptoms) for warning in result.warnings] == [
-        ("also without a fault", ["secret/scratch exists, but should not"])
+    assert [(warning.tolerance, warning.symptoms) for warning in result.warnings] == [
+        ("also-without-fault", ["secret/scratch exists, but should not"])
     ]
 
 
 @slow
-def test_a_control_that_fails_on_its_way_confirms_nothing(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(ControlRun, "_find_scenario_events", lambda _: [Event.SCENARIO_ERROR])
-    monkeypatch.setattr(ControlRun, "_update", lambda _: asyncio.sleep(0))  # it stays before its first step
-    result = kube.explore(scenario, operator=mirror("all-or-nothing"), only=AFTER_FIRST, patience_s=1, check=False)
-    [run] = result.runs
-    assert (run.verdict, run.remark) == (
-        "unconfirmed",
-        "wrong state, but runs without a fault fail before they get as far",
-    )
+def test_a_control_that_fails_on_its_way_confirms_nothing(kube: LocalCluster):
+    runs = itertools.count()
+
+    def fail_after_the_run_with_the_fault(kube: LocalCluster) -> None:
+        assert next(runs) <= REFERENCES
+        scenario(kube)
+
+    options = {"operator": mirror("all-or-nothing"), "only": AFTER_FIRST, "patience_s": 1, "check": False}
+    [run] = kube.explore(fail_after_the_run_with_the_fault, **options).runs
+    assert (run.tolerance, run.remark) == ("unconfirmed", "wrong state, but control runs fail before they get as far")
 
 
 @slow
@@ -269,13 +267,13 @@ def test_a_run_that_is_cut_off_in_a_wrong_state_keeps_its_evidence(kube: LocalCl
     with pytest.raises(ExplorationInterrupted) as caught:
         kube.explore(scenario, operator=mirror("all-or-nothing"), only=AFTER_FIRST, patience_s=WAIT_S)
     [warning] = caught.value.exploration.warnings
-    assert (warning.verdict, warning.symptoms) == ("unconfirmed", ["secret/blog-b is missing"])
+    assert (warning.tolerance, warning.symptoms) == ("unconfirmed", ["secret/blog-b is missing"])
 
 
 @slow
 def test_a_fault_that_has_begun_within_the_budget_is_decided(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    times_s = itertools.chain([0.0], itertools.repeat(float("inf")))
-    monkeypatch.setattr("apiserver.explore.running.schedule.monotonic", lambda: next(times_s))
+    times_s = itertools.chain([0.0, 0.0], itertools.repeat(float("inf")))
+    monkeypatch.setattr("apiserver.explore.running.scheduler.monotonic", lambda: next(times_s))
     options = {"only": f"{AFTER_FIRST}*", "budget_s": 3600, "patience_s": 1, "check": False}
     [alarm] = kube.explore(scenario, operator=mirror("all-or-nothing"), **options).alarms
     assert alarm.symptoms == ["secret/blog-b is missing"]
@@ -320,7 +318,7 @@ def test_bad_input_gets_one_sentence(kube: LocalCluster, arguments: dict, error:
 
 
 def test_an_operator_that_never_connects_is_quoted(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("apiserver.explore.running.runs.START_S", 1.0)
+    monkeypatch.setattr("apiserver.explore.running.runner.START_S", 1.0)
     with pytest.raises(ExplorationError, match="(?s)sent no request within .*401 Unauthorized"):
         kube.explore(scenario, operator=["sh", "-c", "echo 401 Unauthorized; echo; exec sleep 600"], jobs=1)
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import get_args
 
 import pytest
 
 from apiserver import Exploration, ExplorationError, LocalCluster
-from apiserver.explore.results import FAULT_KINDS, Run, Verdict
+from apiserver.explore.results import FAULT_KINDS, Run
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration
@@ -30,24 +29,28 @@ LOGS = {
     "stale-restart": (DONE, ["has 0 secrets", "starts", "lists new blog"]),
 }
 """For each kind of fault: where it is injected, and what the operator logs after BEGINNING."""
-VERDICTS = {
-    "recovered late": ("500:create:secrets:retry-late:1", []),
-    "passed": ("500:create:secrets:retry:1", []),
-    "not reached": ("500:create:secrets:retry:2", []),
-    "unconfirmed": ("500:create:secrets:skip-once:1", ["secret/skip-once is missing"]),
-    "wrong state": ("500:create:secrets:skip:1", ["secret/skip is missing"]),
-    "transient object": (
+RESULTS = [
+    ("500:create:secrets:retry-late:1", "passed", "", []),
+    ("500:create:secrets:retry:1", "passed", "", []),
+    ("500:create:secrets:retry:2", "not checked", "", []),
+    ("500:create:secrets:skip-once:1", "warning", "unconfirmed", ["secret/skip-once is missing"]),
+    ("500:create:secrets:skip:1", "wrong state", "", ["secret/skip is missing"]),
+    (
         "500:create:secrets:probe:1",
+        "warning",
+        "transient-object",
         ["secret/scratch was created once too often, and is gone again"],
     ),
-    "extra creates or deletes": (
+    (
         "500:create:secrets:recreate:1",
+        "wrong state",
+        "",
         ["secret/retry was deleted, but should not have been, and was created twice instead of once"],
     ),
-    "never idle": ("500:create:secrets:loop:1", ["the operator keeps sending: get configmaps"]),
-    "scenario failed": ("500:create:secrets:skip-required:1", ["AssertionError: a Secret is required"]),
-}
-"""For each verdict: a run that gets it, and its first difference. The slowest run is first, so that the others overlap it."""
+    ("500:create:secrets:loop:1", "never idle", "", ["the operator keeps sending: get configmaps"]),
+    ("500:create:secrets:skip-required:1", "scenario failed", "", ["AssertionError: a Secret is required"]),
+]
+"""Runs with their verdict, tolerance and first symptom. The slowest run is first, so that the others overlap it."""
 
 
 def scenario(kube: LocalCluster) -> None:
@@ -58,7 +61,7 @@ def scenario(kube: LocalCluster) -> None:
 
 @pytest.fixture(scope="module")
 def exploration(tmp_path_factory: pytest.TempPathFactory) -> Exploration:
-    ids = [*(run_id for run_id, _ in VERDICTS.values()), *(f"{kind}:{place}" for kind, (place, _) in LOGS.items())]
+    ids = [*(run_id for run_id, *_ in RESULTS), *(f"{kind}:{place}" for kind, (place, _) in LOGS.items())]
     env = {"ONCE": str(tmp_path_factory.mktemp("explore") / "once")}
     with (
         LocalCluster(nodes=0, controllers=None, scheduler=None) as kube,
@@ -79,27 +82,30 @@ def test_the_operator_experiences_each_kind_of_fault(exploration: Exploration, k
     run = find_run(exploration, f"{kind}:{place}")
     log = [line for line in run.log if line != STALE or STALE in expected]  # a busy host delays events, too
     assert log == [*BEGINNING, *expected]
-    assert run.verdict in ("passed", "recovered late")
+    assert run.verdict == "passed"
 
 
-TESTED_ELSEWHERE = ("also without a fault", "permission denied")
-OF_CHECKS = ("not checked", "edit not reverted", "operator exited")  # test_explore_properties.py has them
+@pytest.mark.parametrize(("run_id", "verdict", "tolerance", "symptoms"), RESULTS, ids=[row[0] for row in RESULTS])
+def test_each_verdict_is_given(
+    exploration: Exploration, run_id: str, verdict: str, tolerance: str, symptoms: list[str]
+):
+    run = find_run(exploration, run_id)
+    assert (run.verdict, run.tolerance, run.symptoms[:1]) == (verdict, tolerance, symptoms)
 
 
-@pytest.mark.parametrize(
-    "verdict", [verdict for verdict in get_args(Verdict) if verdict not in TESTED_ELSEWHERE + OF_CHECKS]
-)
-def test_each_verdict_is_given(exploration: Exploration, verdict: str):
-    run_id, differences = VERDICTS[verdict]
-    runs = [find_run(exploration, run_id)]
-    if verdict == "passed":  # a stall of the host can make any one run late
-        runs += [find_run(exploration, f"{kind}:{place}") for kind, (place, _) in LOGS.items()]
-    assert (verdict, differences) in [(run.verdict, run.symptoms[:1]) for run in runs]
+def test_a_run_that_waits_for_a_timer_is_late(exploration: Exploration):
+    assert find_run(exploration, "500:create:secrets:retry-late:1").is_late
+    assert not all(run.is_late for run in exploration.runs if run.verdict == "passed")
+
+
+def test_the_result_names_the_tolerances_that_were_applied(exploration: Exploration):
+    assert {"unconfirmed", "transient-object"} <= set(exploration.tolerances)
+    assert "edit-not-reverted" not in exploration.tolerances
 
 
 def test_only_confirmed_failures_are_alarms(exploration: Exploration):
     alarms = [run.verdict for alarm in exploration.alarms for run in alarm.runs]
-    assert sorted(alarms) == ["extra creates or deletes", "never idle", "scenario failed", "wrong state"]
+    assert sorted(alarms) == ["never idle", "scenario failed", "wrong state", "wrong state"]
 
 
 @pytest.mark.slow

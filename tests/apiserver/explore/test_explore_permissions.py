@@ -43,7 +43,7 @@ def test_a_denial_on_an_error_path_is_an_alarm_and_a_probe_is_a_warning(kube: Lo
     result = kube.explore(scenario, operator=operator, only=only, check=False)
     assert {run.fault.kind: run.verdict for run in result.runs} == {"500": "permission denied", "kill": "passed"}
     assert [alarm.symptoms for alarm in result.alarms] == [[EVENTS]]
-    assert [(warning.verdict, warning.symptoms) for warning in result.warnings] == [("denied read", [PODS])]
+    assert [(warning.tolerance, warning.symptoms) for warning in result.warnings] == [("denied-read", [PODS])]
     assert "the Deployment ops/mirror, with the rights of the ServiceAccount ops/mirror" in result.notes[0]
     assert "events" in format_roles(result)
 

@@ -54,7 +54,7 @@ class Bench:
         with await self._start_run() as tracker, suppress(StatusError):
             tracker.on_point(point, lambda match: self.cluster.fault_injector.faults.fail(500, **match))
             await behavior()
-        hit = tracker.find_hit(self.cluster.fault_injector.requests)
+        hit = next((each for each in self.cluster.fault_injector.requests if each.number == tracker.hit_number), None)
         assert hit is None or hit.status == 500
         return hit
 

@@ -12,16 +12,15 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import Exploration, ExplorationError, LocalCluster
+from apiserver import ExplorationError, LocalCluster
 from apiserver.cli.explore.formats import FORMATS
-from apiserver.explore.properties import checker, sample_runs
+from apiserver.explore.properties import first_reference
 from apiserver.explore.properties.samples import read_samples
-from apiserver.explore.running import runs
+from apiserver.explore.running import runner, scheduler
 from apiserver.explore.steps import read_scenario
+from tests.apiserver.explore.site_operators import EXAMPLES, SAMPLE, explore_source
 from tests.apiserver.testing.installations import MIRROR_OPERATOR
 
-EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"
-SAMPLE = EXAMPLES / "site.yaml"
 # It sets no owner references, and does not watch what it has created.
 OPERATOR = [sys.executable, str(EXAMPLES / "crash.py"), "corrected"]
 INVALID_SAMPLE = {"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "Stub"}}
@@ -30,12 +29,6 @@ CHANGE = "path-independence:site/blog:value:spec.image"
 KILL = "kill:create:secrets:blog:1"
 
 pytestmark = [pytest.mark.integration, pytest.mark.kube(apply=[EXAMPLES / "site-crd.yaml"])]
-
-
-def explore_source(kube: LocalCluster, source: str, **options) -> Exploration:
-    """Explores an operator that is given as its source, which may import the modules of the examples."""
-    defaults = {"samples": SAMPLE, "env": {"PYTHONPATH": str(EXAMPLES)}, "patience_s": 1, "check": False}
-    return kube.explore(operator=[sys.executable, "-c", source], **defaults | options)
 
 
 def test_a_sample_needs_a_crd(kube: LocalCluster):
@@ -62,7 +55,7 @@ def test_a_rejected_sample_is_a_warning_and_the_others_are_checked(kube: LocalCl
     result = kube.explore(samples=[INVALID_SAMPLE, SAMPLE], operator=OPERATOR, **options)
     assert [run.verdict for run in result.runs] == ["not checked", "passed"]
     [warning] = result.warnings
-    assert warning.verdict == "sample not checked"
+    assert warning.tolerance == "sample-not-checked"
     assert warning.symptoms[0].startswith("site/Stub: the sample site/Stub cannot be applied")
 
 
@@ -96,7 +89,7 @@ def test_a_violation_is_reported_with_steps_that_reproduce_it(kube: LocalCluster
 
     (steps := tmp_path / "steps.yaml").write_text(alarm.runs[0].reproduction)
     assert steps.read_text().endswith("- wait: configmaps/blog\n  until: exists\n")
-    monkeypatch.setattr(runs, "START_S", 5.0)  # a reference waits for at least so long
+    monkeypatch.setattr(runner, "START_S", 5.0)  # a reference waits for at least so long
     with pytest.raises(ExplorationError, match="the scenario fails without a fault: TimeoutError: .*configmap"):
         kube.explore(read_scenario(steps), operator=OPERATOR, patience_s=1)
 
@@ -110,7 +103,7 @@ def test_a_sample_that_the_operator_ignores_is_an_error(kube: LocalCluster):
 
 @pytest.mark.slow
 def test_a_webhook_that_times_out_is_an_error(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(sample_runs, "START_S", 5.0)
+    monkeypatch.setattr(runner, "START_S", 5.0)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         webhook = {
             "name": "hook.example.com",
@@ -127,10 +120,10 @@ def test_a_webhook_that_times_out_is_an_error(kube: LocalCluster, monkeypatch: p
 
 
 @pytest.mark.slow
-def test_the_list_has_the_checks_and_then_the_faults_of_the_derived_scenario(kube: LocalCluster):
+def test_the_list_has_the_faults_of_the_derived_scenario_and_then_the_checks(kube: LocalCluster):
     result = kube.explore(samples=SAMPLE, operator=OPERATOR, skip="cleanup:*", list_only=True, check=False)
     ids = [trial.id for trial in result.planned]
-    assert ids.index(DRIFT) < ids.index("down:step:3")
+    assert ids.index("down:step:4") < ids.index(DRIFT)
     assert {left_out.fault.kind for left_out in result.left_out if left_out.reason == "skipped"} == {"cleanup"}
 
 
@@ -142,7 +135,7 @@ def test_an_accepted_violation_passes_beside_the_faults_of_a_scenario(kube: Loca
     result = kube.explore(
         read_scenario(steps), samples=SAMPLE, operator=OPERATOR, only=only, accepted=accepted, patience_s=2
     )
-    assert [run.verdict for run in result.runs] == ["wrong state", "passed"]
+    assert [run.verdict for run in result.runs] == ["passed", "wrong state"]
     assert [alarm.reason for alarm in result.accepted] == ["Not repaired."]
 
 
@@ -150,7 +143,7 @@ def test_an_edit_that_stays_is_a_warning(kube: LocalCluster):
     edit = "drift:site/blog:edit:configmap/blog"
     result = kube.explore(samples=SAMPLE, operator=OPERATOR, only=edit, patience_s=1, check=False)
     assert not result.alarms
-    assert [warning.verdict for warning in result.warnings] == ["edit not reverted"]
+    assert [warning.tolerance for warning in result.warnings] == ["edit-not-reverted"]
 
 
 def test_an_operator_that_crashes_on_a_valid_spec_raises_an_alarm(kube: LocalCluster):
@@ -195,13 +188,14 @@ controller.run(reconcile, watch=["pods"])
 @pytest.mark.slow
 def test_a_violation_is_a_warning_if_the_operator_needs_its_simulated_pods(kube: LocalCluster):
     source = """
-import controller, manifests
+import contextlib, controller, manifests
 def reconcile(api, site):
     api.ensure("services", manifests.build_service("blog"))
     if api.get("pods", "blog") is None:
         api.create("pods", manifests.build_pod(site, name="blog"))
     elif site["metadata"]["generation"] > 1:
-        print("cannot drain the pod: dial tcp blog.default.svc:80: connection refused", flush=True)
+        with contextlib.suppress(Exception):
+            api.get("pods", "blog/proxy/drain")
 controller.run(reconcile)
 """
     options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "only": "path-independence:*:value:spec.image", "faults": []}
@@ -209,7 +203,7 @@ controller.run(reconcile)
     [warning] = result.warnings
     assert not result.alarms
     assert warning.symptoms[0] == "spec.image: changing it has no effect on pod/blog"
-    assert warning.runs[0].remark.endswith("has tried to reach a simulated pod (blog.default)")
+    assert warning.runs[0].remark.endswith("has tried to reach a simulated pod (pods/proxy)")
 
 
 @pytest.mark.slow
@@ -231,7 +225,7 @@ controller.run(reconcile)
 
 
 @pytest.mark.slow
-def test_an_operator_that_loses_its_leader_election_is_not_blamed(kube: LocalCluster):
+def test_an_exit_is_an_alarm_whatever_the_log_says(kube: LocalCluster):
     source = """
 import controller, crash, sys
 def reconcile(api, site):
@@ -241,7 +235,7 @@ def reconcile(api, site):
 controller.run(reconcile)
 """
     options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "properties": ["recovery"], "faults": []}
-    with pytest.raises(ExplorationError, match="no property could be checked: .* lost its leader election"):
+    with pytest.raises(AssertionError, match="afterwards, the operator exits with code 1"):
         kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], **options)
 
 
@@ -306,7 +300,7 @@ def reconcile(api, site):
         open("{tmp_path}/changed", "w")
 controller.run(reconcile)
 """
-    monkeypatch.setattr(checker, "monotonic", lambda: float("inf") if (tmp_path / "changed").exists() else 0.0)
+    monkeypatch.setattr(scheduler, "monotonic", lambda: float("inf") if (tmp_path / "changed").exists() else 0.0)
     options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "only": "path-*:value:spec.image", "faults": [], "budget_s": 3600}
     with pytest.raises(AssertionError, match="spec.image: changing it has no effect on configmap/blog"):
         kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=1, **options)
@@ -318,7 +312,7 @@ def test_a_fault_that_is_named_beside_the_checks_cannot_get_lost_in_the_budget(k
 
 
 def test_a_pattern_may_select_faults_and_no_check(kube: LocalCluster):
-    result = kube.explore(samples=SAMPLE, operator=OPERATOR, only="ki*:secrets:*", check=False)
+    result = kube.explore(samples=SAMPLE, operator=OPERATOR, only="ki*:secrets:*", patience_s=1, check=False)
     assert [(run.fault.id, run.verdict) for run in result.runs] == [(KILL, "passed")]
 
 
@@ -502,7 +496,7 @@ controller.run(reconcile)
 """
     sample = INVALID_SAMPLE | {"metadata": {"name": "blog"}, "spec": {"image": "nginx:1.28", "title": "Blog 1"}}
     result = explore_source(kube, source, samples=sample, only="path-independence:*:value:*", faults=[])
-    assert sorted(run.verdict for run in result.runs) == ["passed", "unconfirmed"]
+    assert sorted((run.verdict, run.tolerance) for run in result.runs) == [("passed", ""), ("warning", "unconfirmed")]
 
 
 @pytest.mark.slow
@@ -520,7 +514,7 @@ controller.run(reconcile)
 
 @pytest.mark.slow
 def test_without_convergence_the_other_checks_do_not_wait_for_timers(kube: LocalCluster, monkeypatch):
-    monkeypatch.setattr(sample_runs, "SLEEP_S", float("inf"))  # the check of convergence would never end
+    monkeypatch.setattr(first_reference, "SLEEP_S", float("inf"))  # the check of convergence would never end
     options = {"properties": ["convergence", "restart"], "skip": "convergence:*", "faults": [], "patience_s": 1}
     result = kube.explore(samples=SAMPLE, operator=OPERATOR, **options)
     assert [(run.check.kind, run.verdict) for run in result.runs] == [("restart", "passed")]

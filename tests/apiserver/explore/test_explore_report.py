@@ -36,7 +36,6 @@ from apiserver.explore.reporting.artifacts import Artifacts
 from apiserver.explore.reporting.conclusion import conclude, conclude_plan
 from apiserver.explore.reporting.evidence import describe_failure, format_requests
 from apiserver.explore.reporting.progress import HEARTBEAT_S, Lines, show_progress
-from apiserver.explore.results import WARNINGS
 from tests.builders import config_map
 
 pytestmark = pytest.mark.integration
@@ -101,10 +100,12 @@ def exploration(requests: list[LoggedRequest]) -> Exploration:
         failed(
             "kill", "e", "o", requests=requests, hit=requests[4], log=["done\x1b[2J"], step=Step(1, "apply site/blog")
         ),
-        Run(fault("500", "e"), "recovered late"),
+        Run(fault("500", "e"), "passed", is_late=True),
         Run(fault("429", "e"), "passed"),
-        failed("kill", "f", "x", verdict="unconfirmed", log=["a race"], remark="a second run passed"),
-        Run(fault("500", "f"), "not reached", remark="the write failed by itself"),
+        failed(
+            "kill", "f", "x", verdict="warning", tolerance="unconfirmed", log=["a race"], remark="a second run passed"
+        ),
+        Run(fault("500", "f"), "not checked", remark="the write failed by itself"),
         failed("429", "f", "y"),
         Run(PlannedFault("down", step), "scenario failed", [missing("o"), missing("p")], error="AssertionError: no"),
     ]
@@ -123,7 +124,9 @@ def test_json_and_junit_have_every_run(exploration: Exploration):
     document = json.loads(FORMATS["json"](exploration))
     ids = ["kill:create:configmaps:e:1", "down:step:2"]
     assert document["outcome"] == "failed"
-    assert document["alarms"] == [{"verdict": "wrong state", "symptoms": ["configmap/o is missing"], "runs": ids}]
+    assert document["alarms"] == [
+        {"verdict": "wrong state", "tolerance": "", "symptoms": ["configmap/o is missing"], "runs": ids}
+    ]
     assert document["runs"][3]["log"] == ["a race"]
     assert [fault["reason"] for fault in document["left_out"]] == ["over budget", "other shard"]
     assert document["not_compared"][:1] == [{"object": "site/blog", "path": "status.tries", "reason": VALUE_VARIES}]
@@ -165,7 +168,7 @@ def test_the_same_fault_on_equal_writes_of_other_objects_is_one_cause(requests: 
 
 
 def test_objects_that_are_made_again_after_the_same_step_are_one_cause():
-    runs = [failed("kill", name, name)._replace(verdict="extra creates or deletes") for name in "abc"]
+    runs = [failed("kill", name, "", differences=[missing(name)._replace(kind="recreated")]) for name in "abc"]
     runs[2] = runs[2]._replace(step=Step(1, "apply site.yaml"))
     assert groups(finish(*runs)) == [["kill a", "kill b"], ["kill c"]]
 
@@ -184,8 +187,8 @@ def test_a_run_with_a_further_symptom_is_never_cut_from_its_group():
     [
         ([], {}, "no fault was injected"),
         ([], {"left_out": [LeftOut(fault("kill", "a"), "over budget")]}, r"all were left out \(over budget\)"),
-        ([Run(fault("kill", "a"), "not reached")], {}, "no run reached its point"),
-        ([PASSED, Run(fault("kill", "a"), "not reached")], {"only": [fault("kill", "a").id]}, "a:1 was not injected"),
+        ([Run(fault("kill", "a"), "not checked")], {}, "no run reached its point"),
+        ([PASSED, Run(fault("kill", "a"), "not checked")], {"only": [fault("kill", "a").id]}, "a:1 was not injected"),
         (
             [PASSED],
             {"only": [fault("kill", "a").id], "left_out": [LeftOut(fault("kill", "a"), "over budget")]},
@@ -219,9 +222,8 @@ def test_a_list_of_the_faults_does_not_pass_as_a_test():
         conclude_plan(listed, check=True)
 
 
-@pytest.mark.parametrize("verdict", WARNINGS)
-def test_a_doubtful_run_is_a_warning_with_its_evidence_and_an_alarm_if_strict(verdict: str):
-    doubtful = failed("kill", "a", "x", verdict=verdict, log=["a race"])
+def test_a_doubtful_run_is_a_warning_with_its_evidence_and_an_alarm_if_strict():
+    doubtful = failed("kill", "a", "x", verdict="warning", tolerance="unconfirmed", log=["a race"])
     with pytest.warns(ExplorationWarning, match=f"(?s){verdict}.*configmap/x is missing.*only=.*a race") as caught:
         assert not finish(doubtful, check=True).alarms
     assert caught[0].filename == __file__

@@ -1,0 +1,140 @@
+"""Faults come first and share runs. A shared run that fails is split, and a symptom is confirmed once."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import pytest
+
+from apiserver import Exploration, ExplorationError, LocalCluster
+from apiserver.explore.running import scheduler
+from apiserver.explore.running.experiment import Recording
+from apiserver.explore.running.pool import ClusterPool
+from tests.apiserver.explore.site_operators import CRD, build_site, explore_source
+
+pytestmark = [pytest.mark.integration, pytest.mark.kube(apply=[CRD])]
+
+SCALER = """
+import controller
+def reconcile(api, site):
+    owner = dict(apiVersion="example.com/v1", kind="Site", name="blog", uid=site["metadata"]["uid"])
+    config = api.ensure("configmaps", {"metadata": {"name": "blog", "ownerReferences": [owner]}})
+    old, new = int(config.get("data", {}).get("servers", 0)), site["spec"]["servers"]
+    try:
+        if new != old:
+            api.update("configmaps", config | {"data": {"servers": str(new)}})
+    except controller.ApiError:
+        if new > old:
+            raise
+controller.run(reconcile)
+"""
+"""It drops an error only while it scales down. The derived scenario does that in step 5."""
+
+
+class Observed(NamedTuple):
+    result: Exploration
+    recordings: list[Recording]
+
+    def list_begun(self, role: str) -> list[list[str]]:
+        """Returns for each run with this role the ids of the faults that it has injected."""
+        return [
+            [
+                trial.planned.id
+                for trial, record in zip(run.experiment.trials, run.trials, strict=False)
+                if record.has_begun
+            ]
+            for run in self.recordings
+            if run.experiment.role == role
+        ]
+
+
+def observe(kube: LocalCluster, source: str, **options) -> Observed:
+    recordings, run = [], ClusterPool.run
+
+    async def run_and_keep(*arguments) -> Recording:
+        recordings.append(recording := await run(*arguments))
+        return recording
+
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        monkeypatch.setattr(ClusterPool, "run", run_and_keep)
+        return Observed(explore_source(kube, source, **{"samples": build_site(servers=3), **options}), recordings)
+
+
+@pytest.fixture(scope="module")
+def scaler() -> Iterator[Observed]:
+    with LocalCluster(nodes=0, apply=[CRD]) as kube:
+        yield observe(kube, SCALER, only=["500:update:*", "500:create:*", "kill:update:*@[26]:1", "restart:*"])
+
+
+def test_the_derived_scenario_creates_the_sample_again_and_scales_it_down_and_up(scaler: Observed):
+    reference = next(run for run in scaler.recordings[1:] if run.experiment.is_reference)
+    sites = [[obj for obj in each.state.objects.values() if obj["kind"] == "Site"] for each in reference.checkpoints]
+    assert [[site["spec"]["servers"] for site in found] for found in sites] == [[], [3], [4], [], [3], [2], [3]]
+
+
+def test_faults_and_checks_share_their_references_and_faults_start_first(scaler: Observed):
+    assert len(scaler.list_begun("reference")) == 4  # the first reference, and three of the scenario
+    assert [run.trial.kind for run in scaler.result.runs][-1] == "restart"
+
+
+def test_a_failure_in_a_shared_run_is_blamed_on_one_fault(scaler: Observed):
+    [failed] = [run for run in scaler.result.runs if run.verdict != "passed"]
+    assert failed.fault.id.startswith("500:update:configmaps:blog:")
+    assert (failed.verdict, failed.step.number) == ("wrong state", 5)
+    assert any(failed.fault.id in ids[1:] for ids in scaler.list_begun("run"))
+    assert [failed.fault.id] in scaler.list_begun("confirmation")
+
+
+def test_a_retry_after_an_earlier_fault_does_not_count_as_the_second_create(scaler: Observed):
+    first, second = (run.hit for run in scaler.result.runs if run.fault and run.fault.at.verb == "create")
+    assert first.json()["metadata"]["ownerReferences"] != second.json()["metadata"]["ownerReferences"]
+
+
+def test_no_restart_follows_a_fault_of_another_kind(scaler: Observed):
+    for ids in scaler.list_begun("run"):
+        kills = [run_id.startswith("kill:") for run_id in ids]
+        assert kills == sorted(kills, reverse=True)
+
+
+def test_a_symptom_is_confirmed_once(kube: LocalCluster):
+    def create(kube: LocalCluster) -> None:
+        kube.apply(build_site(servers=-1))
+
+    observed = observe(kube, SCALER, scenario=create, samples=None, only=["500:update:*", "429:update:*", "409:*"])
+    assert [run.verdict for run in observed.result.runs] == ["wrong state"] * 3
+    assert len(observed.list_begun("confirmation")) == 1
+
+
+def test_checks_alone_do_not_pass_for_an_exploration_whose_budget_is_spent(kube: LocalCluster):
+    with pytest.raises(ExplorationError, match="^no fault was injected") as caught:
+        explore_source(kube, SCALER, samples=build_site(servers=3), properties=["convergence"], budget_s=0.01)
+    assert [run.verdict for run in caught.value.exploration.runs] == ["passed"]
+
+
+def test_checks_get_the_last_third_of_a_budget(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    """The clock advances whenever a run starts: to 60 % of the budget, to 70 %, and then beyond its end."""
+    budget_s, kinds, take_group = 10_000, [], scheduler.take_group
+    times_s = itertools.chain([0.6 * budget_s, 0.7 * budget_s], itertools.repeat(float("inf")))
+    clock = {"now_s": 0.0}
+
+    def take_and_advance(queue):
+        kinds.append(queue[0].planned.kind)
+        clock["now_s"] = next(times_s)
+        return take_group(queue)
+
+    monkeypatch.setattr(scheduler, "monotonic", lambda: clock["now_s"])
+    monkeypatch.setattr(scheduler, "take_group", take_and_advance)
+    options = {"samples": build_site(servers=3), "faults": ["500"], "properties": ["restart"], "budget_s": budget_s}
+    explore_source(kube, SCALER, scenario=lambda kube: kube.apply(build_site(servers=3)), **options)
+    assert kinds[:3] == ["500", "500", "restart"]
+
+
+@pytest.mark.slow
+def test_a_change_that_crashes_the_operator_is_left_out_of_the_scenario(kube: LocalCluster):
+    source = SCALER.replace("    try:", "    assert new > 2\n    try:")
+    result = explore_source(kube, source, samples=build_site(servers=3), only="500:create:*")
+    assert [run.verdict for run in result.runs] == ["passed", "passed"]
+    [warning] = result.warnings
+    assert "omits the change of site/blog (spec.servers: set to 2)" in warning.symptoms[0]

@@ -90,11 +90,6 @@ def _matches(pattern: str, name: str) -> bool:
     return _merge(pattern, name) == pattern
 
 
-def any_of(choices: Iterable[str]) -> str:
-    """Returns a pattern that matches the longest of these strings, and nothing if there are none."""
-    return "(?:{})".format("|".join(map(re.escape, sorted(sorted(choices), key=len, reverse=True))) or "(?!)")
-
-
 def find_occurrences(text: str, words: Iterable[str]) -> Iterator[tuple[int, int]]:
     """Yields the start and the end of each occurrence. Each run has other words, for which a regex would be compiled."""
     for word in filter(text.__contains__, words):

@@ -6,7 +6,7 @@ fault may reject the write. So it first sends each candidate as a dry run, which
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple, Self
 
@@ -14,7 +14,7 @@ from apiserver.errors import StatusError
 from apiserver.explore.planning.effects import Change, find_changes
 from apiserver.explore.results import Point
 from apiserver.server.auth.user import MASTERS, User
-from apiserver.server.fault_injection import ApiFaultInjector, FaultMatch, LoggedRequest
+from apiserver.server.fault_injection import ApiFaultInjector, FaultMatch
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.server.fault_injection.contents import object_name, read_body, sent_name
 from apiserver.server.http import Request, Response, Serve, decode_content, error_response
@@ -89,6 +89,7 @@ class PointTracker:
     Attributes:
         step: The number of the scenario's latest step; 0 before the first. The run sets it.
         observations: After `record`, what the requests did, by their numbers in the request log.
+        hit_number: The number of the request at the point, once it has arrived.
     """
 
     def __init__(self, injector: ApiFaultInjector, processes: str) -> None:
@@ -99,7 +100,7 @@ class PointTracker:
         self._is_recording = False
         self._awaited: tuple[Point, Callable[[FaultMatch], object]] | None = None
         self._count = 0
-        self._hit_number: int | None = None
+        self.hit_number: int | None = None
         injector.inspector = self._inspect
 
     def __enter__(self) -> Self:
@@ -119,10 +120,11 @@ class PointTracker:
     def on_point(self, point: Point, callback: Callable[[FaultMatch], object]) -> None:
         """Calls a function when the request at a point arrives. A fault that it adds with its argument hits that request."""
         self._awaited = point, callback
+        self._count = 0
 
-    def find_hit(self, requests: Iterable[LoggedRequest]) -> LoggedRequest | None:
-        """Returns the request at the point; None if it has not arrived, or has no response yet."""
-        return next((request for request in requests if request.number == self._hit_number), None)
+    def forget_point(self) -> None:
+        """Stops waiting for the point of `on_point`."""
+        self._awaited = None
 
     async def _inspect(self, request: Request, serve: Serve, probe: Serve) -> Response:
         is_needed = self._is_recording or self._awaited is not None
@@ -156,7 +158,7 @@ class PointTracker:
         point, callback = self._awaited
         self._count += observation.counts_for(point)
         if self._count == point.occurrence:
-            self._awaited, self._hit_number = None, number
+            self._awaited, self.hit_number = None, number
             callback({**match_target(point), "process": process, "nth": 1})
 
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from apiserver.client import Object, is_deleting
+from apiserver.client import Object
 from apiserver.explore.comparing.assessment import Assessment, Tolerated
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import POD, EndState
@@ -284,24 +284,3 @@ def _walk_choices(value: Any, schema: Object) -> Iterator[str]:
 def _as_words(text: str) -> str:
     """Returns "-blog-example-com-" for "Blog.example.com", since operators turn values into valid names in that way."""
     return "-{}-".format("-".join(re.findall(r"[a-z0-9]+", text.lower())))
-
-
-def list_pods(state: EndState) -> list[Object]:
-    """Returns the pods that the run has written, and that are not being deleted."""
-    written = (state.objects.get(name) for name in state.written if name.group_kind == POD)
-    return [pod for pod in written if pod is not None and not is_deleting(pod)]
-
-
-def has_stuck_pod(state: EndState) -> bool:
-    """Returns whether a pod does not start, in a state that is final."""
-    return any(pod.get("status", {}).get("phase") == "Pending" for pod in list_pods(state))
-
-
-def is_warming_up(state: EndState) -> bool:
-    """Returns whether a pod runs, but waits for its probe or for `minReadySeconds`. The state is then quiet, but not final."""
-    for pod in list_pods(state):
-        containers = pod.get("status", {}).get("containerStatuses") or ()
-        if any("running" in (container.get("state") or ()) and not container["ready"] for container in containers):
-            return True
-    statuses = (state.objects.get(name, {}).get("status") or {} for name in state.written if name.group == "apps")
-    return any(status.get("availableReplicas", 0) < status.get("readyReplicas", 0) for status in statuses)

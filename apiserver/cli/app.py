@@ -310,7 +310,7 @@ def try_(
     type=PATH,
     multiple=True,
     metavar="PATH",
-    help="Manifests that exist before each run: the CRDs, or the operator's whole installation. Can be repeated.",
+    help="Manifests that exist before each run: the CRDs, or the operator's whole installation or Helm chart. Can be repeated.",
 )
 @option(
     "--deployment",

@@ -15,6 +15,7 @@ fixture           the logic of the pytest fixtures `kube` and `kube_session`
 test_api          the methods of LocalCluster over HTTP, for tests in other languages
 objects           the kubectl-like commands, such as apply, patch and wait
 installation      `install`: applies an operator's manifests, and provides what they presuppose
+packages          renders Helm charts for it, and rejects OLM bundles
 cert_manager      issues their certificates
 operator/         runs an operator as a process, in the place of its pod
 states            the states that `wait` accepts

@@ -64,6 +64,7 @@ from apiserver.testing.client_files import ClientFiles
 from apiserver.testing.installation import InstallingCommands
 from apiserver.testing.node_commands import NodeCommands
 from apiserver.testing.objects import ObjectCommands
+from apiserver.testing.packages import reject_bundles, render_charts
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.argument_types import checked, checked_except
 from kvcluster.support.configuration.settings import split_list
@@ -237,7 +238,8 @@ class AsyncLocalCluster:
 
         # All arguments are validated now, so that a mistake is reported at the line that has made it.
         self._applied = load_applied(apply)
-        self._installed = load_applied(install)
+        reject_bundles(install)
+        self._installed = load_applied(render_charts(install, "default", f"v{features.version}.0"))
         if devices and runtime != "simulated":
             raise ValueError(
                 f"devices: only for simulated nodes; with the runtime {runtime}, real drivers publish them"

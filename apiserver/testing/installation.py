@@ -14,9 +14,10 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from apiserver.client import Client, Manifests, Object, load_manifests
+from apiserver.client import Client, ManifestError, Manifests, Object, load_manifests
 from apiserver.testing import cert_manager
 from apiserver.testing.objects import PREREQUISITES, ObjectCommands
+from apiserver.testing.packages import OLM_ADVICE
 
 BINDINGS = ("RoleBinding", "ClusterRoleBinding")
 CALLERS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration", "APIService")
@@ -51,7 +52,7 @@ class InstallingCommands(ObjectCommands):
         self._on_note = on_note
 
     async def install(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
-        objects = load_manifests(manifests)
+        objects = load_manifests(await self._render_packages(manifests, namespace))
         intended = _find_intended_namespace(objects)
         if namespace is None and intended:
             namespace = intended
@@ -85,6 +86,10 @@ class InstallingCommands(ObjectCommands):
         """Returns the objects of cert-manager and of monitoring whose CRDs are not installed."""
         discovery = await self._resources.refresh()
         unserved = [obj for obj in objects if not discovery.serves(obj["apiVersion"], obj["kind"])]
+        for obj in unserved:
+            if obj["kind"] == "ClusterServiceVersion":
+                name = _read_metadata(obj).get("name")
+                raise ManifestError(f"the ClusterServiceVersion {name} is part of an OLM bundle, and {OLM_ADVICE}")
         ignored = [obj for obj in unserved if obj["apiVersion"].partition("/")[0] in MONITORING_GROUPS]
         if ignored:
             names = ", ".join(f"{obj['kind']} {_read_metadata(obj).get('name')}" for obj in ignored)

@@ -27,6 +27,7 @@ from apiserver.client import (
 from apiserver.errors import StatusError, ignoring
 from apiserver.objects.meta import encode_yaml
 from apiserver.testing.object_waits import ObjectWait, outage_timeout
+from apiserver.testing.packages import has_chart, reject_bundles, render_charts
 from apiserver.testing.pod_logs import find_newest_pod, read_log
 from apiserver.testing.served_resources import ServedResources, ignoring_absence
 from apiserver.testing.states import Until
@@ -159,10 +160,10 @@ class ObjectCommands:
 
         A fake cluster issues cert-manager's certificates, ignores monitoring objects without a CRD, creates missing
         namespaces, and applies webhooks last. It logs a note about what it has added or left out (docs/testing.md). To
-        test that manifests are correct, use `apply`. On a real cluster, `install` is the same as `apply`.
+        test that manifests are correct, use `apply`. On a real cluster, `install` only renders charts, and applies.
 
         Args:
-            manifests: A file, a directory, a kustomization, a YAML string, an object, or several of these.
+            manifests: A file, a directory, a kustomization, a Helm chart, a YAML string, an object, or a list of these.
             namespace: The namespace for objects that do not specify one. By default, a fake cluster chooses the namespace
                 in which the role bindings expect the ServiceAccounts, or else "default".
 
@@ -173,7 +174,14 @@ class ObjectCommands:
             ManifestError: A manifest is unreadable, or its kind is not served in its API version.
             StatusError: The server has rejected an object. The objects before it stay applied.
         """
-        return await self.apply(manifests, namespace=namespace)
+        return await self.apply(await self._render_packages(manifests, namespace), namespace=namespace)
+
+    async def _render_packages(self, manifests: Manifests, namespace: str | None) -> Manifests:
+        reject_bundles(manifests)
+        if not has_chart(manifests):
+            return manifests
+        version = await self._client.raw("/version")
+        return render_charts(manifests, namespace or "default", version["gitVersion"])
 
     async def create(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
         """Creates objects, like `kubectl create`. Unlike `apply`, it fails if an object exists.

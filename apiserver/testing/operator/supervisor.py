@@ -187,7 +187,7 @@ class Supervisor:
             kubeconfig = await self._cluster.admit_process(name, find_service_account(deployment), key)
             activity = self._cluster.fault_injector.track(name)
             self.pod.kill()  # the process that `stand_by` has left
-            self._process = await self.pod.start(arguments, env, kubeconfig, clock)
+            self._process = await self.pod.start(name, arguments, env, kubeconfig, clock)
             self._name, self._activity, self._restart_s = name, activity, None
             self._awaits_webhooks = self.pod.has_webhooks
             self.note_change()

@@ -11,6 +11,7 @@ from apiserver.client import Object, load_manifests
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.backend import AsyncKubeCluster
 from apiserver.testing.kube import KubeCluster
+from apiserver.testing.packages import has_chart, render_charts
 from apiserver.testing.real.namespace import RealNamespace, format_skip_reason
 from apiserver.testing.real.run import Run, Scope, Skip
 from kvcluster.support.configuration.arguments import check_call
@@ -86,7 +87,10 @@ class RealSession:
         The objects of the namespace "default" are applied to the namespace of `cluster`, so each test gets its own. All
         other objects, such as CRDs, are applied only once in a session.
         """
-        objects = [*load_manifests(arguments.get("install") or ()), *load_manifests(arguments.get("apply") or ())]
+        installed = arguments.get("install") or ()
+        if has_chart(installed):
+            installed = render_charts(installed, "default", f"v{self.read_version()}.0")
+        objects = [*load_manifests(installed), *load_manifests(arguments.get("apply") or ())]
         new = [obj for obj in objects if obj not in self._applied]
         in_default = self._thread.run(self._namespace.objects.apply_outside_default, new)
         for obj in new:

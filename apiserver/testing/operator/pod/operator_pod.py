@@ -47,6 +47,7 @@ from apiserver.testing.operator.pod.container import (
 from apiserver.testing.operator.pod.environment import list_caches
 from apiserver.testing.operator.pod.process import OperatorProcess
 from apiserver.testing.operator.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
+from apiserver.testing.operator.pod.token_secrets import TokenSecrets
 from apiserver.testing.operator.pod.volumes import Mount, PodVolumes
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.socket_probe import Address, SocketProbe, open_diagnostics
@@ -134,6 +135,11 @@ class OperatorPod:
         return describe_limitations(self._deployment, self._executable)
 
     @property
+    def blocking_webhook(self) -> str:
+        """A sentence with the way out, once a request has needed a webhook of another Deployment; "" until then."""
+        return "" if self._services is None else self._services.blocking_webhook
+
+    @property
     def needs_host_port(self) -> bool:
         """Whether the webhooks listen on a fixed port of the host, so that no other run may take place meanwhile."""
         return self.has_webhooks and not self._is_isolated
@@ -144,9 +150,16 @@ class OperatorPod:
         return self._volumes is not None and self._volumes.changes > self._changes_at_start
 
     async def start(
-        self, command: Sequence[str], env: Mapping[str, str], kubeconfig: dict[str, Any], clock: FasterClock | None
+        self,
+        name: str,
+        command: Sequence[str],
+        env: Mapping[str, str],
+        kubeconfig: dict[str, Any],
+        clock: FasterClock | None,
     ) -> OperatorProcess:
-        """Starts a process. `OperatorProcess` documents the arguments. The previous one must have been killed.
+        """Starts a process. The previous one must have been killed.
+
+        `name` is the name that `admit_process` got. `OperatorProcess` documents the other arguments.
 
         Raises:
             OperatorStartError: There is no such executable, or an object that the container refers to is missing.
@@ -155,7 +168,7 @@ class OperatorPod:
         variables: dict[str, str] = {}
         if self._volumes is not None:
             try:
-                command, variables = await self._prepare(self._volumes, command, env, kubeconfig)
+                command, variables = await self._prepare(self._volumes, name, command, env, kubeconfig)
             except RuntimeFailure as error:
                 raise OperatorStartError(f"the operator's pod cannot start: {error.message}") from None
         self.has_webhooks = await self.serves_webhooks()
@@ -213,24 +226,31 @@ class OperatorPod:
     # ---- what the Deployment gives a process ----
 
     async def _prepare(
-        self, volumes: PodVolumes, command: Sequence[str], env: Mapping[str, str], kubeconfig: dict[str, Any]
+        self,
+        volumes: PodVolumes,
+        process: str,
+        command: Sequence[str],
+        env: Mapping[str, str],
+        kubeconfig: dict[str, Any],
     ) -> tuple[list[str], dict[str, str]]:
         """Prepares the files and the namespaces, and returns the whole command and the container's variables."""
         registry, pod = self._cluster.registry, self._downward.pod
         container = choose_container(pod)
         services = await registry.list_cached("services", pod["metadata"]["namespace"])
         linked = [service for service in services if service["metadata"]["name"] != "kubernetes"]
-        variables = await build_environment(self._downward, container, linked, registry.find_cached)
-        mounts = await volumes.mount(kubeconfig["users"][0]["user"].get("token", ""), variables)
+        token_secrets = TokenSecrets(self._cluster, process)
+        variables = await build_environment(self._downward, container, linked, token_secrets.find)
+        mounts = await volumes.mount(kubeconfig["users"][0]["user"].get("token", ""), token_secrets, variables)
         mounts = [mount for mount in mounts if not _hides(mount.target, [command[0], self._directory])]
         self._changes_at_start = volumes.changes
         arguments = [] if command[1:] else find_arguments(container, command[0], variables)
         account = await registry.find_cached(
             "serviceaccounts", pod["metadata"]["namespace"], pod["spec"]["serviceAccountName"]
         )
-        if not (is_automounted := automounts_token(pod, account or {})) and not mounts_token(pod):
+        is_automounted = automounts_token(pod, account or {})
+        if not (is_automounted or mounts_token(pod) or token_secrets.are_used):
             raise OperatorStartError(
-                "the operator's pod has no token: automountServiceAccountToken is false, and no volume provides one"
+                "the operator's pod has no token: automountServiceAccountToken is false, and no volume or variable provides one"
             )
         if self._is_isolated:
             settings = " ".join([*command, *env.values()])

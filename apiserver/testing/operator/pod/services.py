@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.client import Object
-from apiserver.errors import StatusError
+from apiserver.errors import StatusError, service_unavailable
 from apiserver.nodes.pods import find_port
 from apiserver.server.upstreams import Upstream, connect, tls_context
 from kvcluster.support.security import pki
@@ -50,6 +50,9 @@ class PodServices:
         pod: The pod whose place the process takes; None without a Deployment.
         address: The pod's IP address, for messages.
         dial: Connects to the process.
+
+    Attributes:
+        blocking_webhook: Why a request has failed that needed a webhook of another Deployment; "" if none has.
     """
 
     def __init__(self, cluster: AsyncLocalCluster, pod: Object | None, address: str, dial: Dial) -> None:
@@ -60,17 +63,37 @@ class PodServices:
         self._dial = dial
         self._assumed: set[tuple[str, str]] = set()  # the namespaces and names of the Services, without a Deployment
         self._ca_bundle = ""
+        self._unserved: dict[tuple[str, str, int | str], str] = {}  # explanations, by namespace, Service and port
+        self.blocking_webhook = ""
 
     async def open(self, temporary_dir: Path) -> None:
         """Takes the Services over. Without a Deployment, it writes a certificate into the process's TMPDIR."""
         if self._pod is None:
             self._assumed = {(webhook.namespace, webhook.service) for webhook in await self._list_webhooks()}
+        else:
+            await self._find_unserved_webhooks()
         if self._assumed:
             pair = pki.make_self_signed([f"{name}.{namespace}.svc" for namespace, name in sorted(self._assumed)])
             (temporary_dir / DEFAULT_CERT_DIR).mkdir(parents=True)
             pki.write_pair(temporary_dir / DEFAULT_CERT_DIR, "tls", pair)
             self._ca_bundle = base64.b64encode(pair.certificate).decode()
         self._addresses.resolvers.append(self._resolve)
+
+    async def _find_unserved_webhooks(self) -> None:
+        """Finds the required webhooks of other Deployments. They matter only if a request matches their rules."""
+        for webhook in await self._list_webhooks():
+            service = await self._registry.find_cached("services", webhook.namespace, webhook.service)
+            if not webhook.is_required or service is None or self._selects_pod(service):
+                continue
+            selector = service["spec"].get("selector")
+            for deployment in await self._registry.list_cached("deployments.apps", webhook.namespace):
+                labels = deployment["spec"]["template"]["metadata"].get("labels") or {}
+                if selector and selector.items() <= labels.items():
+                    self._unserved[webhook.namespace, webhook.service, webhook.port] = (
+                        f"the webhooks behind service {webhook.namespace}/{webhook.service} are served by a second "
+                        f"Deployment, {deployment['metadata']['name']}, whose pods are only simulated; remove these "
+                        "webhooks from the setup, or run their server yourself and put its URL into their clientConfig"
+                    )
 
     def close(self) -> None:
         """Returns the Services to their endpoints."""
@@ -82,6 +105,10 @@ class PodServices:
     ) -> Upstream | None:
         target = DEFAULT_PORT if (namespace, name) in self._assumed else self._find_target_port(service, port)
         if target is None:
+            is_last = self._addresses.resolvers[-1] == self._resolve  # a test may run the other Deployment too
+            if is_last and (namespace, name, port) in self._unserved:
+                self.blocking_webhook = self._unserved[namespace, name, port]
+                raise service_unavailable(self.blocking_webhook)
             return None
         url = f"{scheme}://{self._address}:{target}"
         return Upstream(url, f"{name}.{namespace}.svc", dial=self._dial, ca_bundle=self._ca_bundle)

@@ -25,6 +25,7 @@ from apiserver.nodes.pods import (
 )
 from apiserver.nodes.pods.atomic_writer import write_files
 from apiserver.server.auth import EXTENDED_SECONDS
+from apiserver.testing.operator.pod.token_secrets import TokenSecrets
 from kvcluster.support.process.tasks import cancel_tasks
 
 
@@ -66,9 +67,10 @@ class PodVolumes:
         await cancel_tasks(self._following)
         await self._sources.__aexit__()
 
-    async def mount(self, token: str, variables: Mapping[str, str]) -> list[Mount]:
-        """Writes the files for a new process with this token and environment. Raises RuntimeFailure."""
+    async def mount(self, token: str, token_secrets: TokenSecrets, variables: Mapping[str, str]) -> list[Mount]:
+        """Writes the files for a new process with these tokens and variables. Raises RuntimeFailure."""
         self._tokens[""] = token
+        self._token_secrets = token_secrets
         if not self._following:
             await self._sources.__aenter__()
             self._following.append(asyncio.create_task(self._follow(), name="volumes of the operator"))
@@ -109,7 +111,8 @@ class PodVolumes:
             return write_files(self._directory / volume["name"], readable)
 
     async def _find(self, resource: str, namespace: str, name: str) -> Object | None:
-        return await self._sources.get_and_watch("operator", self._is_stale.set, resource, namespace, name)
+        obj = await self._sources.get_and_watch("operator", self._is_stale.set, resource, namespace, name)
+        return await self._token_secrets.adapt(obj)
 
     async def _issue(self, source: Object) -> str:
         audience = source.get("audience") or ""

@@ -1,0 +1,54 @@
+"""Gives each process of the operator its own token where its pod reads one from a Secret.
+
+The token in a Secret of the type service-account-token is the same for all its readers. With that token, the request log
+could not tell the operator from other clients, and the fence of a killed process would also stop the next process. So the
+pod's files and variables get another token of the same ServiceAccount. The stored Secret does not change.
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from typing import TYPE_CHECKING
+
+from apiserver.client import Object
+from apiserver.errors import ignoring
+
+if TYPE_CHECKING:
+    from apiserver.testing.aio import AsyncLocalCluster
+
+SECRET_TYPE = "kubernetes.io/service-account-token"
+ACCOUNT_NAME = "kubernetes.io/service-account.name"
+
+
+class TokenSecrets:
+    """The token Secrets as the process with this name sees them."""
+
+    def __init__(self, cluster: AsyncLocalCluster, process: str) -> None:
+        self._cluster = cluster
+        self._process = process
+        self._data: dict[str, dict[str, str]] = {}  # by ServiceAccount; a new token would count as a changed file
+
+    @property
+    def are_used(self) -> bool:
+        """Whether the pod has read such a Secret."""
+        return bool(self._data)
+
+    async def find(self, resource: str, namespace: str, name: str) -> Object | None:
+        """Returns an object of the cluster as the process sees it, or None."""
+        return await self.adapt(await self._cluster.registry.find_cached(resource, namespace, name))
+
+    async def adapt(self, obj: Object | None) -> Object | None:
+        """Returns a token Secret with the credentials of the process, and any other object as it is."""
+        if obj is None or obj.get("type") != SECRET_TYPE:
+            return obj
+        namespace = obj["metadata"]["namespace"]
+        account = f"{namespace}/{obj['metadata']['annotations'][ACCOUNT_NAME]}"
+        if account not in self._data:
+            with ignoring("NotFound"):  # without its ServiceAccount, the Secret has no valid token
+                kubeconfig = await self._cluster.admit_process(self._process, account)
+                self._data[account] = {
+                    "token": b64encode(kubeconfig["users"][0]["user"]["token"].encode()).decode(),
+                    "ca.crt": kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"],
+                    "namespace": b64encode(namespace.encode()).decode(),
+                }
+        return {**obj, "data": (obj.get("data") or {}) | self._data.get(account, {})}

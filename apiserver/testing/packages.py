@@ -1,0 +1,108 @@
+"""The packages in which operators are published: Helm charts are rendered by the user's `helm`, and OLM bundles are rejected."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+from apiserver.client import ManifestError, Manifests, Object, load_manifests
+
+RELEASE = "operator"
+"""The name of the release. Most charts begin the names of their objects with it."""
+INSTALL_HOOKS = frozenset(("pre-install", "post-install"))
+"""The hooks that `helm install` creates. `helm template` also prints those for tests, upgrades and deletions."""
+OLM_ADVICE = (
+    "only OLM can install a bundle; pass the manifests from which it was generated, such as config/default, or the "
+    "operator's Helm chart"
+)
+
+
+def has_chart(manifests: Manifests) -> bool:
+    """Returns whether one of the sources is a Helm chart."""
+    return any(_is_chart(source) for source in _list_sources(manifests))
+
+
+def render_charts(manifests: Manifests, namespace: str, version: str) -> Manifests:
+    """Replaces each Helm chart among the sources by its objects, with the chart's default values.
+
+    Args:
+        manifests: One source, or a list of sources.
+        namespace: The namespace of the release.
+        version: The cluster's version of Kubernetes, such as "v1.34.0". Charts choose API versions by it.
+
+    Raises:
+        ManifestError: `helm` is missing, or has failed.
+    """
+    if not has_chart(manifests):
+        return manifests
+    sources = []
+    for source in _list_sources(manifests):
+        if _is_chart(source):
+            sources += _render(str(source), namespace, version)
+        else:
+            sources.append(source)
+    return sources
+
+
+def reject_bundles(manifests: Manifests) -> None:
+    """Raises ManifestError if one of the sources is the directory of an OLM bundle."""
+    for source in _list_sources(manifests):
+        if not isinstance(source, str | Path) or not source:
+            continue
+        if os.path.isfile(f"{source}/metadata/annotations.yaml") and os.path.isdir(f"{source}/manifests"):
+            raise ManifestError(f"{source} is an OLM bundle, and {OLM_ADVICE}")
+
+
+def _list_sources(manifests: Manifests) -> list[Any]:
+    if isinstance(manifests, list | tuple):
+        return list(manifests)
+    return [manifests]
+
+
+def _is_chart(source: object) -> bool:
+    if not isinstance(source, str | Path) or not source:
+        return False
+    if str(source).endswith((".tgz", ".tar.gz")):
+        return os.path.isfile(source)
+    return os.path.isfile(f"{source}/Chart.yaml")
+
+
+def _render(chart: str, namespace: str, version: str) -> list[Object]:
+    by_hand = f"`helm template {RELEASE} {shlex.quote(chart)} --include-crds --skip-tests --values FILE`"
+    helm = shutil.which("helm") or shutil.which("helm", path=os.path.dirname(sys.executable))
+    if helm is None:
+        raise ManifestError(
+            f"{chart} is a Helm chart, but helm is not on the PATH; install it (https://helm.sh/docs/intro/install/), "
+            f"or pass a file with the output of {by_hand}"
+        )
+
+    # `helm template` contacts no cluster, but it would read the user's kubeconfig.
+    env = {name: value for name, value in os.environ.items() if not name.startswith(("KUBE", "HELM_KUBE"))}
+    env["KUBECONFIG"] = os.devnull
+    command = [helm, "template", RELEASE, os.path.abspath(chart), "--include-crds"]
+    command += ["--namespace", namespace, "--kube-version", version]
+    try:
+        result = subprocess.run(command, env=env, stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    except OSError as error:
+        raise ManifestError(f"{chart} is a Helm chart, but {helm} cannot be started: {error.strerror}") from None
+    if result.returncode:
+        output = result.stderr.decode(errors="replace")
+        reason = output.split("Error: ", 1)[-1].partition("Use --debug flag")[0].strip()
+        raise ManifestError(
+            f"{chart}: helm cannot render the chart: {reason or f'exit code {result.returncode}'}\n"
+            f"To set values, pass a file with the output of {by_hand} in place of the chart."
+        )
+    objects = load_manifests(result.stdout.decode() + "\n")  # without a line break, it would be taken for a path
+    return [obj for obj in objects if _is_installed(obj)]
+
+
+def _is_installed(obj: Object) -> bool:
+    annotations = (obj.get("metadata") or {}).get("annotations") or {}
+    if "helm.sh/hook" not in annotations:
+        return True
+    return any(hook.strip().lower() in INSTALL_HOOKS for hook in str(annotations["helm.sh/hook"]).split(","))

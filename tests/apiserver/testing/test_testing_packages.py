@@ -1,0 +1,104 @@
+"""`install` renders Helm charts, and rejects OLM bundles. A script stands in for `helm`, except in one test."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import tarfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from apiserver import LocalCluster
+from apiserver.client import ManifestError
+
+CRD = Path(__file__).parents[3] / "examples/faulty_operators/site-crd.yaml"
+HOOKS = """
+---
+{apiVersion: v1, kind: Secret, metadata: {name: setup, annotations: {helm.sh/hook: 'pre-upgrade, pre-install'}}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: probe, annotations: {helm.sh/hook: test}}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: purge, annotations: {helm.sh/hook: pre-delete}}}
+"""
+REPORT = """
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: call}
+data: {arguments: '$*', cluster: '$KUBECONFIG$HELM_KUBEAPISERVER'}
+"""
+
+
+@pytest.fixture(scope="module")
+def running() -> Iterator[LocalCluster]:
+    with LocalCluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def chart(tmp_path: Path) -> Path:
+    chart = tmp_path / "sites"
+    (chart / "templates").mkdir(parents=True)
+    (chart / "templates/hooks.yaml").write_text(HOOKS)
+    (chart / "Chart.yaml").write_text("{apiVersion: v2, name: sites, version: 1.0.0, kubeVersion: '>=1.34.0'}")
+    (chart / "crds").mkdir()
+    shutil.copy(CRD, chart / "crds")
+    return chart
+
+
+@pytest.fixture
+def helm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """An empty executable, which is the only one on the PATH."""
+    monkeypatch.setenv("PATH", str(tmp_path))
+    (tmp_path / "helm").touch(0o755)
+    return tmp_path / "helm"
+
+
+def test_a_chart_is_rendered_without_the_users_cluster(chart: Path, helm: Path, monkeypatch: pytest.MonkeyPatch):
+    helm.write_text(f'#!/bin/sh\necho "{REPORT}{HOOKS}"')
+    monkeypatch.setenv("HELM_KUBEAPISERVER", "https://production")
+    with LocalCluster(install=[CRD, chart], version="1.35") as kube:
+        assert kube.get("configmap/call")["data"] == {
+            "arguments": f"template operator {chart} --include-crds --namespace default --kube-version v1.35.0",
+            "cluster": os.devnull,
+        }
+        assert [secret["metadata"]["name"] for secret in kube.list("secrets")] == ["setup"]
+        archive = chart.with_suffix(".tgz")
+        archive.touch()
+        call, _ = kube.install(archive, namespace="ops")
+        assert "--namespace ops --kube-version v1.35." in call["data"]["arguments"]
+
+
+def test_an_error_of_helm_says_how_to_pass_values(chart: Path, helm: Path):
+    helm.write_text("#!/bin/sh\necho 'Error: image is required' >&2; exit 1")
+    with pytest.raises(ManifestError, match="cannot render the chart: image is required\nTo set values.*--values FILE"):
+        LocalCluster(install=chart)
+
+
+def test_a_chart_needs_helm(chart: Path, helm: Path, monkeypatch: pytest.MonkeyPatch):
+    helm.unlink()
+    monkeypatch.setattr(sys, "executable", str(helm.with_name("python")))
+    with pytest.raises(ManifestError, match="is a Helm chart, but helm is not on the PATH"):
+        LocalCluster(install=chart)
+
+
+@pytest.mark.skipif(not shutil.which("helm"), reason="needs helm")
+def test_the_real_helm_renders_a_directory_and_an_archive(kube: LocalCluster, chart: Path):
+    with tarfile.open(chart.with_suffix(".tgz"), "w:gz") as archive:
+        archive.add(chart, chart.name)
+    for source in (chart, chart.with_suffix(".tgz")):
+        assert [obj["metadata"]["name"] for obj in kube.install(source)] == ["sites.example.com", "setup"]
+
+
+@pytest.mark.parametrize("part", [".", "manifests"])
+def test_an_olm_bundle_is_rejected_with_the_way_out(kube: LocalCluster, tmp_path: Path, part: str):
+    (tmp_path / "metadata").mkdir()
+    (tmp_path / "metadata/annotations.yaml").write_text("annotations: {}")
+    (tmp_path / "manifests").mkdir()
+    (tmp_path / "manifests/csv.yaml").write_text(
+        "{apiVersion: operators.coreos.com/v1alpha1, kind: ClusterServiceVersion, metadata: {name: sites.v1}}"
+    )
+    with pytest.raises(ManifestError, match="OLM bundle.*such as config/default"):
+        kube.install(tmp_path / part)

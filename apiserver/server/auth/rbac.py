@@ -164,7 +164,8 @@ class RoleIndex:
 
     def __init__(self, max_indexed: int = MAX_INDEXED) -> None:
         self._max_indexed = max_indexed
-        self._roles: dict[Key, Grants] = {}
+        self._roles: dict[Key, list[PolicyRule]] = {}
+        self._grants: dict[Key, Grants] = {}  # built on first use, because no client has most of the default roles
         self._bindings: dict[Key, _Binding] = {}
         # (namespace, subject) → bindings, each with the index of the subject
         self._by_subject: dict[tuple[str, tuple[str, str]], dict[Key, int]] = {}
@@ -177,10 +178,11 @@ class RoleIndex:
         self._applied.clear()
         key = (plural, namespace, name)
         if plural in (ROLES, CLUSTER_ROLES):
+            self._grants.pop(key, None)
             if obj is None:
                 self._roles.pop(key, None)
             else:
-                self._roles[key] = Grants(_mappings(obj.get("rules")), self._max_indexed)
+                self._roles[key] = _mappings(obj.get("rules"))
             return
         before = self._bindings.pop(key, None)
         if before is not None:
@@ -229,12 +231,13 @@ class RoleIndex:
                 binding = self._bindings[key]
                 is_cluster = binding.role_kind == "ClusterRole"
                 role = (CLUSTER_ROLES, "", binding.role_name) if is_cluster else (ROLES, scope, binding.role_name)
-                grants = self._roles.get(role)
-                if grants is None:
+                if role not in self._roles:
                     kind = binding.role_kind.lower()
                     errors.append(f'{kind}.{GROUP} "{binding.role_name}" not found')
-                else:
-                    bound.append((binding, keys[key], grants))
+                    continue
+                if role not in self._grants:
+                    self._grants[role] = Grants(self._roles[role], self._max_indexed)
+                bound.append((binding, keys[key], self._grants[role]))
         merged = Grants([rule for _, _, grants in bound for rule in grants.rules], self._max_indexed)
         return _UserRoles(tuple(bound), merged, tuple(dict.fromkeys(errors)))
 

@@ -18,6 +18,7 @@ import re
 import weakref
 from collections import deque
 from collections.abc import Callable, Hashable
+from contextlib import suppress
 
 import orjson
 
@@ -79,6 +80,8 @@ The newest objects keep `obj` too, because the scheduler and the kubelet update 
 """
 MAX_ENCODED, MAX_ENCODED_BYTES = 5_000, 8 * 1024 * 1024
 """The same limits for objects whose `encoded` bytes are cached. Recomputing them takes a microsecond."""
+LARGE_BYTES = 16 * 1024
+"""A smaller object is decoded as a whole even for its metadata, which takes less than 0.1 ms, and serves later readers."""
 _NO_LABELS: dict[str, str] = {}
 
 
@@ -210,6 +213,18 @@ class Stored:
         if self.revision:
             metadata["resourceVersion"] = str(self.revision)
         return obj
+
+    @property
+    def metadata(self) -> Object:
+        """The object's metadata, which is read-only. It spares decoding a large spec, such as the schema of a CRD."""
+        if self._obj is None and self.size_bytes > LARGE_BYTES:
+            value = self.value
+            end = value.find(b',"spec":')
+            with suppress(ValueError):  # the match is a nested field
+                head = Stored(self.key, value[:end] + b"}", self.revision).decode()
+                if "name" in head["metadata"]:  # another writer may have put the spec first
+                    return head["metadata"]
+        return self.obj["metadata"]
 
     def _cache_decoded(self, obj: Object) -> None:
         self._obj = obj

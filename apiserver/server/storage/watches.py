@@ -82,7 +82,7 @@ class SharedMetadataRender(SharedRender):
     key: Hashable = "shared metadata"
 
     def __call__(self, type: str, stored: Stored, first: bool) -> SharedEvent:
-        metadata = {name: value for name, value in stored.obj["metadata"].items() if name != "managedFields"}
+        metadata = {name: value for name, value in stored.metadata.items() if name != "managedFields"}
         return SharedEvent(type, deep_copy(partial_object({"metadata": metadata})))
 
 

@@ -51,6 +51,8 @@ def as_object(value: Object | Model) -> Object:
 
 def to_plain(value: Any) -> Any:
     """Returns a copy in which every model, at any depth, is replaced by the fields that its client would send."""
+    if type(value) is str:  # most values of a large manifest
+        return value
     if hasattr(type(value), "attribute_map"):
         fields = {name: getattr(value, attribute) for attribute, name in value.attribute_map.items()}
         return {name: to_plain(field) for name, field in fields.items() if field is not None}

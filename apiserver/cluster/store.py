@@ -51,6 +51,7 @@ class ClusterStore:
     Attributes:
         settings: What the user has asked for.
         adopted: A store to use instead of the one that `settings` describes. Set it before `open`.
+        single_tick_ms: The tick interval of a single member, and so the precision of its leases. Set it before `open`.
         embedded: The store, if it runs in this event loop; None before `open`, and for an external etcd.
         urls: The URL of each member, for etcd clients; empty if the store has neither ports nor sockets.
     """
@@ -58,6 +59,7 @@ class ClusterStore:
     def __init__(self, settings: StoreSettings) -> None:
         self.settings = settings
         self.adopted: OpenStore | None = None
+        self.single_tick_ms = 100
         self.embedded: AsyncCluster | None = None
         self.urls: list[str] = []
         self._access: StoreAccess | None = None
@@ -93,7 +95,7 @@ class ClusterStore:
 
         if settings.members == 1:
             # Ticks are most of the cost of an idle cluster. A single member sends no heartbeats, so it can tick slowly.
-            tick_ms, election_ticks = 100, 2
+            tick_ms, election_ticks = self.single_tick_ms, 2
         else:
             tick_ms, election_ticks = 20, 10
         store = kvcluster.AsyncCluster(

@@ -6,14 +6,15 @@ import inspect
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar, cast
 
 from apiserver.cluster.snapshots import ClusterSnapshot
+from apiserver.cluster.triggers import ROLE_AGGREGATION
 from apiserver.diagnosis.verdicts import name_of
-from apiserver.testing.access import arguments_of, backend_of, copy_pod_rules, thread_of
+from apiserver.testing.access import arguments_of, backend_of, copy_pod_rules, set_store_tick, thread_of
 from apiserver.testing.sync import FakeCluster, LocalCluster
 from kvcluster.support.process.loop_thread import Effect, effect_of
 
@@ -22,6 +23,10 @@ RESTART = "restart"
 """The method of the step that restarts the operator. The run executes it, and not the cluster."""
 REVISIONS_PER_RUN = 1_000_000
 """The distance between the first revisions of two runs. It is far more than the writes of one run."""
+STORE_TICK_MS = 1000
+"""Ticks are most of the cost of a copy that waits, and dozens may wait. Only the expiry of Events gets less precise."""
+SETTLE_S = 2.0
+"""How long the controllers of a new copy may work. They need milliseconds, unless a pod keeps crashing, for example."""
 
 
 class Call(NamedTuple):
@@ -78,6 +83,7 @@ class ClusterCopy:
             "install": (),
         }
         self._kube = LocalCluster(**{**arguments, **changes})
+        set_store_tick(self._kube, STORE_TICK_MS)
         pod_rules = copy_pod_rules(original)
         self.has_exec_handlers = any(rule.method == "on_exec" for rule in pod_rules)
         self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}), pod_rules=pod_rules)
@@ -95,11 +101,18 @@ class ClusterCopy:
 
     async def _restore_snapshot(self) -> None:
         """Makes the snapshot the baseline, once the controllers have adapted it, for example to this cluster's CA."""
+        self.backend.api_server.listener.shorten_handshakes()
         await self.backend.restore(self._snapshot)
         if self._enforces_rbac:  # otherwise each run would create the default roles
             await self.backend.enforce_rbac()
-        await self.backend.settle_briefly()
-        await self.backend.set_baseline()
+        finished = set()
+        with suppress(TimeoutError):
+            await self.backend.clock.settle(timeout_s=SETTLE_S)
+            # This controller has no more work until a ClusterRole changes. Awake, it would read them all in each run.
+            finished.add(ROLE_AGGREGATION)
+        baseline = await self.backend.save()
+        components = baseline.components._replace(dormant=baseline.components.dormant | finished)
+        self.backend.baseline = baseline._replace(components=components)
 
     async def reset(self, number: int) -> None:
         """Restores the baseline with its pod rules. Call it in the cluster's event loop.

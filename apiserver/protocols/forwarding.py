@@ -95,8 +95,6 @@ async def forward(
     port: int,
     connect: Connect,
     connect_datagrams: ConnectDatagrams | None = None,
-    *,
-    on_relay: Callable[[asyncio.StreamWriter, asyncio.StreamWriter], object] | None = None,
 ) -> asyncio.Server | asyncio.BaseTransport:
     """Forwards the clients of a TCP or UDP socket to an address and port, until the result is closed.
 
@@ -104,7 +102,6 @@ async def forward(
         opened: A bound socket, such as that of `open_port`.
         connect: Called for each TCP client. If it fails, the client's connection is closed.
         connect_datagrams: Called for each UDP client.
-        on_relay: Called with the connection of each TCP client, and with the connection to which it is forwarded.
     """
     if opened.type == socket.SOCK_DGRAM and connect_datagrams is not None:
         protocol = _DatagramRelay(partial(connect_datagrams, host, port))
@@ -117,8 +114,6 @@ async def forward(
             # Some versions of asyncio log an error if this task ends as cancelled, as it does when the loop closes.
             with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.CancelledError):
                 other_reader, other_writer = await connect(host, port)
-                if on_relay is not None:
-                    on_relay(writer, other_writer)
                 await relay(reader, writer, other_reader, other_writer)
         finally:
             _relays.discard(task)

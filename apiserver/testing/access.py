@@ -37,3 +37,8 @@ def copy_pod_rules(kube: FakeCluster) -> list[PodRule]:
     if fleet is None:
         return []
     return [rule.copy() for rule in fleet.rules.active]
+
+
+def set_store_tick(kube: FakeCluster, tick_ms: int) -> None:
+    """Sets the tick interval of a store that has one member. Call it before the cluster starts."""
+    backend_of(kube)._store.single_tick_ms = tick_ms

@@ -23,6 +23,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, cast
 from weakref import WeakKeyDictionary
 
+import orjson
+
 from apiserver.applications import load_hook
 from apiserver.client import Client, LoopClock, Manifests, Object, TimerClock, Transport
 from apiserver.cluster.builtin_components import ComponentSettings
@@ -398,7 +400,7 @@ class AsyncLocalCluster:
             # The CRDs are validated once in a process, by a scratch cluster. If this cluster validated them, its history and
             # its resourceVersions would differ from those of the later clusters, which only copy the result.
             async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, server=server) as scratch:
-                await scratch.objects.apply(applied.crds)
+                await scratch.objects.apply(map(orjson.loads, applied.crds))  # a string would be parsed as YAML
                 applied.stored_crds[server] = await read_crds(scratch.api_server.registry)
         await store_crds(applied.stored_crds[server], plane.server.registry, plane.kv)
 

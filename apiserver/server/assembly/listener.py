@@ -80,6 +80,7 @@ class Listener:
         self._server: asyncio.Server | None = None
         self._tls_server: asyncio.Server | None = None
         self._tls_url = ""
+        self._second_tls: ApiServerTls | None = None
         self._opening = asyncio.Lock()
         self._reloading: list[asyncio.Task[None]] = []
 
@@ -146,11 +147,31 @@ class Listener:
         async with self._opening:
             if self._tls_server is None:
                 tls = ApiServerTls(AccessConfig(tls=True), LOOPBACK, [self.network.service_address], authority)
+                self._second_tls = tls
                 listening = listen_tcp(LOOPBACK, 0)
                 self._tls_url = f"https://{LOOPBACK}:{listening.getsockname()[1]}"
-                with using_features(self.switch.pipeline.registry.features):
-                    self._tls_server = await serve_tcp(self._connect, listening, tls.context, handshake_s=HANDSHAKE_S)
+                self._tls_server = await self.serve_socket(listening)
         return self._tls_url, Credentials(authority.certificate)
+
+    async def serve_socket(self, listening: socket.socket) -> asyncio.Server:
+        """Serves HTTPS on a further socket, such as one in the network of a pod, until the result is closed.
+
+        Call it after `open_tls`, whose certificate it uses.
+        """
+        tls = self._tls or self._second_tls
+        assert tls is not None, "the server has no certificate"
+        with using_features(self.switch.pipeline.registry.features):
+            return await serve_tcp(self._connect, listening, tls.context, handshake_s=HANDSHAKE_S)
+
+    def shorten_handshakes(self) -> None:
+        """Saves CPU time with clients that connect for each request. The server must have TLS.
+
+        OpenSSL accepts the client's first curve, and P-384 takes several times as long as all the rest of a handshake.
+        Every client supports P-256 (RFC 8446, section 9.1). Kubernetes clients do not resume sessions.
+        """
+        assert self._tls is not None, "the server has no certificate"
+        self._tls.context.set_ecdh_curve("prime256v1")
+        self._tls.context.num_tickets = 0
 
     def _connect(self) -> asyncio.BaseProtocol:
         """Returns the protocol for a new connection.

@@ -344,6 +344,11 @@ class ApiServer:
         return self._listener.signing_key_pair
 
     @property
+    def listener(self) -> Listener:
+        """What accepts the server's connections. It may outlive the server."""
+        return self._listener
+
+    @property
     def ca(self) -> bytes:
         """The CA that signed the server's certificate, in PEM; empty without TLS. Call it after `start`."""
         return self._listener.identity.ca

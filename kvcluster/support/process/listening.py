@@ -50,9 +50,7 @@ def listen_tcp(host: str, port: int, *, reuse_port: bool = False) -> socket.sock
             if not hasattr(socket, "SO_REUSEPORT"):
                 raise OSError("this system has no SO_REUSEPORT")
             listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-        if _UNSENT_LIMIT is not None:
-            listening.setsockopt(socket.IPPROTO_TCP, _UNSENT_LIMIT, UNSENT_BYTES)  # connections inherit it
-        _enable_keepalive(listening)
+        set_connection_options(listening)
         listening.bind((host, port))
         listening.listen(BACKLOG)
         listening.setblocking(False)
@@ -60,6 +58,13 @@ def listen_tcp(host: str, port: int, *, reuse_port: bool = False) -> socket.sock
         listening.close()
         raise
     return listening
+
+
+def set_connection_options(listening: socket.socket) -> None:
+    """Sets the options that accepted connections inherit. Call it for a socket that is not from `listen_tcp`."""
+    if _UNSENT_LIMIT is not None:
+        listening.setsockopt(socket.IPPROTO_TCP, _UNSENT_LIMIT, UNSENT_BYTES)
+    _enable_keepalive(listening)
 
 
 def _enable_keepalive(listening: socket.socket) -> None:

@@ -13,11 +13,17 @@ from apiserver.explore.cluster_copy import ClusterCopy
 from kvcluster.support.errors import UnusedFaultError
 
 POD = "{apiVersion: v1, kind: Pod, metadata: {name: db}, spec: {containers: [{name: db, image: db}]}}"
+ROLE = """
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: boxes, labels: {rbac.authorization.k8s.io/aggregate-to-view: "true"}}
+rules: [{apiGroups: [example.com], resources: [boxes], verbs: [get]}]
+"""
 
 
 @contextmanager
 def start_copy(kube: LocalCluster) -> Iterator[ClusterCopy]:
-    copy = ClusterCopy(kube, kube.snapshot(), enforces_rbac=False)
+    copy = ClusterCopy(kube, kube.snapshot(), enforces_rbac=True)
     copy.start()
     try:
         yield copy
@@ -49,3 +55,17 @@ def test_a_handler_that_matches_no_pod_in_any_run_is_unused(kube: LocalCluster):
         copy.submit(partial(read_log_in_run, copy, 0)).result()
     with pytest.raises(UnusedFaultError):
         rule.end()
+
+
+def test_roles_are_aggregated_in_each_run_and_not_beyond_it(kube: LocalCluster):
+    async def run(number: int) -> None:
+        await copy.reset(number)
+        objects = copy.backend.objects
+        admin = await objects.wait("clusterrole/admin", lambda role: "deployments" in str(role.get("rules")))
+        assert "boxes" not in str(admin["rules"])
+        await objects.create(ROLE)
+        await objects.wait("clusterrole/admin", lambda role: "boxes" in str(role["rules"]))
+
+    with start_copy(kube) as copy:
+        for number in range(2):
+            copy.submit(partial(run, number)).result()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from math import inf
 from types import SimpleNamespace
 
@@ -32,11 +32,11 @@ class FakeHost:
         self.now_s += seconds
         self.cpu_wait_s.update(dict.fromkeys(waiting_threads, seconds))
 
-    def read_thread_files(self, pid: int, name: str) -> Iterator[tuple[str, bytes]]:
-        if name == "stat":
-            return iter([("main", b"1 (sleep) R" if self.is_runnable else b"1 (sleep) S")])
-        # nanoseconds on a CPU, nanoseconds in a run queue, time slices
-        return ((thread, f"5000 {seconds * 10**9} 7\n".encode()) for thread, seconds in self.cpu_wait_s.items())
+    def is_any_runnable(self) -> bool:
+        return self.is_runnable
+
+    def read_total_waits_s(self) -> dict[str, float]:
+        return dict(self.cpu_wait_s)
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ def host(monkeypatch: pytest.MonkeyPatch) -> FakeHost:
     for module in (supervisor, activity):
         monkeypatch.setattr(module, "monotonic", lambda: host.now_s)
     monkeypatch.setattr(supervisor, "thread_time", lambda: host.cluster_cpu_s)
-    monkeypatch.setattr(operator_process, "_read_thread_files", host.read_thread_files)
+    monkeypatch.setattr(operator_process, "ThreadSampler", lambda pid: host)
     return host
 
 

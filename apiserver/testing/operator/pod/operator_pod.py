@@ -49,6 +49,7 @@ from apiserver.testing.operator.pod.process import OperatorProcess
 from apiserver.testing.operator.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
 from apiserver.testing.operator.pod.token_secrets import TokenSecrets
 from apiserver.testing.operator.pod.volumes import Mount, PodVolumes
+from kvcluster.support.process.listening import set_connection_options
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.socket_probe import Address, SocketProbe, open_diagnostics
 from kvcluster.support.process.tasks import cancel_tasks
@@ -122,7 +123,6 @@ class OperatorPod:
         self._address = LOCALHOST
         self._services: PodServices | None = None
         self._namespaces: HostPod | None = None
-        self._forwarded: dict[Address, tuple[Address, Address]] = {}  # by the host's side; its ports bound the size
         self._diagnostics: socket.socket | None = None
         self._volumes: PodVolumes | None = None
         self._changes_at_start = 0
@@ -303,7 +303,9 @@ class OperatorPod:
         targets = list(routes.values())
         addresses = sorted({self._address, api_address} - {LOCALHOST})
         spec = HostPodSpec(hostname_of(pod), addresses, list(routes), mounts, writable)
-        self._namespaces = HostPod(spec, lambda index, listener: self._spawn(self._forward(listener, *targets[index])))
+        self._namespaces = HostPod(
+            spec, lambda index, listener: self._spawn(self._serve(listener, targets[index], api))
+        )
         return {
             "HOSTNAME": spec.hostname,
             "TMPDIR": TEMPORARY_DIR,
@@ -324,15 +326,15 @@ class OperatorPod:
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         self._tasks.append(asyncio.create_task(work, name="the operator's pod"))
 
-    async def _forward(self, listener: socket.socket, host: str, port: int) -> None:
-        """Forwards the connections of a socket in the pod to the host, until it is cancelled."""
-
-        def remember(inner: asyncio.StreamWriter, outer: asyncio.StreamWriter) -> None:
-            addresses = inner.get_extra_info("peername"), inner.get_extra_info("sockname")
-            self._forwarded[outer.get_extra_info("sockname")] = addresses
-
+    async def _serve(self, listener: socket.socket, target: Address, api: Address) -> None:
+        """Leads the connections of a socket in the pod to an address of the host, until it is cancelled."""
+        server: asyncio.Server | asyncio.BaseTransport
         with listener:
-            server = await forward(listener, host, port, asyncio.open_connection, on_relay=remember)
+            if target == api:  # the API server is in this event loop, so it needs no relay
+                set_connection_options(listener)
+                server = await self._cluster.api_server.listener.serve_socket(listener)
+            else:
+                server = await forward(listener, *target, asyncio.open_connection)
             try:
                 await asyncio.Future()
             finally:
@@ -341,13 +343,13 @@ class OperatorPod:
     def probe_connection(self, client: Address, server: Address) -> SocketProbe | None:
         """Returns a probe of the process's end of a connection, or None if the system has no such probes.
 
-        `client` and `server` are the addresses as the API server sees them. With namespaces, the process has other ones.
+        `client` and `server` are the addresses as the API server sees them.
         """
         if self._namespaces is not None:
             diagnostics = self._namespaces.diagnostics
-            if diagnostics is None or client not in self._forwarded:
+            if diagnostics is None:
                 return None
-            return SocketProbe(diagnostics, *self._forwarded[client])
+            return SocketProbe(diagnostics, client, server)
         if self._diagnostics is None:
             if (opened := open_diagnostics()) is None:
                 return None

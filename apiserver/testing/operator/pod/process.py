@@ -8,7 +8,7 @@ import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.faster_clock import LEFTOVERS, FasterClock
 from apiserver.testing.operator.pod.environment import build_environment
+from apiserver.testing.operator.pod.threads import ThreadSampler, read_proc_file
 from kvcluster.support.process import guard
 from kvcluster.support.process.listening import listen_tcp
 
@@ -107,6 +108,7 @@ class OperatorProcess:
                 )  # fmt: skip
 
             self._process = start(guard.COMMAND) if namespaces is None else namespaces.spawn(start)
+        self._threads = ThreadSampler(self._process.pid)
         assert self._process.stdin is not None
         with suppress(BrokenPipeError):  # `exit_code` reports it
             self._process.stdin.write(guard.encode_order(executable, arguments, variables, LEFTOVERS if clock else ()))
@@ -129,13 +131,11 @@ class OperatorProcess:
     @property
     def is_computing(self) -> bool:
         """Whether a thread of the process or of a child runs or waits for a CPU. Always false without Linux's /proc."""
-        stats = _read_thread_files(self._process.pid, "stat")
-        return any(stat.rpartition(b") ")[2].startswith((b"R", b"D")) for _, stat in stats)
+        return self._threads.is_any_runnable()
 
     def read_cpu_waits_s(self) -> dict[str, float]:
         """Returns for each thread how long it has waited for a CPU since the last call. Empty without Linux's /proc."""
-        stats = _read_thread_files(self._process.pid, "schedstat")
-        totals_s = {thread: int(stat.split()[1]) / 1e9 for thread, stat in stats}
+        totals_s = self._threads.read_total_waits_s()
         waits_s = {thread: total_s - self._cpu_waits_s.get(thread, 0.0) for thread, total_s in totals_s.items()}
         self._cpu_waits_s |= totals_s
         return waits_s
@@ -144,9 +144,9 @@ class OperatorProcess:
         """Returns the CPU time and the memory of the operator, without its guard. All are zero without Linux's /proc."""
         pids = []
         ticks = pages = 0
-        for pid in _list_descendants(self._process.pid):
-            with suppress(OSError, IndexError):  # the process has exited
-                fields = _read_small_file(f"/proc/{pid}/stat").rpartition(b") ")[2].split()
+        for pid in self._threads.list_descendants():
+            with suppress(IndexError):  # the process has exited
+                fields = read_proc_file(f"/proc/{pid}/stat").rpartition(b") ")[2].split()
                 pages += int(fields[21])
                 ticks += sum(map(int, fields[11:15]))  # utime, stime, cutime and cstime
                 pids.append(pid)
@@ -158,32 +158,6 @@ class OperatorProcess:
         self._process.stdin.close()
         self._process.terminate()  # a fork of this process may hold the pipe too
         self._process.wait()
-
-
-def _list_descendants(pid: int) -> Iterator[int]:
-    for _, children in _read_thread_files(pid, "children"):
-        yield from map(int, children.split())
-
-
-def _read_thread_files(pid: int, name: str) -> Iterator[tuple[str, bytes]]:
-    """Yields the ID and a file of /proc for each thread of a process and its descendants. Source: proc(5)."""
-    with suppress(OSError):  # threads and processes can exit at any moment
-        for thread in os.listdir(f"/proc/{pid}/task"):
-            with suppress(OSError):
-                if content := _read_small_file(f"/proc/{pid}/task/{thread}/{name}"):
-                    yield thread, content
-                # A child belongs to the thread that has started it, which in Go can be any.
-                for child in _read_small_file(f"/proc/{pid}/task/{thread}/children").split():
-                    yield from _read_thread_files(int(child), name)
-
-
-def _read_small_file(path: str) -> bytes:
-    """Reads a file with three system calls. Each run reads many per second, and each call hands over the GIL."""
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        return os.read(descriptor, mmap.PAGESIZE)  # /proc returns no more at once
-    finally:
-        os.close(descriptor)
 
 
 def read_all_lines(log: Path) -> list[str]:

@@ -174,12 +174,11 @@ class PodServices:
             for configuration in await self._registry.list_cached(f"{resource}.admissionregistration.k8s.io")
             for entry in configuration.get("webhooks") or ()
         ]
-        entries += [
-            (f"the conversion webhook of {crd['metadata']['name']}", entry)
-            for crd in await self._registry.list_cached("customresourcedefinitions.apiextensions.k8s.io")
-            if (entry := (crd["spec"].get("conversion") or {}).get("webhook"))
-            and len(crd["spec"]["versions"]) > 1  # otherwise it is never called, and need not work
-        ]
+        # The catalog has the conversion webhooks too. Decoding large CRDs would take longer than the rest of a start.
+        for kind in self._registry.catalog.resources():
+            # With one version, the webhook is never called, and need not work.
+            if kind.is_custom and kind.conversion and len(kind.versions) > 1:
+                entries.append((f"the conversion webhook of {kind.plural}.{kind.group}", kind.conversion))
         return [
             Webhook(
                 title, service["namespace"], service["name"], service.get("port") or 443,

@@ -23,6 +23,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, cast
 from weakref import WeakKeyDictionary
 
+import orjson
+
 from apiserver.applications import load_hook
 from apiserver.client import Client, LoopClock, Manifests, Object, TimerClock, Transport
 from apiserver.cluster.builtin_components import ComponentSettings
@@ -64,6 +66,7 @@ from apiserver.testing.client_files import ClientFiles
 from apiserver.testing.installation import InstallingCommands
 from apiserver.testing.node_commands import NodeCommands
 from apiserver.testing.objects import ObjectCommands
+from apiserver.testing.packages import reject_bundles, render_charts
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.argument_types import checked, checked_except
 from kvcluster.support.configuration.settings import split_list
@@ -237,7 +240,8 @@ class AsyncLocalCluster:
 
         # All arguments are validated now, so that a mistake is reported at the line that has made it.
         self._applied = load_applied(apply)
-        self._installed = load_applied(install)
+        reject_bundles(install)
+        self._installed = load_applied(render_charts(install, "default", f"v{features.version}.0"))
         if devices and runtime != "simulated":
             raise ValueError(
                 f"devices: only for simulated nodes; with the runtime {runtime}, real drivers publish them"
@@ -396,7 +400,7 @@ class AsyncLocalCluster:
             # The CRDs are validated once in a process, by a scratch cluster. If this cluster validated them, its history and
             # its resourceVersions would differ from those of the later clusters, which only copy the result.
             async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, server=server) as scratch:
-                await scratch.objects.apply(applied.crds)
+                await scratch.objects.apply(map(orjson.loads, applied.crds))  # a string would be parsed as YAML
                 applied.stored_crds[server] = await read_crds(scratch.api_server.registry)
         await store_crds(applied.stored_crds[server], plane.server.registry, plane.kv)
 

@@ -47,7 +47,9 @@ from apiserver.testing.operator.pod.container import (
 from apiserver.testing.operator.pod.environment import list_caches
 from apiserver.testing.operator.pod.process import OperatorProcess
 from apiserver.testing.operator.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
+from apiserver.testing.operator.pod.token_secrets import TokenSecrets
 from apiserver.testing.operator.pod.volumes import Mount, PodVolumes
+from kvcluster.support.process.listening import set_connection_options
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.socket_probe import Address, SocketProbe, open_diagnostics
 from kvcluster.support.process.tasks import cancel_tasks
@@ -121,7 +123,6 @@ class OperatorPod:
         self._address = LOCALHOST
         self._services: PodServices | None = None
         self._namespaces: HostPod | None = None
-        self._forwarded: dict[Address, tuple[Address, Address]] = {}  # by the host's side; its ports bound the size
         self._diagnostics: socket.socket | None = None
         self._volumes: PodVolumes | None = None
         self._changes_at_start = 0
@@ -134,6 +135,11 @@ class OperatorPod:
         return describe_limitations(self._deployment, self._executable)
 
     @property
+    def blocking_webhook(self) -> str:
+        """A sentence with the way out, once a request has needed a webhook of another Deployment; "" until then."""
+        return "" if self._services is None else self._services.blocking_webhook
+
+    @property
     def needs_host_port(self) -> bool:
         """Whether the webhooks listen on a fixed port of the host, so that no other run may take place meanwhile."""
         return self.has_webhooks and not self._is_isolated
@@ -144,9 +150,16 @@ class OperatorPod:
         return self._volumes is not None and self._volumes.changes > self._changes_at_start
 
     async def start(
-        self, command: Sequence[str], env: Mapping[str, str], kubeconfig: dict[str, Any], clock: FasterClock | None
+        self,
+        name: str,
+        command: Sequence[str],
+        env: Mapping[str, str],
+        kubeconfig: dict[str, Any],
+        clock: FasterClock | None,
     ) -> OperatorProcess:
-        """Starts a process. `OperatorProcess` documents the arguments. The previous one must have been killed.
+        """Starts a process. The previous one must have been killed.
+
+        `name` is the name that `admit_process` got. `OperatorProcess` documents the other arguments.
 
         Raises:
             OperatorStartError: There is no such executable, or an object that the container refers to is missing.
@@ -155,7 +168,7 @@ class OperatorPod:
         variables: dict[str, str] = {}
         if self._volumes is not None:
             try:
-                command, variables = await self._prepare(self._volumes, command, env, kubeconfig)
+                command, variables = await self._prepare(self._volumes, name, command, env, kubeconfig)
             except RuntimeFailure as error:
                 raise OperatorStartError(f"the operator's pod cannot start: {error.message}") from None
         self.has_webhooks = await self.serves_webhooks()
@@ -213,24 +226,31 @@ class OperatorPod:
     # ---- what the Deployment gives a process ----
 
     async def _prepare(
-        self, volumes: PodVolumes, command: Sequence[str], env: Mapping[str, str], kubeconfig: dict[str, Any]
+        self,
+        volumes: PodVolumes,
+        process: str,
+        command: Sequence[str],
+        env: Mapping[str, str],
+        kubeconfig: dict[str, Any],
     ) -> tuple[list[str], dict[str, str]]:
         """Prepares the files and the namespaces, and returns the whole command and the container's variables."""
         registry, pod = self._cluster.registry, self._downward.pod
         container = choose_container(pod)
         services = await registry.list_cached("services", pod["metadata"]["namespace"])
         linked = [service for service in services if service["metadata"]["name"] != "kubernetes"]
-        variables = await build_environment(self._downward, container, linked, registry.find_cached)
-        mounts = await volumes.mount(kubeconfig["users"][0]["user"].get("token", ""), variables)
+        token_secrets = TokenSecrets(self._cluster, process)
+        variables = await build_environment(self._downward, container, linked, token_secrets.find)
+        mounts = await volumes.mount(kubeconfig["users"][0]["user"].get("token", ""), token_secrets, variables)
         mounts = [mount for mount in mounts if not _hides(mount.target, [command[0], self._directory])]
         self._changes_at_start = volumes.changes
         arguments = [] if command[1:] else find_arguments(container, command[0], variables)
         account = await registry.find_cached(
             "serviceaccounts", pod["metadata"]["namespace"], pod["spec"]["serviceAccountName"]
         )
-        if not (is_automounted := automounts_token(pod, account or {})) and not mounts_token(pod):
+        is_automounted = automounts_token(pod, account or {})
+        if not (is_automounted or mounts_token(pod) or token_secrets.are_used):
             raise OperatorStartError(
-                "the operator's pod has no token: automountServiceAccountToken is false, and no volume provides one"
+                "the operator's pod has no token: automountServiceAccountToken is false, and no volume or variable provides one"
             )
         if self._is_isolated:
             settings = " ".join([*command, *env.values()])
@@ -283,7 +303,9 @@ class OperatorPod:
         targets = list(routes.values())
         addresses = sorted({self._address, api_address} - {LOCALHOST})
         spec = HostPodSpec(hostname_of(pod), addresses, list(routes), mounts, writable)
-        self._namespaces = HostPod(spec, lambda index, listener: self._spawn(self._forward(listener, *targets[index])))
+        self._namespaces = HostPod(
+            spec, lambda index, listener: self._spawn(self._serve(listener, targets[index], api))
+        )
         return {
             "HOSTNAME": spec.hostname,
             "TMPDIR": TEMPORARY_DIR,
@@ -304,15 +326,15 @@ class OperatorPod:
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         self._tasks.append(asyncio.create_task(work, name="the operator's pod"))
 
-    async def _forward(self, listener: socket.socket, host: str, port: int) -> None:
-        """Forwards the connections of a socket in the pod to the host, until it is cancelled."""
-
-        def remember(inner: asyncio.StreamWriter, outer: asyncio.StreamWriter) -> None:
-            addresses = inner.get_extra_info("peername"), inner.get_extra_info("sockname")
-            self._forwarded[outer.get_extra_info("sockname")] = addresses
-
+    async def _serve(self, listener: socket.socket, target: Address, api: Address) -> None:
+        """Leads the connections of a socket in the pod to an address of the host, until it is cancelled."""
+        server: asyncio.Server | asyncio.BaseTransport
         with listener:
-            server = await forward(listener, host, port, asyncio.open_connection, on_relay=remember)
+            if target == api:  # the API server is in this event loop, so it needs no relay
+                set_connection_options(listener)
+                server = await self._cluster.api_server.listener.serve_socket(listener)
+            else:
+                server = await forward(listener, *target, asyncio.open_connection)
             try:
                 await asyncio.Future()
             finally:
@@ -321,13 +343,13 @@ class OperatorPod:
     def probe_connection(self, client: Address, server: Address) -> SocketProbe | None:
         """Returns a probe of the process's end of a connection, or None if the system has no such probes.
 
-        `client` and `server` are the addresses as the API server sees them. With namespaces, the process has other ones.
+        `client` and `server` are the addresses as the API server sees them.
         """
         if self._namespaces is not None:
             diagnostics = self._namespaces.diagnostics
-            if diagnostics is None or client not in self._forwarded:
+            if diagnostics is None:
                 return None
-            return SocketProbe(diagnostics, *self._forwarded[client])
+            return SocketProbe(diagnostics, client, server)
         if self._diagnostics is None:
             if (opened := open_diagnostics()) is None:
                 return None

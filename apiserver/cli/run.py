@@ -1,6 +1,7 @@
 """`apiserver run`: starts a cluster as `up` does, runs one command against it, and stops the cluster.
 
-Standard output belongs to the command. This module prints only to standard error, and only after a failure.
+Standard output belongs to the command. This module prints only to standard error, and only after a failure, or if the
+outcome of a simulated container was assumed.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from apiserver.cli.running import fail
 from apiserver.cli.up import PROCESSES_STOP_S, RunningCluster, run_cluster
 from apiserver.client import Client
 from apiserver.cluster.kubeconfig import build_client_variables
+from apiserver.diagnosis.assumptions import describe_assumptions
 from kvcluster.cli.wrapped_command import check_command, run_wrapped
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
@@ -43,8 +45,12 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
                 return fail(f"the cluster has failed while the command ran: {failure.result()}", code or 1)
         finally:
             await cancel_tasks([failure])
-        if code not in (0, 128 + signal.SIGINT):
-            await _print_diagnosis(running.client, f"{os.path.basename(command[0])} exited with code {code}")
+        outcome = f"{os.path.basename(command[0])} exited with code {code}"
+        if code == 0:
+            if assumptions := await describe_assumptions(running.client):
+                echo(f"apiserver: {outcome}. {assumptions.rstrip()}", file=sys.stderr)
+        elif code != 128 + signal.SIGINT:
+            await _print_diagnosis(running.client, outcome)
         return code
 
     # As with --json, the cluster takes a free port and a temporary kubeconfig, and prints nothing about its start.
@@ -62,7 +68,6 @@ def _build_environment(running: RunningCluster, kubectl_cache: Path) -> dict[str
 
 async def _print_diagnosis(client: Client, outcome: str) -> None:
     """Prints what `apiserver why` would print."""
-    from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - as below
     from apiserver.diagnosis.health import fetch_health  # noqa: PLC0415 - a command that succeeds needs no diagnosis
     from apiserver.diagnosis.report import report_cluster  # noqa: PLC0415 - as above
 

@@ -1,4 +1,4 @@
-"""Lists the simulated containers whose outcome is only assumed, for the report on a failed test.
+"""Lists the simulated containers whose outcome is only assumed, for the report on a failed test and for `apiserver run`.
 
 The node writes its assumptions into the container's log (nodes/simulated/container_logs.py), where this module reads them.
 """
@@ -26,7 +26,7 @@ FIRST_LINES = 2
 async def describe_assumptions(client: Client) -> str:
     """Returns a heading and a line for each container, or "" if nothing was assumed.
 
-    The replicas of a workload get one line. What cannot be read is left out, because the report is about another error.
+    The replicas of a workload get one line. What cannot be read is left out, so that it cannot change the result of a test.
     """
     lines = ""
     with suppress(StatusError, ServerUnreachableError, TimeoutError):

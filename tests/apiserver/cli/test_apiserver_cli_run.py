@@ -78,6 +78,24 @@ def test_a_failed_command_has_its_exit_code_and_a_diagnosis(home: Path) -> None:
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize("program", ["./check", "true"])
+def test_a_successful_command_is_followed_only_by_what_was_assumed(home: Path, program: str) -> None:
+    assert find_binary("kubectl")
+    script = f"""
+        kubectl run check --image=busybox --restart=Never --command -- {program}
+        kubectl wait pod/check --for=jsonpath={{.status.phase}}=Succeeded --timeout={WAIT_S}s
+    """
+    with wrap(home, *KUBERNETES, "--", "sh", "-ec", script) as wrapper:
+        _, err = wrapper.communicate(timeout=WAIT_S)
+    assert wrapper.returncode == 0
+    if program == "true":
+        assert err == ""
+    else:
+        assert err.startswith("apiserver: sh exited with code 0. Only assumed")
+        assert err.endswith("\n  pod default/check, container check: `./check` succeeds\n")
+
+
+@pytest.mark.integration
 def test_etcdctl_cannot_discover_another_cluster(home: Path) -> None:
     script = 'echo "${ETCDCTL_DISCOVERY_SRV:-unset}"'
     with wrap(home, *STORE, "--", "sh", "-c", script, ETCDCTL_DISCOVERY_SRV="example.com") as wrapper:

@@ -337,7 +337,7 @@ def run_cluster(
     if STDIN in options.manifests and options.exits_with_stdin:
         return fail("--apply - cannot be used with --exit-with-stdin, because both need standard input", 2)
     try:
-        objects = load_manifests(options.manifests)
+        objects = load_manifests(options.manifests, allow_empty=False)
     except ManifestError as error:
         return fail(str(error), 1)
     runtime = options.runtime.name

@@ -44,12 +44,14 @@ class LocatedObject(NamedTuple):
     duplicates: Sequence[DuplicateKey]
 
 
-def load_manifests(source: Manifests) -> list[Object]:
+def load_manifests(source: Manifests, *, allow_empty: bool = True) -> list[Object]:
     """Reads the objects of manifests, without applying them.
 
     Args:
         source: A file, a directory, a kustomization, "-" for standard input, a YAML or JSON string, an object, or an
             iterable of these.
+        allow_empty: If false, it is an error that all sources together contain no object, as in `kubectl apply`. An
+            empty list or tuple names no source, and is always allowed.
 
     Returns:
         The objects as dicts. A List is replaced by its items.
@@ -62,6 +64,8 @@ def load_manifests(source: Manifests) -> list[Object]:
         if isinstance(manifest, ManifestError):
             raise manifest
         objects.append(manifest.object)
+    if not objects and not allow_empty and source not in ([], ()):
+        raise ManifestError("no objects passed to apply: the manifests are empty")
     return objects
 
 

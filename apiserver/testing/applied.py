@@ -62,7 +62,7 @@ def load_applied(manifests: Manifests) -> AppliedObjects:
     for known, applied in tuple(_shared):  # comparing is faster than hashing
         if known == sources:
             return applied
-    applied = AppliedObjects(load_manifests(manifests))
+    applied = AppliedObjects(load_manifests(manifests, allow_empty=False))
     if sources:
         _shared.appendleft((sources, applied))
     return applied

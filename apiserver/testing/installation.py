@@ -51,7 +51,7 @@ class InstallingCommands(ObjectCommands):
         self._on_note = on_note
 
     async def install(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
-        objects = load_manifests(manifests)
+        objects = load_manifests(manifests, allow_empty=False)
         intended = _find_intended_namespace(objects)
         if namespace is None and intended:
             namespace = intended

@@ -139,7 +139,8 @@ class ObjectCommands:
         """Creates or updates objects with server-side apply, like `kubectl apply --server-side --force-conflicts`.
 
         Objects are applied in order. After a CRD, it waits until the CRD is established, so custom resources can follow
-        in the same call. Nothing is added or repaired; for the manifests of an operator, see `install`.
+        in the same call. Nothing is added or repaired; for the manifests of an operator, see `install`. As with kubectl,
+        the last value of a duplicate key wins, and text or files without any object are an error.
 
         Args:
             manifests: A file, a directory, a YAML string, an object, or several of these.
@@ -192,9 +193,8 @@ class ObjectCommands:
         return await self._write_all(manifests, namespace, may_update=False)
 
     async def _write_all(self, manifests: Manifests, namespace: str | None, *, may_update: bool) -> list[Object]:
-        return await self._write_objects(
-            load_manifests(manifests), "default" if namespace is None else namespace, may_update=may_update
-        )
+        objects = load_manifests(manifests, allow_empty=False)
+        return await self._write_objects(objects, "default" if namespace is None else namespace, may_update=may_update)
 
     async def _write_objects(self, objects: Sequence[Object], namespace: str, *, may_update: bool) -> list[Object]:
         return [

@@ -86,7 +86,8 @@ class RealSession:
         The objects of the namespace "default" are applied to the namespace of `cluster`, so each test gets its own. All
         other objects, such as CRDs, are applied only once in a session.
         """
-        objects = [*load_manifests(arguments.get("install") or ()), *load_manifests(arguments.get("apply") or ())]
+        objects = load_manifests(arguments.get("install", ()), allow_empty=False)
+        objects += load_manifests(arguments.get("apply", ()), allow_empty=False)
         new = [obj for obj in objects if obj not in self._applied]
         in_default = self._thread.run(self._namespace.objects.apply_outside_default, new)
         for obj in new:

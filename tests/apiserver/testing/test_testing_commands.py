@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from apiserver import LocalCluster, StatusError
+from apiserver.client import ManifestError
 from tests import builders
 
 SITES = """
@@ -37,6 +38,22 @@ WEB = {"labels": {"app": "web"}}
 def running() -> Iterator[LocalCluster]:
     with LocalCluster(nodes=1, time="manual") as cluster:
         yield cluster
+
+
+@pytest.mark.parametrize("empty", ["", "# a comment\n---\n", "{apiVersion: v1, kind: List, items: []}"])
+def test_manifests_without_any_object_are_rejected(kube: LocalCluster, empty: str):
+    for command in (kube.apply, kube.create, kube.install, lambda text: LocalCluster(apply=text)):
+        with pytest.raises(ManifestError, match="no objects passed"):
+            command(empty)
+    assert len(kube.apply([empty, builders.config_map()])) == 1
+    assert kube.apply([]) == []
+
+
+@pytest.mark.parametrize("fields", ["data: {mode: old, mode: new}", "data: {other: old}\ndata: {mode: new}"])
+def test_the_last_value_of_a_duplicate_key_is_applied(kube: LocalCluster, fields: str):
+    """kubectl 1.34.3 drops the earlier value before it sends the object, even with --server-side --validate=strict."""
+    [stored] = kube.apply(f"apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: twice}}\n{fields}")
+    assert stored["data"] == {"mode": "new"}
 
 
 def test_create_does_not_replace_an_object(kube: LocalCluster):

@@ -133,6 +133,24 @@ async def test_a_resize_continues_when_the_node_grows_or_the_fleet_restarts(flee
     await eventually(lambda: sizes("shop") == ("7500m", "7500m", ""))
 
 
+@pytest.mark.parametrize("foreign", [[], ["example.com/gate"]])
+async def test_conditions_have_the_order_of_a_kubelet(fleet, client, sizes, foreign):
+    """The expected orders are those of kubelet 1.34.3."""
+    await fleet(1, capacity={"cpu": "4"})
+    await sizes.create("shop", "1")
+    await sizes.create("other", "1")
+    for type in foreign:
+        patch = {"status": {"conditions": [{"type": type, "status": "True"}]}}
+        await client.patch_status("pods", "shop", patch, "default")
+    await sizes.resize("shop", "3500m")
+
+    conditions = (await client.get("pods", "shop", "default"))["status"]["conditions"]
+    usual = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"]
+    assert [condition["type"] for condition in conditions] == [*foreign, "PodResizePending", *usual]
+    conditions = (await client.get("nodes", "node-0"))["status"]["conditions"]
+    assert [condition["type"] for condition in conditions] == ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"]
+
+
 async def test_a_resize_is_infeasible_after_the_node_has_shrunk(fleet, client, sizes, eventually):
     await fleet(1, capacity={"cpu": "4"})
     await sizes.create("shop", "1")

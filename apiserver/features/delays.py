@@ -4,7 +4,8 @@ A fast cluster hides a missing wait. For example, a test that deletes a namespac
 Kubernetes responds with 409 for five seconds. docs/limits.md has this table for users.
 
 All delays run on the cluster's clock. The measurements are five runs of benchmarks/delays.py against Kubernetes 1.34.3, on a
-busy machine. Where they vary, we take the slow end, so that a missing wait fails every time.
+busy machine. Where they vary, we take the slow end, so that a missing wait fails every time. The comments
+name the exceptions.
 """
 
 from typing import Literal, NamedTuple
@@ -20,6 +21,8 @@ class DelayTable(NamedTuple):
     """From the deletion of a namespace until its controller starts to delete the content."""
     crd_change_s: float = 0.0
     """From the creation, change or deletion of a CRD until the API server acts on it."""
+    crd_deletion_s: float = 0.0
+    """The further time until the API server deletes the objects of a deleted CRD, and then the CRD."""
     crd_cache_s: float = 0.0
     """From the first request for a custom resource until its watch cache is ready. Lists and watches get 429 meanwhile."""
     crd_discovery_s: float = 0.0
@@ -35,8 +38,11 @@ class DelayTable(NamedTuple):
 REALISTIC = DelayTable(
     # namespaceDeletionGracePeriod in pkg/controller/namespace. An empty namespace was gone after 5.2 to 5.4 s.
     namespace_deletion_s=5.0,
-    # A new CRD was in discovery after 0.01 to 0.04 s, and a deleted one was gone after 0.09 to 0.10 s.
-    crd_change_s=0.1,
+    # In 20 runs, a new CRD was in discovery after 0.012 to 0.043 s, and a change after 0.007 to 0.053 s. We take the fast end:
+    # our own work adds to it, and suites that pass on Kubernetes rely on a few other requests taking longer than this.
+    crd_change_s=0.01,
+    # In the same runs, a deleted CRD was gone after 0.05 to 0.17 s, with a median of 0.14 s.
+    crd_deletion_s=0.13,
     # After the first watch, which usually got 429, another one was accepted within 0.015 s.
     crd_cache_s=0.02,
     # The period with which the garbage collector reads discovery, in cmd/kube-controller-manager. Not measured.

@@ -151,7 +151,7 @@ class ApiServer:
         }
         self._set_up_admission()
         self._cold_caches = ColdCaches(clock, delays)
-        self.custom_resources = CrdController(self.registry, kinds, clock, delays.crd_change_s, self._cold_caches.serve)
+        self.custom_resources = CrdController(self.registry, kinds, clock, delays, self._cold_caches.serve)
         self._aggregator: ApiAggregator | None = None
         self.control: Extension | None = None
         """The handler for requests below /kvcluster/, which inspect and control this server's cluster."""

@@ -21,6 +21,7 @@ from typing import Any
 
 from apiserver.errors import StatusError, ignoring
 from apiserver.features import using_features
+from apiserver.features.delays import DelayTable
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.kinds.apiextensions.crd_status import (
     DELETION_DONE,
@@ -75,8 +76,8 @@ class CrdController:
     Args:
         registry: The registry whose catalog is replaced.
         builtin: The resources that are always served.
-        clock: The clock for `delay_s`.
-        delay_s: How long a change of a CRD waits before it is reconciled.
+        clock: The clock for `delays`.
+        delays: How long a change of a CRD waits before it is reconciled, and a deletion before it starts.
         on_served: Called with all custom resources whenever the catalog has changed.
     """
 
@@ -85,11 +86,11 @@ class CrdController:
         registry: Registry,
         builtin: Catalog,
         clock: TimerClock,
-        delay_s: float,
+        delays: DelayTable,
         on_served: Callable[[Sequence[Resource]], None],
     ) -> None:
         self._clock = clock
-        self._delay_s = delay_s
+        self._delays = delays
         self._on_served = on_served
         self._registry = registry
         self._builtin = builtin
@@ -179,7 +180,7 @@ class CrdController:
         while True:
             try:
                 await self._changed.wait()
-                if self._delay_s:
+                if self._delays.crd_change_s:
                     await self._wait_for_delay()
                 self._changed.clear()
                 await self._reconcile()
@@ -191,7 +192,7 @@ class CrdController:
                 await self._retry_later()
 
     async def _wait_for_delay(self) -> None:
-        """Waits for `delay_s`. Meanwhile, each new CRD gets its first conditions, which say that it is not established yet.
+        """Waits for `crd_change_s`. Meanwhile, each new CRD gets its first conditions, which say that it is not established yet.
 
         Kubernetes writes them within milliseconds. `kubectl wait` fails at once on a CRD that has no conditions.
         """
@@ -201,7 +202,7 @@ class CrdController:
             is_over.set()
             self._changed.set()
 
-        timer = self._clock.call_later(self._delay_s, finish)
+        timer = self._clock.call_later(self._delays.crd_change_s, finish)
         try:
             while not is_over.is_set():
                 self._changed.clear()
@@ -357,6 +358,13 @@ class CrdController:
 
     async def _finalize(self, uid: str, name: str) -> None:
         """Deletes the custom resources, waits until none is left, then removes the CRD's finalizer. Retries on failure."""
+        if self._delays.crd_deletion_s:
+            is_due = asyncio.Event()
+            timer = self._clock.call_later(self._delays.crd_deletion_s, is_due.set)
+            try:
+                await is_due.wait()
+            finally:
+                timer.cancel()
         while True:
             try:
                 _, resources = self._declared.get(uid, (None, []))

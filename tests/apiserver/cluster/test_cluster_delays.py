@@ -79,7 +79,7 @@ def test_a_new_crd_is_not_served_at_once_and_its_cache_starts_cold(age_s: float,
             transport = cluster.api_server.in_process_transport()
             created_s = clock.monotonic_s()
             await cluster.objects.apply(CRD)  # waits until it is established
-            assert clock.monotonic_s() - created_s == pytest.approx(0.1)
+            assert clock.monotonic_s() - created_s == pytest.approx(0.01)
             await clock.advance(age_s)
             response = await transport.request("GET", THINGS, query=list(query.items()))
             assert response.status == code
@@ -101,9 +101,29 @@ def test_a_new_crd_has_conditions_before_it_is_established():
             client, crds = cluster.client(), "apiextensions.k8s.io/v1/customresourcedefinitions"
             await client.create(crds, CRD)
             for expected in ("Installing", "InitialNamesAccepted"):
-                await clock.advance(0.06)
+                await clock.advance(0.006)
                 conditions = (await client.get(crds, "things.example.com"))["status"]["conditions"]
                 assert [condition["reason"] for condition in conditions] == ["NoConflicts", expected]
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(check())
+
+
+def test_the_deletion_of_a_crd_takes_longer_than_a_creation_and_does_not_delay_one():
+    clock = VirtualClock("manual")
+    other = {**CRD, "metadata": {"name": "things.example.org"}, "spec": {**CRD["spec"], "group": "example.org"}}
+
+    async def check() -> None:
+        async with AsyncLocalCluster(nodes=0, time=clock, delays="realistic") as cluster:
+            client, crds = cluster.client(), "apiextensions.k8s.io/v1/customresourcedefinitions"
+            await cluster.objects.apply(CRD)
+            await client.delete(crds, "things.example.com")
+            await cluster.objects.apply(other)  # waits until it is established
+            await clock.advance(0.1)
+            assert (await client.get(crds, "things.example.com"))["metadata"]["deletionTimestamp"]
+            await clock.advance(0.05)
+            with pytest.raises(StatusError, match="not found"):
+                await client.get(crds, "things.example.com")
 
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(check())

@@ -87,6 +87,7 @@ def main(pairs: str = "3", *command: str) -> None:
         directory = subprocess.check_output(write_script, env={**os.environ, "XDG_STATE_HOME": str(home)}, text=True)
         ours = partial(stand_in, Path(directory.strip(), "kind"), home)
         theirs = partial(other_command, command) if command else upstream
+        os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
         measure(ours, idle_s=0)  # caches the bytecode, as an installation does
         rows = [(measure(ours), measure(theirs)) for _ in range(int(pairs))]
 

@@ -16,6 +16,7 @@ from kvcluster.cluster import MemberProcess, StateDir, default_state_dir, proces
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.terminal import echo
 
+LOG_NAME = "apiserver.log"
 STOP_S = 30.0
 """The shutdown timeout. A multi-process cluster needs several seconds.
 
@@ -32,7 +33,7 @@ def spawn(directory: StateDir, arguments: Sequence[str]) -> tuple[subprocess.Pop
 
     Returns the process, whose stdout is a pipe, and the path of its log.
     """
-    log = directory.path / "apiserver.log"
+    log = directory.path / LOG_NAME
     with log.open("wb") as out:
         process = subprocess.Popen(
             [sys.executable, *arguments],
@@ -42,8 +43,12 @@ def spawn(directory: StateDir, arguments: Sequence[str]) -> tuple[subprocess.Pop
             start_new_session=True,
             text=True,
         )
-    directory.write([MemberProcess("apiserver", process.pid, process_start_time(process.pid), "", "", str(log))])
+    record_process(directory, process.pid, log)
     return process, log
+
+
+def record_process(directory: StateDir, pid: int, log: Path) -> None:
+    directory.write([MemberProcess("apiserver", pid, process_start_time(pid), "", "", str(log))])
 
 
 def run_down(state_dir: Path | None) -> int:

@@ -47,7 +47,6 @@ from apiserver.scheduler import PluginError
 from apiserver.server.registry import find_unreadable
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.objects import ObjectCommands
-from apiserver.testing.waiting import wait_workloads
 from kvcluster.cli.running import STOP_S, UsageError
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.settings import arguments_of
@@ -241,6 +240,8 @@ async def _bring_up(
             if not options.json:
                 echo(f"{name_of(obj)} applied")
         if options.node_count and applied:
+            from apiserver.testing.waiting import wait_workloads  # noqa: PLC0415 - the diagnosis is slow to load
+
             unready = await wait_workloads(client, applied)
             for problem in unready:
                 echo(f"{name_of(problem.object, problem.kind)} is not ready: {problem.obstacle}", file=sys.stderr)

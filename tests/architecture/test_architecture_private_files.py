@@ -14,6 +14,8 @@ ROOT = Path(__file__).resolve().parents[2]
 OTHERS = {
     "apiserver/server/audit/log_file.py LogFile._open": "the audit log: created with mode 0600, then appended to",
     "apiserver/cli/background.py spawn": "the log of a cluster in the background",
+    "apiserver/cli/kind/server.py _main": "the log of a cluster in the background",
+    "apiserver/cli/kind/state.py Clusters.start": "the log of a cluster in the background",
     "apiserver/cli/kind/kubeconfig.py _locked": "nothing: the file stays empty",
     "apiserver/envtest/assets.py write_scripts": "scripts with flags, which name secrets only by their files",
     "apiserver/cli/explore/command.py run_explore": "RBAC roles, which name only resources and verbs",

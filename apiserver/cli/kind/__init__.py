@@ -4,6 +4,7 @@
     commands.py     kind's commands and flags
     config.py       reads kind's config file, and turns it into the flags of `apiserver up`
     state.py        starts, finds and stops the process of each cluster
+    launcher.py     starts that process early, while the command still loads its modules
     kubeconfig.py   adds a cluster to the user's kubeconfig, and removes it
     server.py       the process of a cluster
     objects.py      makes the nodes and the initial objects look like those of kind

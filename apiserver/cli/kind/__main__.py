@@ -1,10 +1,17 @@
 """Run by the script `kind`, as `python -m apiserver.cli.kind STATE_DIR ARGUMENTS...`."""
 
 import sys
-from pathlib import Path
+from contextlib import closing
 
-from apiserver.cli.kind.commands import main
+from apiserver.cli.kind.launcher import Launcher
 from kvcluster.support.process.fast_exit import fast_exit
 
-with fast_exit():
-    sys.exit(main(Path(sys.argv[1]), sys.argv[2:]))
+with fast_exit(), closing(Launcher()) as launcher:
+    if "create" in sys.argv[2:]:  # only a guess, because the parser of the command line is slow to load
+        launcher.prepare()
+
+    from pathlib import Path
+
+    from apiserver.cli.kind.commands import main
+
+    sys.exit(main(Path(sys.argv[1]), sys.argv[2:], launcher))

@@ -25,6 +25,7 @@ import yaml
 
 from apiserver.cli.kind import kubeconfig as kubeconfigs
 from apiserver.cli.kind.config import DEFAULT_NAME, OPTIONS_VARIABLE, KindError, read_config
+from apiserver.cli.kind.launcher import Launcher
 from apiserver.cli.kind.state import ClusterInfo, Clusters, Order
 from kvcluster.support.configuration.settings import parse_duration
 from kvcluster.support.errors import KvClusterError
@@ -376,12 +377,12 @@ _add_global_flags(kind)
 kind.add_command(unsupported, "completion")
 
 
-def main(state_dir: Path, arguments: Sequence[str]) -> int:
+def main(state_dir: Path, arguments: Sequence[str], launcher: Launcher | None = None) -> int:
     """Runs a command, and returns its exit code. Like kind, it has 1 for all errors."""
     # A CI job that is cancelled gets SIGTERM. As Ctrl-C does, that must stop a cluster that is still starting.
     previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        kind.main(arguments, "kind", standalone_mode=False, obj=Clusters(state_dir))
+        kind.main(arguments, "kind", standalone_mode=False, obj=Clusters(state_dir, launcher or Launcher()))
     except click.Abort:
         return INTERRUPTED
     except click.exceptions.NoArgsIsHelpError as error:

@@ -1,7 +1,7 @@
 """The process of one cluster of the stand-in for kind. It is an `apiserver up` with kind's nodes and objects.
 
-Its argument is an `Order` as JSON. When the cluster is ready, it prints a `ClusterInfo` as JSON. If the start fails, it
-prints the reason to stderr and exits.
+It reads the path of its log and an `Order` from stdin, as JSON. When the cluster is ready, it prints a `ClusterInfo` as JSON.
+If the start fails, it writes the reason to the log and exits.
 """
 
 # ruff: noqa: E402 - the imports are most of the start-up time, so they are prepared
@@ -18,6 +18,7 @@ import_aiohttp()  # before another module imports it
 
 import asyncio
 import json
+import os
 import sys
 from functools import partial
 
@@ -95,8 +96,13 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
     return run_cluster(options, log_level, report, is_version_given=True, prepare=prepare)
 
 
-def _main(argument: str) -> int:
-    (name, nodes, flags, unsupported), own_options, wait_s = json.loads(argument)
+def _main() -> int:
+    message = sys.stdin.read()
+    if not message:  # the command has died before it has recorded this process
+        return 1
+    log_path, ((name, nodes, flags, unsupported), own_options, wait_s) = json.loads(message)
+    with open(log_path, "ab") as log:
+        os.dup2(log.fileno(), sys.stderr.fileno())
     order = Order(ClusterConfig(name, [Node(*node) for node in nodes], flags, unsupported), own_options, wait_s)
     try:
         code: int = serve.main([*flags, *own_options], standalone_mode=False, obj=order)
@@ -109,4 +115,4 @@ def _main(argument: str) -> int:
 
 if __name__ == "__main__":
     with fast_exit():
-        sys.exit(_main(sys.argv[1]))
+        sys.exit(_main())

@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from apiserver.cli.background import STOP_S, spawn
+from apiserver.cli.background import LOG_NAME, STOP_S, record_process
 from apiserver.cli.kind.config import ClusterConfig, KindError, check_name
+from apiserver.cli.kind.launcher import Launcher
 from kvcluster.cluster import StateDir, is_alive, terminate_cluster
 from kvcluster.cluster.processes.state import locked
 from kvcluster.support.process.private_dir import write_private_file
@@ -56,7 +57,8 @@ class ClusterInfo(NamedTuple):
 class Clusters:
     """The clusters whose state directories are in `path`."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, launcher: Launcher) -> None:
+        self._launcher = launcher
         self._path = path
 
     def _open(self, name: str) -> StateDir:
@@ -105,9 +107,15 @@ class Clusters:
                 raise KindError(f'node(s) already exist for a cluster with the name "{name}"')
             directory.claim()
             directory.ready_file.unlink(missing_ok=True)  # that of a cluster that has died
-            process, log = spawn(directory, ["-P", "-m", "apiserver.cli.kind.server", json.dumps(order)])
+            log = directory.path / LOG_NAME
+            log.write_bytes(b"")
+            process = self._launcher.take()
+            record_process(directory, process.pid, log)
+        assert process.stdin is not None
         assert process.stdout is not None
         try:
+            with suppress(BrokenPipeError), process.stdin:  # an early exit is reported below
+                json.dump([str(log), order], process.stdin)
             with process.stdout:
                 line = process.stdout.readline()
             messages = read_text_file(log).rstrip()

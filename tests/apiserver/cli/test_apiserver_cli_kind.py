@@ -19,6 +19,7 @@ from apiserver.cli.app import app
 from apiserver.cli.kind import kubeconfig as kubeconfigs
 from apiserver.cli.kind.commands import main
 from apiserver.cli.kind.config import KindError, check_supported, find_version, read_config
+from apiserver.cli.kind.launcher import Launcher
 from apiserver.cluster import build_kubeconfig
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
@@ -337,3 +338,13 @@ def test_concurrent_edits_lose_nothing_and_respect_the_lock(tmp_path: Path, monk
     with pytest.raises(KindError, match=r"config\.lock exists"):
         add([path], "e")
     assert (tmp_path / "config.lock").exists()
+
+
+@pytest.mark.integration
+def test_a_prepared_process_exits_silently_if_the_command_dies(capfd: pytest.CaptureFixture[str]) -> None:
+    launcher = Launcher()
+    launcher.prepare()
+    with launcher.take() as process:
+        launcher.close()  # must not kill a process that was taken
+        out, _ = process.communicate("", timeout=WAIT_S)
+    assert (process.returncode, out, capfd.readouterr().err) == (1, "", "")

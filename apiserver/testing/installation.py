@@ -52,7 +52,7 @@ class InstallingCommands(ObjectCommands):
         self._on_note = on_note
 
     async def install(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
-        objects = load_manifests(await self._render_packages(manifests, namespace))
+        objects = load_manifests(await self._render_packages(manifests, namespace), allow_empty=False)
         intended = _find_intended_namespace(objects)
         if namespace is None and intended:
             namespace = intended

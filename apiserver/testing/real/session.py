@@ -87,10 +87,11 @@ class RealSession:
         The objects of the namespace "default" are applied to the namespace of `cluster`, so each test gets its own. All
         other objects, such as CRDs, are applied only once in a session.
         """
-        installed = arguments.get("install") or ()
+        installed = arguments.get("install", ())
         if has_chart(installed):
             installed = render_charts(installed, "default", f"v{self.read_version()}.0")
-        objects = [*load_manifests(installed), *load_manifests(arguments.get("apply") or ())]
+        objects = load_manifests(installed, allow_empty=False)
+        objects += load_manifests(arguments.get("apply", ()), allow_empty=False)
         new = [obj for obj in objects if obj not in self._applied]
         in_default = self._thread.run(self._namespace.objects.apply_outside_default, new)
         for obj in new:

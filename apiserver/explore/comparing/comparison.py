@@ -4,7 +4,7 @@
     expected.compare(state).differences     # such as "persistentvolumeclaim/shop-1 remains"
     expected.not_compared()                 # such as "secret/login: data.password: the value differs between …"
 
-The references start with different incidental values (variation.py). So what is incidental differs between them by
+The references start with different incidental values (cluster_copy.py). So what is incidental differs between them by
 itself, and what they agree on is compared. This module reads no clock and no cluster.
 """
 

@@ -11,11 +11,10 @@ from apiserver.explore.comparing.fields import find_label_key
 from apiserver.explore.differences import Difference, overlaps
 from apiserver.explore.paths import STATUS, Path, is_within
 from apiserver.explore.properties.goals import SampleStates
-from apiserver.explore.properties.samples import Sample, identify, name_in_step
+from apiserver.explore.properties.samples import Sample, hide_secret_values, name_in_step
 from apiserver.explore.properties.scripts import Goal, Script, Stage
 from apiserver.explore.reporting.layout import limit
 from apiserver.objects.meta import encode_yaml
-from apiserver.testing.operator.redaction import REDACTED
 
 MAX_NAMES = 2
 """The objects that one sentence names. The differences follow it anyway."""
@@ -57,18 +56,11 @@ def format_steps(
     first = [{"apply": sample.file}] if sample.file and needs_sample else [{"apply": obj} for obj in objects]
     lines = []
     for step in (*first, *steps, *filter(None, [last])):
-        shown = {key: _hide_secret(value) if key == "apply" else value for key, value in step.items()}
+        shown = hide_secret_values(step)
         # The keys of one step keep their order, so that its kind comes first.
         text = "".join(encode_yaml({key: value}).decode() for key, value in shown.items())
         lines += [f"{'  ' if number else '- '}{line}" for number, line in enumerate(text.splitlines())]
     return state.redact("\n".join(lines) + "\n")
-
-
-def _hide_secret(obj: Any) -> Any:
-    if not isinstance(obj, dict) or identify(obj).group_kind != SECRET:
-        return obj
-    keys = [*(obj.get("data") or ()), *(obj.get("stringData") or ())]
-    return {key: value for key, value in obj.items() if key != "data"} | {"stringData": dict.fromkeys(keys, REDACTED)}
 
 
 def build_wait(violations: Sequence[Difference], expected: Sequence[EndState]) -> Object | None:

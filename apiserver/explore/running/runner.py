@@ -305,6 +305,8 @@ class Runner:
         is_slow = self._waited_s > self._profile.step_s + self._timers.late_s
         self.is_waiting = operator.has_connected and is_slow
 
+        if operator.pod.blocking_webhook:
+            raise ExplorationError(operator.pod.blocking_webhook)
         await self._follow_fault()
         if operator.exit_codes:
             await self._handle_exit()
@@ -585,12 +587,14 @@ class Runner:
             return timers.settled_s if self._profile.has_timer else QUIET_S
         if usual.is_polling:
             return QUIET_S
-        if usual.pause_s > TIMER_S:
+        # On a starved host, a timer takes next to no time on the run's clock. Then only the missing requests show it.
+        lacks_requests = not self._is_tested and not self._step_log.counts >= usual.requests
+        if usual.pause_s > TIMER_S or lacks_requests:
             return timers.settled_s
 
         # Before a fault, it is enough that the operator has sent all requests of the references.
         is_before_fault = self._experiment.has_faults and not self._is_tested and not self._scenario.has_ended
-        if is_before_fault and self._step_log.counts >= usual.requests:
+        if is_before_fault:
             return usual.pause_s + POLL_S / 2
         return QUIET_S
 

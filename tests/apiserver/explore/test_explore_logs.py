@@ -68,6 +68,9 @@ class Recorded(NamedTuple):
     result: Exploration
     runs: list[tuple[Case, Recording]]
 
+    def __repr__(self) -> str:
+        return f"<{len(self.runs)} recorded runs>"  # Hypothesis prints the arguments of a test
+
 
 @pytest.fixture(scope="module")
 def recorded() -> Recorded:

@@ -74,7 +74,7 @@ def test_the_derived_scenario_creates_the_sample_again_and_scales_it_down_and_up
     assert [[site["spec"]["servers"] for site in found] for found in sites] == [[], [3], [4], [], [3], [2], [3]]
 
 
-def test_faults_and_checks_share_their_references_and_faults_start_first(scaler: Observed):
+def test_faults_and_checks_share_their_references_and_faults_are_reported_first(scaler: Observed):
     assert len(scaler.list_begun("reference")) == 4  # the first reference, and three of the scenario
     assert [run.trial.kind for run in scaler.result.runs][-1] == "restart"
 

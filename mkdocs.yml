@@ -96,6 +96,8 @@ nav:
           - api/raft.md
       - apiserver.md
       - explore-reference.md
+      - operator-pod.md
+      - explore-results.md
       - kube-apiserver-flags.md
       - admission.md
       - compatibility.md

@@ -159,6 +159,8 @@ class Runner:
         self._watched_at_start: frozenset[str] = frozenset()
         self._longest_step_s = 0.0
         self._changes_before_step = -1
+        self._real_activity_s = monotonic()  # the last step, or the last request of the operator
+        self._real_pause_s = 0.0  # the longest pause that such a request has ended
         self._is_late = False
         self._is_past_the_end = False
         self._assessed: tuple[int, Assessment] | None = None  # with the number of writes that the state had
@@ -297,7 +299,7 @@ class Runner:
         await operator.restart_if_exited()
         await operator.observe(interval_s + MAX_DELAY_S)
         await self._injection.poll()  # after `observe`, so that no request can hit the fault unnoticed
-        self._step_log.update(quiet_s)
+        self._log_requests(quiet_s)
         expectation = self._find_expectation()
         operator.idle_criteria = self._find_idle_criteria(expectation.usual)
         is_starting = not operator.has_connected and operator.unchanged_s < SETTLED_S
@@ -314,6 +316,16 @@ class Runner:
             raise _RunFailedError(Ending.HOT_LOOP, self._describe_activity())
         if self._experiment.is_reference and operator.now_s - self._step_log.began_s > BACKOFF_S:
             await self._check_permission_to_list()
+
+    def _log_requests(self, quiet_s: float) -> None:
+        """Takes the operator's new requests. `quiet_s` is how long it had been quiet at the previous sample."""
+        known = self._step_log.counts.total()
+        self._step_log.update(quiet_s)
+        if self._step_log.counts.total() == known:
+            return
+        if self._is_tested and quiet_s > TIMER_S:
+            self._real_pause_s = max(self._real_pause_s, monotonic() - self._real_activity_s)
+        self._real_activity_s = monotonic()
 
     def _find_idle_criteria(self, usual: Activity | None) -> IdleCriteria:
         watched, timers = self._profile.watched, self._timers
@@ -670,8 +682,9 @@ class Runner:
         if operator.is_looping(2 * LOOP_RATE):
             raise _RunFailedError(Ending.HOT_LOOP, self._describe_activity())
         self._learn_pause(max(change_pauses_s, default=0.0))
-        if not is_periodic:
-            self._learn_pause(max(request_pauses_s, default=0.0))
+        # The operator's timers run in real time. The clock of a starved run would show too short a pause for other runs.
+        if not is_periodic and self._real_pause_s > SETTLED_S:
+            self._learn_pause(self._real_pause_s)
 
     async def _assess(self, expectation: Expectation) -> Assessment:
         """Compares the present state with the expected one. Nothing is computed again unless an object has changed."""
@@ -722,6 +735,7 @@ class Runner:
                 await unpatched.sleep(POLL_S)
 
     async def before_step(self, number: int) -> None:
+        self._real_activity_s = monotonic()
         self._tracker.step = number
         self._recorder.mark_step()
         await self._injection.poll()

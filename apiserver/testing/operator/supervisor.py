@@ -17,9 +17,10 @@ from apiserver.testing.operator.deployment import find_service_account
 from apiserver.testing.operator.durations import QUIET_S, SLEEP_S
 from apiserver.testing.operator.faster_clock import FasterClock, find_faster_clock
 from apiserver.testing.operator.pod.operator_pod import OperatorPod
-from apiserver.testing.operator.pod.process import OperatorProcess, read_all_lines
+from apiserver.testing.operator.pod.process import OperatorProcess, read_all_lines, read_last_lines
 from apiserver.testing.operator.writes import ChangeFilter, is_write
 from kvcluster.support.security.pki import PrivateKey, make_kubeconfig_key
+from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing.unpatched import monotonic
 
 if TYPE_CHECKING:
@@ -235,6 +236,10 @@ class Supervisor:
         # An operator that has written its own certificate may exit, to get the files sooner than from a kubelet.
         if not process.has_lost_port and not (code == 0 and self.pod.has_new_files):
             self.exit_codes.append(code)
+
+    def read_last_lines(self) -> list[str]:
+        """Returns the last lines of the output of all processes."""
+        return [sanitize(line) for line in read_last_lines(self.pod.log)]
 
     def read_whole_log(self) -> list[str]:
         """Returns the output of all processes."""

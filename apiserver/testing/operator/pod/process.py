@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 HOST_VARIABLES = ("HOME", "KUBECONFIG", "PATH")
 """The variables that a container cannot set. Its values would name paths in its image."""
+LOG_BYTES = 16 * 1024
 """The number of bytes that are read from the end of the operator's output.
 
 It holds a long traceback.
@@ -162,3 +163,10 @@ class OperatorProcess:
 def read_all_lines(log: Path) -> list[str]:
     """Returns the whole output of the operator."""
     return log.read_text(errors="replace").splitlines()
+
+
+def read_last_lines(log: Path) -> list[str]:
+    """Returns the lines in the last LOG_BYTES of the operator's output."""
+    with log.open("rb") as file:
+        file.seek(max(0, log.stat().st_size - LOG_BYTES))
+        return file.read().decode(errors="replace").splitlines()

@@ -21,7 +21,7 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.config import AccessConfig, ApiServerConfig, AuditConfig, KubeletConfig
     from apiserver.diagnosis.history import History
     from apiserver.errors import StatusError
-    from apiserver.explore.differences import Difference, NotCompared, ObjectName
+    from apiserver.explore.differences import Difference, DifferenceContent, NotCompared, ObjectName
     from apiserver.explore.results import (
         Alarm,
         Check,
@@ -60,7 +60,7 @@ else:
             "apiserver.config": ["AccessConfig", "ApiServerConfig", "AuditConfig", "KubeletConfig"],
             "apiserver.diagnosis.history": ["History"],
             "apiserver.errors": ["StatusError"],
-            "apiserver.explore.differences": ["Difference", "NotCompared", "ObjectName"],
+            "apiserver.explore.differences": ["Difference", "DifferenceContent", "NotCompared", "ObjectName"],
             "apiserver.explore.results": [
                 "Alarm",
                 "Check",
@@ -111,6 +111,7 @@ __all__ = [
     "Credentials",
     "Device",
     "Difference",
+    "DifferenceContent",
     "Exploration",
     "ExplorationError",
     "ExplorationInterrupted",

@@ -50,7 +50,7 @@ class ObjectName(NamedTuple):
         return self.describe(with_group=False)
 
 
-class Content(Enum):
+class DifferenceContent(Enum):
     """What the differing values of a field look like."""
 
     OTHER = auto()
@@ -87,7 +87,7 @@ class Difference(NamedTuple):
     is_excess: bool = False
     is_number: bool = False
     field: Path = ()
-    content: Content = Content.OTHER
+    content: DifferenceContent = DifferenceContent.OTHER
 
     @property
     def key(self) -> tuple[DifferenceKind, ObjectName, str]:

@@ -25,7 +25,7 @@ from apiserver.explore.comparing.fields import (
     walk_values,
 )
 from apiserver.explore.comparing.values import ExpectedValue
-from apiserver.explore.differences import Content, Disagreement
+from apiserver.explore.differences import DifferenceContent, Disagreement
 from apiserver.explore.paths import Path, Role, Segment, ends_with_unnamed_item
 from apiserver.explore.tolerances import (
     BOOKKEEPING,
@@ -62,7 +62,7 @@ class Mismatch(NamedTuple):
     is_missing: bool = False
     is_excess: bool = False
     is_number: bool = False
-    content: Content = Content.OTHER
+    content: DifferenceContent = DifferenceContent.OTHER
 
 
 class Expectation:
@@ -443,20 +443,20 @@ def _record_tolerances(node: Node, tolerances: Tolerances) -> None:
             _record_tolerances(child, tolerances)
 
 
-def classify(actual: Node, usual: Node | None = None) -> Content:
+def classify(actual: Node, usual: Node | None = None) -> DifferenceContent:
     """Returns what the value of a run looks like, provided that the value of a reference does too."""
     usual = usual or actual
     if not (isinstance(actual, Value) and isinstance(usual, Value) and actual.is_string and usual.is_string):
-        return Content.OTHER
+        return DifferenceContent.OTHER
     if all(any(token.is_recent_time for token in value.tokens) for value in (actual, usual)):
-        return Content.TIME
+        return DifferenceContent.TIME
     if _HASH.fullmatch(actual.text) and _HASH.fullmatch(usual.text):
-        return Content.HASH
+        return DifferenceContent.HASH
     if actual.text.isdecimal() and usual.text.isdecimal() and float(actual.text) > float(usual.text):
-        return Content.LARGER_NUMERAL
+        return DifferenceContent.LARGER_NUMERAL
     if " " in actual.text and " " in usual.text:
-        return Content.SENTENCE
-    return Content.OTHER
+        return DifferenceContent.SENTENCE
+    return DifferenceContent.OTHER
 
 
 def _choose_verb(path: Path) -> str:

@@ -10,7 +10,7 @@ import re
 from typing import NamedTuple
 
 from apiserver.explore import kopf
-from apiserver.explore.differences import POD, Content, Difference, ObjectName
+from apiserver.explore.differences import POD, Difference, DifferenceContent, ObjectName
 from apiserver.explore.paths import ANNOTATIONS, LABELS, STATUS, UNNAMED_ITEM, Path, Role, fields, is_within
 
 # ---- fields that are never compared ----
@@ -156,7 +156,9 @@ def is_added_record(difference: Difference, check: CheckContext | None) -> bool:
     if not is_within(path, STATUS):
         if check.has_restarted and not is_within(path, ANNOTATIONS):
             return False  # a new annotation in a pod template replaces the pods
-        return difference.is_excess and difference.content is Content.TIME and _is_in_metadata(path, ANNOTATIONS)
+        return (
+            difference.is_excess and difference.content is DifferenceContent.TIME and _is_in_metadata(path, ANNOTATIONS)
+        )
     if difference.name.group in ("", "apps", "batch") and not _BUILT_IN_HISTORY.isdisjoint(path):
         return True
     if not difference.is_excess or _reports_failure(difference):
@@ -174,7 +176,7 @@ def may_record_history(difference: Difference, check: CheckContext | None) -> bo
         if check is None or check.is_affected or not check.has_changed_spec:
             return False
         is_in_metadata = _is_in_metadata(path, ANNOTATIONS) or _is_in_metadata(path, LABELS)
-        return is_in_metadata and difference.content is Content.LARGER_NUMERAL
+        return is_in_metadata and difference.content is DifferenceContent.LARGER_NUMERAL
 
     names = [_split_words(segment.label) for segment in path if segment.role is Role.FIELD]
     words = names[-1]
@@ -205,7 +207,7 @@ def _reports_failure(difference: Difference) -> bool:
 
 def _is_undeclared_sentence(difference: Difference) -> bool:
     """Returns whether a value may be a harmless message as well as an error. Its name may be a user's, and tells nothing."""
-    return difference.field[-1].role is Role.UNDECLARED and difference.content is Content.SENTENCE
+    return difference.field[-1].role is Role.UNDECLARED and difference.content is DifferenceContent.SENTENCE
 
 
 def _is_in_metadata(path: Path, part: Path) -> bool:

@@ -12,7 +12,7 @@ from apiserver.explore.comparing.assessment import Assessment, Tolerated
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import POD, EndState
 from apiserver.explore.comparing.predicates import CheckContext
-from apiserver.explore.differences import REPLICA_SET, Content, Difference, NotCompared, ObjectName, overlaps
+from apiserver.explore.differences import REPLICA_SET, Difference, DifferenceContent, NotCompared, ObjectName, overlaps
 from apiserver.explore.paths import ANNOTATIONS, is_desired_state
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
@@ -193,7 +193,7 @@ class SampleStates:
     def _is_opaque_annotation(self, difference: Difference, state: EndState) -> bool:
         """Returns whether a difference is a hash that the operator has put into the metadata of a dependent."""
         name, path = difference.name, difference.field
-        if difference.content is not Content.HASH or path[:-1] != ANNOTATIONS or name == self.sample.name:
+        if difference.content is not DifferenceContent.HASH or path[:-1] != ANNOTATIONS or name == self.sample.name:
             return False
         if name.group_kind == REPLICA_SET:  # it has a copy of the annotations of its Deployment
             return True

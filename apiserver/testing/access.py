@@ -6,6 +6,7 @@ These are functions and not attributes, so that editors do not offer them to the
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import copy
 from typing import TYPE_CHECKING, Any
 
 from apiserver.testing.aio import AsyncLocalCluster
@@ -36,7 +37,7 @@ def copy_pod_rules(kube: FakeCluster) -> list[PodRule]:
     fleet = backend_of(kube)._started_plane.builtin.fleet
     if fleet is None:
         return []
-    return [rule.copy() for rule in fleet.rules.active]
+    return [copy(rule) for rule in fleet.rules.active]
 
 
 def set_store_tick(kube: FakeCluster, tick_ms: int) -> None:

@@ -73,7 +73,7 @@ class PodRule:
         self.owner = owner
         self.original = self
 
-    def copy(self) -> PodRule:
+    def __copy__(self) -> PodRule:
         """Returns a rule for `adopt` in another cluster. If it affects a pod there, this rule counts as used."""
         copy = PodRule(self.method, self.pods, self.action, self.owner)
         copy.original = self.original

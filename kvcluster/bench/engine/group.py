@@ -21,8 +21,11 @@ from kvcluster.bench.model import Model, Watchers
 from kvcluster.bench.workloads import WorkerContext
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 
-LINGER_S = 0.05
-"""The silence after the last due event, before the check. An event that the server repeats or invents at the end is then seen."""
+LINGER_POLLS = 5
+"""How many polls the check waits after the last due event, so that it sees an event that is repeated or invented at the end.
+
+That is 50 ms on an idle host. One sleep of that length would give a busy event loop only a single turn to read the event.
+"""
 ADVANCE_POLL_S = 0.25
 """How often the wait for missing events looks at every watcher. The timeout can be this much longer."""
 STOPPED_QUIET_S = 1.0
@@ -115,7 +118,8 @@ class Group:
         while is_waiting:
             await asyncio.sleep(POLL_S)
             if deliveries.events != checked and self._have_reached(last_revisions):
-                await asyncio.sleep(LINGER_S)
+                for _ in range(LINGER_POLLS):
+                    await asyncio.sleep(POLL_S)
                 checked = deliveries.events
                 await self._check(logs, compacted, is_complete=True)
                 if not self._tally.undelivered:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from random import Random
+from unittest import mock
 
 import pytest
 
@@ -20,6 +21,11 @@ SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20
 WRITES = 16
 SHORT_TIMEOUT_S = 2.0
 """A run that is lied to may wait until its timeout for an event that never comes."""
+LINGER_POLLS = 100
+"""The oracle counts an event when the liar has made it up, and a busy host may take long to carry it to the watcher.
+
+The load tester cannot know that an event follows the last one, so these runs must keep watching for longer than it does.
+"""
 
 OpenProxy = Callable[[Liar, Random], AbstractAsyncContextManager[Plan]]
 """Starts a proxy with this liar, and yields a random plan for it."""
@@ -43,7 +49,8 @@ async def check_all_changes(dialect: Dialect, seed: int, open_proxy: OpenProxy) 
                     return _compare_with_oracle(liar, result)
         return _compare_with_oracle(*await run(change, WAIT_S))
 
-    misjudgments = [problem for problem in await asyncio.gather(*map(check, dialect.changes())) if problem]
+    with mock.patch("kvcluster.bench.engine.group.LINGER_POLLS", LINGER_POLLS):
+        misjudgments = [problem for problem in await asyncio.gather(*map(check, dialect.changes())) if problem]
     assert not misjudgments, "\n".join(misjudgments)
 
 

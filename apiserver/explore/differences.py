@@ -13,6 +13,7 @@ from apiserver.explore.paths import Path, format_path, is_within
 DifferenceKind = Literal["missing", "surplus", "field", "order", "stale pod", "recreated", "transient"]
 POD, NODE, SECRET, SERVICE = ("", "Pod"), ("", "Node"), ("", "Secret"), ("", "Service")
 REPLICA_SET = ("apps", "ReplicaSet")
+VOLUMES = (("", "PersistentVolumeClaim"), ("", "PersistentVolume"), ("storage.k8s.io", "VolumeAttachment"))
 DERIVED_KINDS = frozenset(
     [("apps", "ReplicaSet"), ("", "Pod"), ("", "Endpoints"), ("discovery.k8s.io", "EndpointSlice"),
      ("networking.k8s.io", "IPAddress")]
@@ -77,6 +78,7 @@ class Difference(NamedTuple):
         is_number: Whether such an excess is a whole number.
         field: The segments of `path`.
         content: What the values look like.
+        extra_creates: For "recreated" and "transient", how many more creates the run has than the references.
     """
 
     kind: DifferenceKind
@@ -88,6 +90,7 @@ class Difference(NamedTuple):
     is_number: bool = False
     field: Path = ()
     content: DifferenceContent = DifferenceContent.OTHER
+    extra_creates: int = 0
 
     @property
     def key(self) -> tuple[DifferenceKind, ObjectName, str]:

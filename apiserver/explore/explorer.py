@@ -39,9 +39,10 @@ from apiserver.explore.running.references import (
     record_references,
 )
 from apiserver.explore.running.scheduler import Budget, Scheduler
-from apiserver.explore.running.verdicts import describe_recording, summarize
+from apiserver.explore.running.stack_traces import find_stack_traces
+from apiserver.explore.running.verdicts import VERDICTS, describe_recording, summarize
 from apiserver.explore.steps import build_scenario
-from apiserver.explore.tolerances import PENDING_POD, SAMPLE_NOT_CHECKED
+from apiserver.explore.tolerances import PENDING_POD, SAMPLE_NOT_CHECKED, UNCONFIRMED
 
 ALL_FIELDS_HINT = "all_fields=True (--all-fields) changes them too, and a pattern for `only` selects some."
 
@@ -83,8 +84,9 @@ class Explorer:
         self._expected: ExpectedScenario | None = None
         self._plan = Plan([], [], [])
         self._left_out_checks: list[LeftOut] = []
-        self._warnings: list[Alarm] = []
+        self._findings: list[Alarm] = []  # those without a fault or a check; most are warnings
         self._notes: list[str] = []
+        self._error = ""  # why the faults and checks have ended early
 
     async def run(self, say: Callable[[str], None]) -> None:
         """Executes all runs. The references run whatever the budget is, so that the report can name what was left out.
@@ -93,7 +95,8 @@ class Explorer:
             ExplorationError: Nothing can be tested.
         """
         inputs, selection = self._inputs, self._selection
-        if inputs.samples and (selection.has_checks or inputs.scenario is None):
+        # A replay needs the first references too, since they show the timers for which all other references wait.
+        if inputs.samples:
             await self._record_first_references()
 
         # If the scenario fails without a fault, the checks may still show why.
@@ -125,7 +128,10 @@ class Explorer:
             size = f"{pluralize(len(fault_cases), 'fault')} and {pluralize(len(checks), 'check')}"
             say(f"the runs without a fault have finished; the plan has {size}")
             self.is_running_cases = True
-            await self.scheduler.run([*fault_cases, *check_cases], self._budget)
+            try:
+                await self.scheduler.run([*fault_cases, *check_cases], self._budget)
+            except ExplorationError as error:  # the alarms so far must not get lost
+                self._error = str(error)
 
     def _give_up_faults(self, error: ExplorationError, *, can_go_on: bool) -> None:
         if self._inputs.list_only or not can_go_on:
@@ -134,8 +140,8 @@ class Explorer:
 
     def _warn(self, tolerance: str, symptom: str) -> None:
         warning = Alarm("not checked", [symptom], tolerance=tolerance)
-        if warning not in self._warnings:
-            self._warnings.append(warning)
+        if warning not in self._findings:
+            self._findings.append(warning)
 
     # ---- the samples ----
 
@@ -222,6 +228,7 @@ class Explorer:
         if not self._usable_samples:
             raise ExplorationError(describe_recording(self._samples[0].obstacle, self._samples[0].recording))
         omitted: set[Part] = set()
+        crashes: dict[Part, Alarm] = {}  # those that have happened once
         while True:
             life_cycle = LifeCycle(self._usable_samples, self._budget.duration_s, omitted)
             experiment = Experiment(
@@ -239,12 +246,26 @@ class Explorer:
                 part, failure = life_cycle.find_failed_part(error.recording), error.recording
                 if part is None:
                     raise
+
+            # No spec justifies a crash or a hot loop. Like any alarm, it must happen twice.
+            is_crash = failure.ending in (Ending.EXITED, Ending.HOT_LOOP)
+            if is_crash:
+                symptoms = [f"without a fault, {part.description} fails: {failure.error}"]
+                for trace in find_stack_traces(failure.log):
+                    symptoms.append(failure.last.state.redact(f"{trace.error} ({trace.frame})"))
+                crash = Alarm(VERDICTS[failure.ending], symptoms)
+                if crashes.pop(part, None) is None:
+                    crashes[part] = crash
+                    continue
+                self._findings.append(crash)
+
             omitted.add(part)
             omission = f"the scenario for the faults omits {part.description}, which fails without a fault"
-            if failure.ending is Ending.STEP_REJECTED:  # for example, a number may only grow
+            if is_crash or failure.ending is Ending.STEP_REJECTED:  # for example, a number may only grow
                 self._notes.append(f"{omission[0].upper()}{omission[1:]}: {failure.error}")
             else:
                 self._warn(SAMPLE_NOT_CHECKED, f"{omission}: {failure.error}")
+        self._findings += [crash._replace(tolerance=UNCONFIRMED) for crash in crashes.values()]
         if fields := life_cycle.fields_over_budget:
             self._notes.append(f"Because of the budget, no fault was injected into a change of {', '.join(fields)}.")
         return references, life_cycle.meanings
@@ -295,7 +316,7 @@ class Explorer:
     # ---- the result ----
 
     def _list_warnings(self) -> list[str]:
-        return [warning.symptoms[0] for warning in self._warnings]
+        return [warning.symptoms[0] for warning in self._findings]
 
     def build_result(self, *, is_interrupted: bool) -> Exploration:
         """Returns all that is known, without the alarms. Call it after `run` has ended or has been cancelled."""
@@ -306,6 +327,7 @@ class Explorer:
             notes=[*self._plan.notes, *self._notes],
             left_out=[*self._plan.left_out, *self._left_out_checks],
             interrupted=is_interrupted,
+            error=self._error,
         )
         if self._inputs.list_only and not is_interrupted:
             return exploration._replace(planned=self.planned, notes=[*self._list_warnings(), *exploration.notes])
@@ -313,7 +335,7 @@ class Explorer:
         results = self.scheduler.collect_results()
         in_order: list[PlannedFault | Check] = list(self._plan.faults)
         in_order += [planned for planned in self.planned if isinstance(planned, Check)]
-        reason: Omission = "interrupted" if is_interrupted else "over budget"
+        reason: Omission = "interrupted" if is_interrupted or self._error else "over budget"
         not_compared = self._expected.list_not_compared() if self._expected and self._plan.faults else []
         coverage: list[FieldCoverage] = []
         notes = list(exploration.notes)
@@ -331,6 +353,6 @@ class Explorer:
             left_out=[*exploration.left_out, *(LeftOut(each, reason) for each in in_order if each not in results)],
             not_compared=list(dict.fromkeys(not_compared)),
             coverage=coverage,
-            warnings=self._warnings,
+            warnings=self._findings,
             notes=notes,
         )

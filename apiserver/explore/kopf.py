@@ -20,6 +20,8 @@ PEERING_KINDS = (
     ("zalando.org", "ClusterKopfPeering"),
 )
 """The groups and kinds that kopf uses in place of Leases."""
+PENDING_RETRY = "kopf is still going to retry a handler, so a longer patience may let it recover"
+"""The remark on a failed run in which `find_failing_handler` finds one."""
 _DEFAULT_PREFIX = "kopf.zalando.org"
 _MARKER = "kopf-managed"
 _TOUCH = "touch-dummy"

@@ -35,6 +35,7 @@ FEWER_WRITES = "fewer-writes"
 MISSED_STEP = "missed-step"
 TRANSIENT_OBJECT = "transient-object"
 RECREATED_DEPENDENT = "recreated-dependent"
+EXIT_AFTER_FAULT = "exit-after-fault"
 UNCONFIRMED = "unconfirmed"
 ALSO_WITHOUT_FAULT = "also-without-fault"
 EDIT_NOT_REVERTED = "edit-not-reverted"
@@ -183,7 +184,7 @@ _TABLE = (
     Tolerance(
         MISSED_STEP,
         Effect.IGNORE,
-        "After missed steps, something is as it was earlier with the same spec.",
+        "After missed steps, something is as it was earlier with the same spec, or a volume was never needed.",
         "An operator acts only on the newest state.",
     ),
     Tolerance(
@@ -196,12 +197,20 @@ _TABLE = (
     Tolerance(
         RECREATED_DEPENDENT,
         Effect.WARN,
-        "A dependent is created again after its sample's deletion.",
+        "A dependent is created again after its owner's deletion.",
         "A stale cache makes most operators do so.",
+    ),
+    Tolerance(
+        EXIT_AFTER_FAULT,
+        Effect.IGNORE,
+        "The operator exits after a fault, and recovers when it is restarted.",
+        "A kubelet restarts it too.",
     ),
     # ---- whole runs ----
     Tolerance(UNCONFIRMED, Effect.WARN, "A second run does not fail.", "The failure may be chance."),
-    Tolerance(ALSO_WITHOUT_FAULT, Effect.WARN, "A control run shows the same.", "The fault is not the cause."),
+    Tolerance(
+        ALSO_WITHOUT_FAULT, Effect.WARN, "A run without the fault shows the same.", "The fault is not the cause."
+    ),
     Tolerance(
         EDIT_NOT_REVERTED, Effect.WARN, "An edit of a dependent stays.", "Many operators create objects only once."
     ),

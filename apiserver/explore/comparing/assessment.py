@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
-from apiserver.explore.differences import Difference, overlaps
+from apiserver.explore.differences import VOLUMES, Difference, overlaps
 from apiserver.explore.tolerances import MISSED_STEP, RECREATED_DEPENDENT, Effect, Tolerances
 
 
@@ -37,7 +37,9 @@ def assess_step(
     state: EndState,
     *,
     has_deleted_sample: bool = False,
+    has_deleted: bool = False,
     equivalent: ExpectedState | None = None,
+    may_lack_volumes: bool = False,
 ) -> Assessment:
     """Assesses the state of a run after a step.
 
@@ -45,8 +47,11 @@ def assess_step(
         expected: The state of the references after that step.
         state: The state of the run.
         has_deleted_sample: Whether this step or an earlier one has deleted a sample.
+        has_deleted: Whether such a step has deleted any object. The owner references then show which are its dependents.
         equivalent: If the operator may have missed steps, the state of the references at an earlier step with the same
             desired state. An operator that has missed a scale-up and its undo need not leave a volume behind.
+        may_lack_volumes: Whether steps may have been missed, and only Kubernetes creates PVCs. If a StatefulSet is scaled
+            down right after its creation, its last pods never get their volumes. The references have kept theirs.
     """
     tolerances = expected.tolerances
     comparison = expected.compare(state)
@@ -54,20 +59,26 @@ def assess_step(
     warnings = []
     has_missed_steps = False
 
-    if equivalent is None or not comparison.differences:
-        remaining += comparison.differences
-    else:
+    # Leave out what only the missed steps would have caused. That never explains an object that the run has deleted.
+    from_equivalent = None
+    if equivalent is not None and comparison.differences:
         from_equivalent = equivalent.compare(state).differences
-        deleted = expected.list_deleted(state)
-        for difference in comparison.differences:
-            is_lost = difference.kind == "missing" and difference.name in deleted
-            if not is_lost and not overlaps(difference, from_equivalent) and tolerances.apply(MISSED_STEP):
-                has_missed_steps = True
-            else:
-                remaining.append(difference)
+    for difference in comparison.differences:
+        is_missing = difference.kind == "missing"
+        is_as_earlier = from_equivalent is not None and not overlaps(difference, from_equivalent)
+        is_unused_volume = may_lack_volumes and is_missing and difference.name.group_kind in VOLUMES
+        is_explained = is_as_earlier or is_unused_volume
+        if is_explained and is_missing:
+            is_explained = difference.name not in expected.list_deleted(state)
+        if is_explained and tolerances.apply(MISSED_STEP):
+            has_missed_steps = True
+        else:
+            remaining.append(difference)
 
+    # A reconcile that is under way when its object is deleted creates the dependents again. No operator can prevent that.
     for difference in comparison.recreated:
-        if has_deleted_sample and tolerances.apply(RECREATED_DEPENDENT):
+        is_dependent = has_deleted_sample or (has_deleted and difference.name in expected.list_collected(state))
+        if is_dependent and tolerances.apply(RECREATED_DEPENDENT):
             warnings.append(Tolerated(difference, RECREATED_DEPENDENT))
         else:
             remaining.append(difference)

@@ -125,6 +125,17 @@ class ExpectedState:
         names = StableNames(state, self.patterns)
         return {names.translate(change.name) for change in state.history if not change.is_create}
 
+    def list_collected(self, state: EndState) -> set[ObjectName]:
+        """Returns the stable names of the objects that a run has deleted, and whose owners are all deleted too."""
+        names = StableNames(state, self.patterns)
+        deleted_uids = {obj["metadata"]["uid"] for _, obj in state.deleted}
+        collected = set()
+        for name, obj in state.deleted:
+            owner_uids = {owner["uid"] for owner in obj["metadata"].get("ownerReferences") or ()}
+            if owner_uids and owner_uids <= deleted_uids:
+                collected.add(names.translate(name))
+        return collected
+
     def not_compared(self) -> list[NotCompared]:
         """Returns what `compare` leaves out of the objects that the references have written."""
         first = self._references[0]
@@ -234,13 +245,15 @@ class ExpectedState:
     def _compare_lifetimes(self, name: ObjectName, run: StableState) -> Iterator[Difference]:
         references = self._usual_lifetimes(name)
         actual = read_lifetimes(run, name)
+        extra_creates = len(actual.creates) - len(references[0].creates)
         if not agree(references):
             self.tolerances.apply(VARYING)
         elif is_transient(name, actual, references):
-            surplus = format_count(len(actual.creates) - len(references[0].creates))
-            yield self._describe(run, "transient", name, f" was created {surplus} too often, and is gone again")
+            predicate = f" was created {format_count(extra_creates)} too often, and is gone again"
+            yield self._describe(run, "transient", name, predicate)._replace(extra_creates=extra_creates)
         elif predicates := list(describe_writes(actual, references[0], self.tolerances)):
-            yield self._describe(run, "recreated", name, f" {', and '.join(predicates)}")
+            predicate = f" {', and '.join(predicates)}"
+            yield self._describe(run, "recreated", name, predicate)._replace(extra_creates=extra_creates)
 
     def _must_be_current(self, pod: ObjectName, source: ObjectName, is_refreshed: bool) -> bool:
         """Returns whether the references show that a pod must have started with the newest version of an object.

@@ -10,7 +10,7 @@ import re
 from typing import NamedTuple
 
 from apiserver.explore import kopf
-from apiserver.explore.differences import POD, Difference, DifferenceContent, ObjectName
+from apiserver.explore.differences import POD, VOLUMES, Difference, DifferenceContent, ObjectName
 from apiserver.explore.paths import ANNOTATIONS, LABELS, STATUS, UNNAMED_ITEM, Path, Role, fields, is_within
 
 # ---- fields that are never compared ----
@@ -102,7 +102,6 @@ class CheckContext(NamedTuple):
     has_second_object: bool = False
 
 
-_VOLUMES = (("", "PersistentVolumeClaim"), ("", "PersistentVolume"), ("storage.k8s.io", "VolumeAttachment"))
 _BUILT_IN_HISTORY = frozenset(fields("restartCount", "lastState", "terminating", "terminatingReplicas"))
 _MEASURING_WORDS = frozenset(["duration", "elapsed", "generation"])
 _PAST_WORDS = ("last", "previous")
@@ -142,7 +141,7 @@ def is_managed_by_kubernetes(difference: Difference, check: CheckContext | None)
     """Returns whether an object only mirrors others, or is a volume that Kubernetes keeps."""
     if check is None or check.is_own:
         return False
-    if difference.name.group_kind in _VOLUMES:
+    if difference.name.group_kind in VOLUMES:
         return difference.kind == "surplus"
     # A Service that also selects the pods of a second object shows only in its endpoints.
     return difference.is_derived and difference.name.group_kind != POD and not check.has_second_object

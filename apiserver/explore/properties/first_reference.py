@@ -13,7 +13,6 @@ from apiserver.errors import StatusError
 from apiserver.explore import kopf
 from apiserver.explore.differences import ObjectName
 from apiserver.explore.properties.accepted_changes import AcceptedChanges
-from apiserver.explore.properties.changes import REJECTIONS
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.scripts import name_convergence
 from apiserver.explore.results import ExplorationError
@@ -23,7 +22,7 @@ from apiserver.explore.running.references import ReferenceFailedError
 from apiserver.explore.steps import build_scenario
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.operator.durations import BACKOFF_S, SLEEP_S
-from apiserver.testing.operator.writes import is_write
+from apiserver.testing.operator.writes import REJECTIONS, is_write
 
 
 def build_creation(sample: Sample) -> Experiment:

@@ -50,7 +50,7 @@ def conclude(
         AssertionError: It has alarms, and `check` is true.
     """
     __tracebackhide__ = True  # pytest shows the report without this source
-    error = _find_error(exploration, only)
+    error = exploration.error or _find_error(exploration, only)
     obstacle = obstacle or _find_lack_of_faults(exploration)
     exploration = _find_alarms(exploration, tolerances or Tolerances(), accepted, strict)._replace(error=error)
     if obstacle and exploration.alarms:
@@ -66,10 +66,12 @@ def conclude(
     if exploration.error:
         raise ExplorationError(f"{exploration.error}\n\n{report}", exploration)
     if check and exploration.alarms:
-        is_violation = any(run.check for alarm in exploration.alarms for run in alarm.runs)
-        raise AssertionError(
-            f"the operator {'violates a property' if is_violation else 'fails under faults'}\n\n{report}"
-        )
+        failed_runs = [run for alarm in exploration.alarms for run in alarm.runs]
+        if any(run.check for run in failed_runs):
+            raise AssertionError(f"the operator violates a property\n\n{report}")
+        if failed_runs:
+            raise AssertionError(f"the operator fails under faults\n\n{report}")
+        raise AssertionError(f"the operator fails without a fault\n\n{report}")
     if check and exploration.warnings:
         warning = ExplorationWarning(f"the exploration has warnings\n\n{report}")
         warnings.warn(warning, stacklevel=_find_callers_level())

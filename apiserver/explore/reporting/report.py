@@ -36,16 +36,16 @@ OMISSIONS: Mapping[Omission, str] = {
 UNLISTED: Sequence[Omission] = ("other shard", "not selected")
 """These faults are only counted. In a replay, they are the whole plan."""
 
-Replay = Callable[[str], str]
-"""Returns the argument that replays the run with an id."""
+Replay = Callable[[str, bool], str]
+"""Returns the arguments that replay the run with an id. The flag says whether it is a warning, which fails only if strict."""
 
 
-def replay_in_python(run_id: str) -> str:
-    return f'only="{run_id}"'
+def replay_in_python(run_id: str, is_warning: bool) -> str:
+    return f'only="{run_id}"' + (", strict=True" if is_warning else "")
 
 
-def replay_in_shell(run_id: str) -> str:
-    return f"--only {shlex.quote(run_id)}"
+def replay_in_shell(run_id: str, is_warning: bool) -> str:
+    return f"--only {shlex.quote(run_id)}" + (" --strict" if is_warning else "")
 
 
 def format_report(exploration: Exploration, replay: Replay = replay_in_python) -> str:
@@ -90,7 +90,7 @@ def format_alarm(alarm: Alarm, replay: Replay) -> str:
             ("Check:" if first.check else "Fault:", str(first.trial)),
             ("Seen:", f"after {first.step}" if first.step else ""),
             ("Remark:", first.remark),
-            ("Replay:", replay(first.trial.id)),
+            ("Replay:", replay(first.trial.id, bool(alarm.tolerance))),
         ]
         lines += ["", *(f"{label:7} {text}" for label, text in facts if text)]
         lines += section("Steps that reproduce it, as a file for --steps:", first.reproduction.splitlines())

@@ -3,6 +3,8 @@
 experiment        what a run does and expects, and what it records
 runner            executes one experiment, and has the rules for waiting at a checkpoint
 scenario          runs the steps in a thread, and pauses them at each checkpoint
+step_log          the operator's requests in one step, and whether they are a hot loop
+trials            arms the faults or checks of a run one after another
 injections        injects a fault, and ends it
 durations         the durations on which a verdict depends, each with its reason
 pods              the pods that do not start, or are about to become ready

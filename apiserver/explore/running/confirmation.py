@@ -100,6 +100,9 @@ class Confirmation:
         run = judge_alone(case, recording)
         if run.verdict not in FAILURES:
             return run
+        # A stack trace or an exit whose tolerance is turned off is a fact of this run, and needs no patience.
+        if not recording.has_failed:
+            return run
         assert recording.is_conclusive
         self.suspects[case] = run
 
@@ -121,7 +124,7 @@ class Confirmation:
         noise = await self._find_noise(case, recording)
         if noise is None:
             return self.doubt(run, "control runs fail before they get as far")
-        if recording.symptoms <= noise:
+        if recording.symptoms and recording.symptoms <= noise:
             return tolerate(run, ALSO_WITHOUT_FAULT, self._tolerances, "a control run shows the same")
         blamed = [difference for difference in run.differences if difference.key not in noise]
         if blamed and len(blamed) < len(run.differences) and self._tolerances.apply(ALSO_WITHOUT_FAULT):

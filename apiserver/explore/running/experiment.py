@@ -225,6 +225,18 @@ class TrialRecord(NamedTuple):
     could_span: bool
 
 
+class Exit(NamedTuple):
+    """The operator has exited by itself in a run with faults, and was restarted.
+
+    Attributes:
+        code: The exit code.
+        is_tested: Whether a fault had begun.
+    """
+
+    code: int
+    is_tested: bool
+
+
 class Recording(NamedTuple):
     """All that a run has observed. Its verdict is a function of this value.
 
@@ -234,6 +246,7 @@ class Recording(NamedTuple):
         error: What the operator or the scenario did instead of finishing, in a sentence; "" for a wrong state.
         checkpoints: The checkpoints, in order. If the run has failed, the last one shows the failure.
         trials: The records of the faults and checks that the run has got to. It has not tried the others.
+        exits: The exits of the operator that have not ended the run.
         is_late: Whether the run has had to wait for a timer of the operator after a trial had begun.
         is_conclusive: Whether the operator has had the whole patience for a single trial.
         has_ended_midway: Whether the scenario had further steps or waits.
@@ -251,6 +264,7 @@ class Recording(NamedTuple):
     error: str
     checkpoints: Sequence[Checkpoint]
     trials: Sequence[TrialRecord]
+    exits: Sequence[Exit]
     is_late: bool
     is_conclusive: bool
     has_ended_midway: bool

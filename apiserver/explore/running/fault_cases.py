@@ -9,11 +9,11 @@ from functools import partial
 from types import MappingProxyType
 from typing import NamedTuple, Self
 
+from apiserver.explore import kopf
 from apiserver.explore.comparing.assessment import Assessment, assess_step
 from apiserver.explore.comparing.comparison import ExpectedState, ReferencesDisagreeError
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import NotCompared
-from apiserver.explore.kopf import find_failing_handler
 from apiserver.explore.planning.points import Location, locate_points
 from apiserver.explore.results import ExplorationError, FaultKind, PlannedFault, Run, Step
 from apiserver.explore.running.cases import Case, Control
@@ -28,7 +28,7 @@ from apiserver.explore.running.experiment import (
     count_equal_steps,
 )
 from apiserver.explore.running.references import merge_activities, merge_profiles
-from apiserver.explore.running.verdicts import mark_not_checked, report_stack_traces, summarize
+from apiserver.explore.running.verdicts import mark_not_checked, report_exits, report_stack_traces, summarize
 from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.operator.permissions import list_missing_rules
 from apiserver.testing.operator.writes import is_write
@@ -72,6 +72,9 @@ class ExpectedScenario:
                 "the operator wrote nothing in the reference runs; the scenario must change objects that it manages, "
                 "through the cluster that it receives as its argument"
             )
+        self._creates_volumes = any(
+            request.status == 201 and request.resource == "persistentvolumeclaims" for request in first.requests
+        )
         self.meanings = meanings
         self.tolerances = tolerances
         self.locations = locate_points([reference.trace for reference in references])
@@ -116,8 +119,14 @@ class ExpectedScenario:
         equivalent = None
         if len(new_steps) > 1 and number in self.meanings.returns:
             equivalent = self._states[self.meanings.returns[number]]
-        has_deleted_sample = any(step in self.meanings.deletions for step in new_steps)
-        return assess_step(self._states[number], state, has_deleted_sample=has_deleted_sample, equivalent=equivalent)
+        return assess_step(
+            self._states[number],
+            state,
+            has_deleted_sample=any(step in self.meanings.deletions for step in new_steps),
+            has_deleted=any(step.number in new_steps and step.method == "delete" for step in self._steps),
+            equivalent=equivalent,
+            may_lack_volumes=len(new_steps) > 1 and not self._creates_volumes,
+        )
 
     def list_not_compared(self) -> list[NotCompared]:
         """Returns what is not compared at one checkpoint or more."""
@@ -204,13 +213,14 @@ class FaultCase(Case):
         remarks = []
         if self._spans_until and hurried_steps:
             remarks.append(f"the fault lasted until step {hurried_steps[-1]}")
-        if recording.has_failed and find_failing_handler(recording.last.state):
-            remarks.append("kopf is still going to retry a handler, so a longer patience may let it recover")
+        if recording.has_failed and kopf.find_failing_handler(recording.last.state):
+            remarks.append(kopf.PENDING_RETRY)
         if recording.has_failed and recording.has_ended_midway and steps:
             run = run._replace(step=steps[-1])
         if recording.ending is Ending.SCENARIO_FAILED and recording.experiment.is_derived and run.differences:
             run = run._replace(verdict="wrong state", error="")  # the user has not written the wait that has timed out
-        return report_stack_traces(run._replace(remark="; ".join(remarks)), recording, self._expected.tolerances)
+        run = report_exits(run._replace(remark="; ".join(remarks)), recording, self._expected.tolerances)
+        return report_stack_traces(run, recording, self._expected.tolerances)
 
     def learn(self, recording: Recording) -> Case | None:
         # With a faster clock, a difference may come from libfaketime, and says nothing about a run at normal speed.

@@ -1,15 +1,15 @@
 """Executes one experiment in the event loop of its own cluster, and records what happens.
 
 The runner samples the operator every POLL_S. `_play` is the whole procedure of a run, and `_wait_at_checkpoint` has the
-rules for when the next step may start. What "idle" means is defined by `Supervisor.idle_s`.
+rules for when the next step may start. trials.py arms the faults. What "idle" means is defined by `Supervisor.idle_s`.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, deque
 from collections.abc import Hashable
 from contextlib import closing, suppress
+from math import inf
 from typing import NamedTuple, NoReturn
 
 from apiserver.explore.cluster_copy import ClusterCopy
@@ -21,12 +21,13 @@ from apiserver.explore.planning.points import Trace
 from apiserver.explore.planning.tracker import PointTracker
 from apiserver.explore.reporting.artifacts import Artifacts
 from apiserver.explore.reporting.denials import find_denied_list, list_written_custom_resources
-from apiserver.explore.results import Check, ExplorationError
+from apiserver.explore.results import ExplorationError
 from apiserver.explore.running.durations import START_S, TIMER_S, Timers
 from apiserver.explore.running.experiment import (
     Activity,
     Checkpoint,
     Ending,
+    Exit,
     Expectation,
     Experiment,
     Profile,
@@ -34,18 +35,16 @@ from apiserver.explore.running.experiment import (
     Wait,
     count_equal_steps,
 )
-from apiserver.explore.running.injections import Injection, arm
 from apiserver.explore.running.pods import diagnose_pending_pods, is_warming_up
 from apiserver.explore.running.scenario import Scenario, describe_error
+from apiserver.explore.running.step_log import StepLog
+from apiserver.explore.running.trials import Trials
 from apiserver.explore.running.verdicts import describe_recording, summarize
 from apiserver.explore.tolerances import ALSO_WITHOUT_FAULT, Tolerances
-from apiserver.server.fault_injection import LoggedRequest
-from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.testing.operator.durations import BACKOFF_S, MAX_DELAY_S, POLL_S, QUIET_S, SETTLED_S, SLEEP_S
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.faster_clock import set_cluster_rate
 from apiserver.testing.operator.supervisor import POLLING_ROUNDS, Command, IdleCriteria, Supervisor
-from apiserver.testing.operator.writes import is_write
 from kvcluster.support.errors import UnusedFaultError
 from kvcluster.support.process.loop_thread import Effect
 from kvcluster.support.timing import unpatched
@@ -58,20 +57,11 @@ ASSUMED_WEBHOOKS_S = 3.0
 
 They may be another server's, which the scenario is about to route. controller-runtime serves its own before it watches.
 """
-HOT_REQUESTS = 500
-"""A step is a hot loop once it has this many requests more than ten whole references.
-
-Restarts and retries with a backoff stay far below that number, and a loop without a backoff reaches it within seconds.
-"""
-HOT_WRITES = 200
-"""Without a reference for a step, so many writes of one object are a hot loop. A rollout of 50 pods needs fewer."""
 LOOP_RATE = 2.0
 """The requests per second of a slower loop, whose gaps look like idleness.
 
 It is twice the rate of an operator that requeues every second, which is not a hot loop.
 """
-REJECTED = (400, 403, 422)
-"""The statuses with which validation, admission and RBAC reject a write."""
 
 
 class Settings(NamedTuple):
@@ -97,32 +87,6 @@ class _RunFailedError(Exception):
     def __init__(self, ending: Ending, message: str = "") -> None:
         super().__init__(message)
         self.ending = ending
-
-
-class _StepLog:
-    """What the operator has sent since the last checkpoint."""
-
-    def __init__(self, operator: Supervisor) -> None:
-        self.began_s = operator.now_s
-        self.first_request = len(operator.requests)
-        self.requests: list[LoggedRequest] = []
-        self.counts: Counter[tuple[str, str]] = Counter()
-        self.pause_s = 0.0
-        self.updates: Counter[str] = Counter()  # by the path of the object
-        self.requests_during_fault = 0
-        self._operator = operator
-        self._first_own_request = len(operator.own_requests)
-
-    def update(self, quiet_s: float) -> None:
-        """Takes the new requests. `quiet_s` is how long the operator had been quiet at the previous sample."""
-        for request in self._operator.own_requests[self._first_own_request + len(self.requests) :]:
-            self.requests.append(request)
-            if request.verb == "watch" or request.resource in ("", *ROUTINE_RESOURCES):
-                continue
-            self.counts[request.verb, request.resource_path] += 1
-            self.pause_s = max(self.pause_s, quiet_s)
-            if is_write(request) and request.verb != "create":  # all creates of one resource have the same path
-                self.updates[request.path] += 1
 
 
 class Runner:
@@ -158,17 +122,14 @@ class Runner:
         self._waiting_since_s = 0.0  # when the present timeout began
         self._watched_at_start: frozenset[str] = frozenset()
         self._longest_step_s = 0.0
-        self._changes_before_step = -1
         self._real_activity_s = monotonic()  # the last step, or the last request of the operator
         self._real_pause_s = 0.0  # the longest pause that such a request has ended
         self._is_late = False
         self._is_past_the_end = False
         self._assessed: tuple[int, Assessment] | None = None  # with the number of writes that the state had
         self._chance_keys: set[Hashable] = set()
-        self._tolerated_lifetimes: set[ObjectName] = set()
-        self._unarmed = deque(experiment.trials)
-        self._armed: list[Injection] = []
-        self._takes_further_trials = True
+        self._tolerated_creates: dict[ObjectName, int] = {}
+        self._exits: list[Exit] = []
 
     async def execute(self) -> Recording:
         """Executes the run in the event loop of its cluster.
@@ -193,8 +154,8 @@ class Runner:
                 closing(PointTracker(backend.fault_injector, self._operator.processes)) as self._tracker,
                 closing(Scenario(self._cluster, self)) as self._scenario,
             ):
-                self._step_log = _StepLog(self._operator)
-                self._injection = Injection(self._faults, self._operator)
+                self._step_log = StepLog(self._operator)
+                self._trials = Trials(self._experiment, self._faults, self._operator, self._tracker, self._scenario)
                 try:
                     recording = self._build_recording(await self._play(), "", self._checkpoints)
                 except _RunFailedError as failure:
@@ -214,7 +175,7 @@ class Runner:
         experiment, scenario = self._experiment, self._scenario
         if experiment.is_reference:
             self._tracker.record()
-        self._arm_trial(0)
+        self._trials.arm_for_step(0, compared_s=None)
         await self._start_operator()
 
         # The scenario pauses before each step, and waits for `resume`.
@@ -226,15 +187,15 @@ class Runner:
                 break
             if checkpoint.assessment.has_missed_steps:
                 return Ending.DIVERGED
-            if checkpoint.number == experiment.last_checkpoint or self._is_before_dropped_check:
+            if checkpoint.number == experiment.last_checkpoint or self._trials.is_before_dropped_check:
                 return Ending.FINISHED
             self._operator.note_change()
             scenario.resume()
 
         # The fault "stale-restart" begins only now, and must lead to the last state again.
-        for injection in self._armed:
-            if self._takes_further_trials and await injection.after_scenario():
-                self._injection = injection
+        for injection in self._trials.armed:
+            if self._trials.takes_further and await injection.after_scenario():
+                self._trials.current = injection
                 await self._pass_checkpoint()
 
         if experiment.afterwards is not None:
@@ -298,7 +259,7 @@ class Runner:
         self._woken.clear()
         await operator.restart_if_exited()
         await operator.observe(interval_s + MAX_DELAY_S)
-        await self._injection.poll()  # after `observe`, so that no request can hit the fault unnoticed
+        await self._trials.current.poll()  # after `observe`, so that no request can hit the fault unnoticed
         self._log_requests(quiet_s)
         expectation = self._find_expectation()
         operator.idle_criteria = self._find_idle_criteria(expectation.usual)
@@ -310,9 +271,9 @@ class Runner:
         if operator.pod.blocking_webhook:
             raise ExplorationError(operator.pod.blocking_webhook)
         await self._follow_fault()
-        if operator.exit_codes:
+        if len(operator.exit_codes) > len(self._exits):
             await self._handle_exit()
-        if self._is_hot(expectation.usual):
+        if self._step_log.is_hot(self._experiment, expectation.usual):
             raise _RunFailedError(Ending.HOT_LOOP, self._describe_activity())
         if self._experiment.is_reference and operator.now_s - self._step_log.began_s > BACKOFF_S:
             await self._check_permission_to_list()
@@ -342,6 +303,9 @@ class Runner:
         """An operator may exit because of a fault, and is then restarted. Any other exit ends the run."""
         operator = self._operator
         if self._experiment.has_faults and (self._is_tested or self._scenario.steps or self._is_alone):
+            self._exits.append(Exit(operator.exit_codes[-1], self._is_tested))
+            if self._is_tested:
+                self._trials.takes_further = False
             return
         if self._scenario.steps:
             raise _RunFailedError(Ending.EXITED, f"the operator exits with code {operator.exit_codes[0]}")
@@ -358,13 +322,6 @@ class Runner:
         if missing := find_denied_list(operator.own_requests, own_kinds):
             await self._raise(ExplorationError, f"the operator may not list its own kind: {missing}")
 
-    def _is_hot(self, usual: Activity | None) -> bool:
-        log = self._step_log
-        if usual is None:
-            return self._experiment.is_derived and max(log.updates.values(), default=0) > HOT_WRITES
-        requests = len(log.requests) - log.requests_during_fault
-        return not usual.is_polling and requests > 10 * self._profile.requests + HOT_REQUESTS
-
     @property
     def _is_looping(self) -> bool:
         return self._operator.is_looping(LOOP_RATE * self._timers.rate)
@@ -375,85 +332,41 @@ class Runner:
 
     # ---- faults and checks ----
 
-    def _arm_trial(self, step: int) -> None:
-        if not self._takes_further_trials or not self._unarmed or self._unarmed[0].step != step:
-            return
-        # The state must have been compared since the previous fault, which may have hit a late request only just now.
-        if self._injection.has_begun and self._experiment.has_faults:
-            is_recent = self._injection.is_lasting or self._injection.began_s >= self._step_log.began_s
-            if is_recent or self._checkpoints[-1].is_skipped:
-                self._takes_further_trials = False
-                return
-        self._tracker.forget_point()  # the previous fault may have missed its point
-        self._injection = arm(self._unarmed.popleft(), self._faults, self._operator, self._tracker)
-        self._armed.append(self._injection)
-
     @property
     def _is_tested(self) -> bool:
-        return any(injection.has_begun for injection in self._armed)
+        return self._trials.begun > 0
 
     @property
     def _is_patient(self) -> bool:
         """A run in which several trials have begun does not wait for a timer, since it would have to be split anyway."""
-        return self._experiment.is_patient and sum(injection.has_begun for injection in self._armed) <= 1
-
-    @property
-    def _is_before_dropped_check(self) -> bool:
-        if self._takes_further_trials or not self._unarmed:
-            return False
-        trial = self._unarmed[0]
-        return isinstance(trial.planned, Check) and trial.step == len(self._scenario.steps) + 1
+        return self._experiment.is_patient and self._trials.begun <= 1
 
     async def _follow_fault(self) -> None:
         """Ends a lasting fault when the run is blocked by it. The patience begins when the operator runs again."""
-        operator, injection = self._operator, self._injection
+        operator, injection = self._operator, self._trials.current
         if not injection.has_begun:
             return
         self._waiting_since_s = max(self._waiting_since_s, injection.began_s)
         if injection.is_lasting:
             self._waiting_since_s = operator.now_s
-            self._step_log.requests_during_fault = len(self._step_log.requests)  # it can cause any number
+            self._step_log.requests_during_fault = len(self._step_log.requests)
             if self._scenario.is_paused:
                 injection.could_span = True
-            if self._should_end_fault():
+            if self._trials.should_end_fault(self._timers):
                 await injection.end()
                 operator.note_change()
         elif not operator.is_ready and operator.now_s - injection.ended_s < START_S:
             self._waiting_since_s = operator.now_s
 
-    def _should_end_fault(self) -> bool:
-        operator, scenario, injection = self._operator, self._scenario, self._injection
-        # An operator that retries because of the fault never becomes idle.
-        lasting_s = operator.now_s - injection.began_s
-        if lasting_s > self._profile.duration_s + self._timers.scale(BACKOFF_S) and operator.has_connected:
-            return True
-        if lasting_s > self._profile.duration_s + START_S:
-            return True
-        if scenario.is_in_step and operator.changes == self._changes_before_step:
-            return False  # a slow step has not written yet, so the operator would miss nothing
-        if self._is_spanned:
-            return False
-        if scenario.is_in_call or scenario.has_ended:
-            min_idle_s = self._timers.scale(injection.min_idle_s)
-        else:
-            min_idle_s = SETTLED_S  # the scenario's next step may be a moment away
-        return min(lasting_s, operator.idle_s) >= min_idle_s
-
-    @property
-    def _is_spanned(self) -> bool:
-        """Whether the scenario is paused at a checkpoint beyond which the fault is to last."""
-        scenario, injection = self._scenario, self._injection
-        return scenario.is_paused and injection.is_lasting and len(scenario.steps) < injection.spans_until
-
     async def _note_lateness(self) -> None:
         """Called while the run waits for the operator. If only a timer can explain that, an impatient run fails."""
         operator = self._operator
-        if not self._is_tested or self._injection.is_lasting or self.interim is not None:
+        if not self._is_tested or self._trials.current.is_lasting or self.interim is not None:
             return
         if operator.idle_s < QUIET_S or operator.unchanged_s < self._timers.late_s or self._is_pod_warming_up:
             return
         self._is_late = True
-        self._takes_further_trials = False  # otherwise one run could wait for a timer in each step
+        self._trials.takes_further = False  # otherwise one run could wait for a timer in each step
         if not self._is_patient:
             raise _RunFailedError(Ending.WRONG_STATE)
         self.interim = await self._record_failure(Ending.WRONG_STATE, "")
@@ -528,13 +441,13 @@ class Runner:
         # The counts of creates and deletes are cumulative, so later checkpoints would report the same ones again.
         for difference, _ in checkpoint.assessment.warnings:
             if difference.kind in ("recreated", "transient"):
-                self._tolerated_lifetimes.add(difference.name)
+                self._tolerated_creates[difference.name] = difference.extra_creates
             if self._is_tested:
-                self._takes_further_trials = False
+                self._trials.takes_further = False
 
         self._checkpoints.append(checkpoint)
         self._longest_step_s = max(self._longest_step_s, operator.changed_s - self._step_log.began_s)
-        self._step_log = _StepLog(operator)
+        self._step_log = StepLog(operator)
         self._waiting_since_s = operator.now_s
         self._assessed = self.interim = None
         return checkpoint
@@ -542,13 +455,13 @@ class Runner:
     async def _wait_at_checkpoint(self, expectation: Expectation) -> Assessment | None:
         """Waits until the next step may start. Returns None if that step starts without a comparison."""
         operator, scenario = self._operator, self._scenario
-        if expectation.wait is Wait.NONE or self._injection.skips_checkpoint(len(scenario.steps)):
+        if expectation.wait is Wait.NONE or self._trials.current.skips_checkpoint(len(scenario.steps)):
             return None
         if expectation.wait is Wait.OPERATOR:
             await self._wait_for_operator_alone()
             return Assessment()
         while True:
-            if self._is_spanned and (operator.idle_s >= QUIET_S or operator.repeats >= POLLING_ROUNDS):
+            if self._trials.is_spanned and (operator.idle_s >= QUIET_S or operator.repeats >= POLLING_ROUNDS):
                 return None
             if self._is_idle(expectation):
                 assessment = await self._assess(expectation)
@@ -575,7 +488,7 @@ class Runner:
     def _is_idle(self, expectation: Expectation) -> bool:
         """Returns whether the operator has been idle for so long that the state counts."""
         operator = self._operator
-        if self._injection.is_lasting or operator.idle_s < self._find_min_idle_s(expectation):
+        if self._trials.current.is_lasting or operator.idle_s < self._find_min_idle_s(expectation):
             return False
         if expectation.wait is Wait.QUIET:
             return True
@@ -589,9 +502,9 @@ class Runner:
             return 2 * QUIET_S  # the operator has nothing to reconcile again
         if expectation.wait is not Wait.QUIET:
             return timers.settled_s
-        if self._injection.awaits_request(self._checkpoint_number, is_last=self._scenario.has_ended):
+        if self._trials.current.awaits_request(self._checkpoint_number, is_last=self._scenario.has_ended):
             return timers.settled_s  # that request may be one of the last, and leave no trace in the state
-        if self._injection.awaits_retry():
+        if self._trials.current.awaits_retry():
             return max(timers.scale(BACKOFF_S), timers.settled_s)
 
         # A last reconcile leaves no trace in the state either, but could repair what the next step is to test.
@@ -696,10 +609,13 @@ class Runner:
         assessment = expectation.assess(self._checkpoints, await self._recorder.read())
         violations, warnings = [], list(assessment.warnings)
         for difference in assessment.violations:
+            tolerated_creates = self._tolerated_creates.get(difference.name, -inf)
+            if difference.kind == "recreated" and difference.extra_creates <= tolerated_creates:
+                continue
             is_by_chance = self._is_tested and difference.key in self._chance_keys
             if is_by_chance and self._settings.tolerances.apply(ALSO_WITHOUT_FAULT):
                 warnings.append(Tolerated(difference, ALSO_WITHOUT_FAULT))
-            elif difference.kind != "recreated" or difference.name not in self._tolerated_lifetimes:
+            else:
                 violations.append(difference)
         assessment = assessment._replace(violations=violations, warnings=warnings)
         self._assessed = (self._recorder.writes, assessment)
@@ -715,6 +631,9 @@ class Runner:
             return max(patience_s, START_S)
         return patience_s
 
+    async def has_webhooks(self) -> bool:
+        return await self._operator.pod.serves_webhooks()
+
     def find_time_left_s(self, timeout_s: float) -> float:
         return timeout_s + self._profile.step_s - self._waited_s
 
@@ -726,7 +645,7 @@ class Runner:
         await self._operator.start()
 
     async def before_call(self, effect: Effect) -> None:
-        operator, injection = self._operator, self._injection
+        operator, injection = self._operator, self._trials.current
         if effect & (Effect.WAITS | Effect.WRITES):
             self._waiting_since_s = operator.now_s
         # After a fault at a step, a read waits for the operator: the scenario may rely on its being fast.
@@ -738,11 +657,8 @@ class Runner:
         self._real_activity_s = monotonic()
         self._tracker.step = number
         self._recorder.mark_step()
-        await self._injection.poll()
-        self._arm_trial(number)
-        await self._injection.before_step(number)
-        self._operator.note_change()
-        self._changes_before_step = self._operator.changes
+        compared_s = None if self._checkpoints[-1].is_skipped else self._step_log.began_s
+        await self._trials.begin_step(number, compared_s)
 
     # ---- the recording ----
 
@@ -754,16 +670,14 @@ class Runner:
 
     def _describe_activity(self) -> str:
         """Says what the operator does instead of becoming idle."""
-        operator, requests = self._operator, self._step_log.requests
+        operator = self._operator
         if len(operator.exit_codes) > 1:
             return "the operator keeps exiting"
         if not operator.has_connected:
             return "the operator sends no request after its restart"
         if problem := operator.describe_unready() or self._find_pending_retry():
             return problem
-        if max(self._step_log.updates.values(), default=0) > HOT_WRITES:
-            requests = [request for request in requests if is_write(request) and request.verb != "create"]
-        return f"the operator keeps sending: {operator.find_frequent_request(requests)}"
+        return f"the operator keeps sending: {self._step_log.find_frequent_request()}"
 
     async def _record_checkpoint(self, assessment: Assessment | None) -> Checkpoint:
         await self._recorder.read()
@@ -775,7 +689,6 @@ class Runner:
     def _build_checkpoint(self, assessment: Assessment | None) -> Checkpoint:
         operator, log = self._operator, self._step_log
         log.update(0.0)
-        requests_of_all = operator.requests[log.first_request :]
         return Checkpoint(
             number=self._checkpoint_number,
             state=self._recorder.read_recorded(),
@@ -784,7 +697,7 @@ class Runner:
             is_tested=self._is_tested,
             activity=Activity(log.counts, log.pause_s, is_polling=operator.quiet_s < operator.idle_s),
             requests=list(log.requests),
-            rejected=[request for request in requests_of_all if request.status in REJECTED and is_write(request)],
+            rejected=log.list_rejected_writes(),
             watched=operator.watched,
             pending_pods={},
         )
@@ -800,7 +713,8 @@ class Runner:
             ending=ending,
             error=checkpoints[-1].state.redact(error),
             checkpoints=checkpoints,
-            trials=[injection.build_record() for injection in self._armed],
+            trials=[injection.build_record() for injection in self._trials.armed],
+            exits=list(self._exits),
             is_late=self._is_late,
             is_conclusive=self._is_patient,
             has_ended_midway=not scenario.has_ended or scenario.error is not None,

@@ -26,6 +26,9 @@ class Director(Protocol):
     def patience_s(self) -> float:
         """The shortest timeout of a wait."""
 
+    async def has_webhooks(self) -> bool:
+        """Returns whether the cluster calls webhooks of the operator."""
+
     def find_time_left_s(self, timeout_s: float) -> float:
         """Returns how much remains of the timeout of the present call. Faults and a busy host prolong it."""
 
@@ -151,7 +154,9 @@ class Scenario:
             try:
                 return await invoke(call)
             except StatusError as error:
-                if not is_webhook_down(error) or self._director.find_time_left_s(self._director.patience_s) <= 0:
+                # The server responds with 500 while it cannot reach a webhook, for example during a restart.
+                may_be_webhook = error.code == 500 and await self._director.has_webhooks()
+                if not may_be_webhook or self._director.find_time_left_s(self._director.patience_s) <= 0:
                     raise
             await unpatched.sleep(QUIET_S)
 
@@ -170,11 +175,6 @@ class Scenario:
 async def _invoke(call: Call, **options: object) -> object:
     result = call.invoke(**{**call.options, **options})
     return await result if inspect.isawaitable(result) else result
-
-
-def is_webhook_down(error: StatusError) -> bool:
-    """Returns whether a request has failed only because the operator does not serve its webhooks yet."""
-    return error.code == 500 and "webhook" in str(error)
 
 
 def describe_error(error: BaseException) -> str:

@@ -17,8 +17,9 @@ from typing import NamedTuple
 from apiserver.explore.results import FAILURES, Check, PlannedFault, Run
 from apiserver.explore.running.cases import Case
 from apiserver.explore.running.confirmation import Confirmation, describe_miss
-from apiserver.explore.running.experiment import Ending, Recording
+from apiserver.explore.running.experiment import Ending, Profile, Recording
 from apiserver.explore.running.pool import ClusterPool
+from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.operator.durations import POLL_S
 from apiserver.testing.operator.permissions import list_missing_rules
 from kvcluster.support.timing import unpatched
@@ -134,7 +135,7 @@ class Scheduler:
             if case in begun:
                 continue
             if has_missed:
-                self._retry(case, describe_miss(case, recording))
+                self._retry(case, describe_miss(case, recording), recording)
             else:
                 self._queue.insert(0, case)
 
@@ -169,7 +170,7 @@ class Scheduler:
 
         # What no case shows by itself needs a race or several cases, and must not get lost.
         results = [run, *(self._decided[case] for case in earlier if case in self._decided)]
-        is_shown = any(other.symptoms or other.is_late for other in results)
+        is_shown = any(_explains(other, result, recording) for other in results)
         if result.symptoms and not is_explained and not is_shown:
             reason = "it did not show again in a run of its own; it may need a race"
             if earlier:
@@ -181,28 +182,29 @@ class Scheduler:
         """Takes the result of a case that has begun. A fault may still have missed its effect."""
         self._confirmation.suspects.pop(case, None)
         if run.fault is not None and run.verdict == "not checked":
-            self._retry(case, run)
+            self._retry(case, run, recording)
             return
         variant = case.learn(recording)
         if variant is None or run.verdict in FAILURES:
-            self._finish(case, run)
+            self._finish(case, run, recording)
             return
         self._decided[case] = run
         self._variants[case.planned].append(run)
         variant.has_started = True
         self._queue.insert(0, variant)
 
-    def _retry(self, case: Case, miss: Run) -> None:
+    def _retry(self, case: Case, miss: Run, recording: Recording) -> None:
         self._misses[case] += 1
         case.has_started = True
         if self._misses[case] < ATTEMPTS:
             self._queue.insert(0, case)
         else:
-            self._finish(case, miss)
+            self._finish(case, miss, recording)
 
-    def _finish(self, case: Case, run: Run) -> None:
+    def _finish(self, case: Case, run: Run, recording: Recording) -> None:
         self._decided[case] = run
-        self.results[case.planned] = max([*self._variants.pop(case.planned, ()), run], key=_rank_severity)
+        variants = [*self._variants.pop(case.planned, ()), run]
+        self.results[case.planned] = max(variants, key=partial(_rank_severity, recording.experiment.profile))
 
 
 def take_group(queue: Sequence[Case]) -> tuple[list[Case], list[Case]]:
@@ -221,15 +223,36 @@ def _list_begun(group: Sequence[Case], recording: Recording) -> list[Case]:
     return [case for case, record in zip(group, recording.trials, strict=False) if record.has_begun]
 
 
+def _explains(alone: Run, shared: Run, recording: Recording) -> bool:
+    """Returns whether the result of a case accounts for that of a shared run, whose recording is given."""
+    if alone.verdict in FAILURES:
+        return True  # races decide how much damage a bug does
+    if alone.is_late and recording.is_late:
+        return True  # the shared run has not waited for that timer
+    if alone.verdict != "warning":
+        return False
+    if alone.tolerance == shared.tolerance or not shared.differences:
+        return True
+    keys = {difference.key for difference in shared.differences}
+    return any(difference.key in keys for difference in alone.differences)
+
+
 def _is_uneventful(recording: Recording, runs: Sequence[Run]) -> bool:
     """Returns whether a shared run has nothing that would have to be attributed to one of its cases."""
-    missing_rules = {missing.rule for missing in list_missing_rules(recording.requests)}
     return (
         recording.ending is Ending.FINISHED
-        and missing_rules <= recording.experiment.profile.missing_rules
+        and not recording.exits  # the restart may have repaired what an earlier fault had left in the operator's memory
+        and not _has_new_denial(recording.requests, recording.experiment.profile)
         and all(run.verdict in ("passed", "not checked") for run in runs)
     )
 
 
-def _rank_severity(run: Run) -> tuple[bool, ...]:
-    return run.verdict in FAILURES, run.verdict == "warning", run.is_late, run.verdict == "passed"
+def _has_new_denial(requests: Sequence[LoggedRequest], profile: Profile) -> bool:
+    """Returns whether the operator has lacked an RBAC rule that the references do not need."""
+    return any(missing.rule not in profile.missing_rules for missing in list_missing_rules(requests))
+
+
+def _rank_severity(profile: Profile, run: Run) -> tuple[bool, ...]:
+    """Orders the variants of one fault. A denial becomes an alarm later, and only if its run is kept."""
+    is_denied = _has_new_denial(run.requests, profile)
+    return run.verdict in FAILURES, is_denied, run.verdict == "warning", run.is_late, run.verdict == "passed"

@@ -8,7 +8,7 @@ from apiserver.explore.reporting.evidence import describe_failure
 from apiserver.explore.results import FAILURES, Check, PlannedFault, Run, Verdict
 from apiserver.explore.running.experiment import Ending, Recording
 from apiserver.explore.running.stack_traces import find_stack_traces
-from apiserver.explore.tolerances import INJECTED_ERROR, STACK_TRACE, Tolerances
+from apiserver.explore.tolerances import ALSO_WITHOUT_FAULT, EXIT_AFTER_FAULT, INJECTED_ERROR, STACK_TRACE, Tolerances
 from apiserver.testing.operator.supervisor import LOG_LINES
 from kvcluster.support.terminal import sanitize
 
@@ -65,6 +65,19 @@ def tolerate(run: Run, tolerance: str, tolerances: Tolerances, reason: str = "")
     run = run._replace(remark="; ".join(filter(None, remarks)))
     if tolerances.apply(tolerance):
         return run._replace(verdict="warning", tolerance=tolerance)
+    return run
+
+
+def report_exits(run: Run, recording: Recording, tolerances: Tolerances) -> Run:
+    """Adds an exit of the operator to a result that has nothing else to report."""
+    if run.verdict != "passed":
+        return run
+    for code, is_tested in recording.exits:
+        crashed = run._replace(verdict="operator exited", error=f"the operator exits with code {code}")
+        if not is_tested:
+            return tolerate(crashed, ALSO_WITHOUT_FAULT, tolerances, "before the fault")
+        if not tolerances.apply(EXIT_AFTER_FAULT):
+            return crashed
     return run
 
 

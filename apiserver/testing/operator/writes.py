@@ -7,6 +7,8 @@ from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.server.http import Request
 
 WRITES = ("create", "update", "patch", "delete", "deletecollection")
+REJECTIONS = (400, 403, 422)
+"""The statuses with which validation, admission and RBAC reject a write."""
 REVIEW_GROUPS = ("authentication.k8s.io", "authorization.k8s.io")
 """The API groups of TokenReviews and access reviews, whose create requests persist nothing."""
 

@@ -117,6 +117,15 @@ def test_a_stack_trace_does_not_turn_an_alarm_into_a_warning(recorded: Recorded)
     assert set(verdicts.values()) == {("warning", "stack-trace")}
 
 
+@pytest.mark.slow
+def test_without_its_tolerance_a_stack_trace_is_an_alarm():
+    with LocalCluster(nodes=0, apply=[CRD]) as kube:
+        result = explore_source(
+            kube, OPERATOR, samples=SITE, only=f"{CHANGE}title", disabled_tolerances=["stack-trace"]
+        )
+    assert [alarm.verdict for alarm in result.alarms] == ["operator exited"]
+
+
 def format_chained_error() -> str:
     try:
         try:

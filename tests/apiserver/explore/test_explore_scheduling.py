@@ -132,9 +132,148 @@ def test_checks_get_the_last_third_of_a_budget(kube: LocalCluster, monkeypatch: 
 
 
 @pytest.mark.slow
-def test_a_change_that_crashes_the_operator_is_left_out_of_the_scenario(kube: LocalCluster):
+def test_a_change_that_crashes_the_operator_is_an_alarm_and_is_left_out_of_the_scenario(kube: LocalCluster):
     source = SCALER.replace("    try:", "    assert new > 2\n    try:")
     result = explore_source(kube, source, samples=build_site(servers=3), only="500:create:*")
     assert [run.verdict for run in result.runs] == ["passed", "passed"]
-    [warning] = result.warnings
-    assert "omits the change of site/blog (spec.servers: set to 2)" in warning.symptoms[0]
+    [alarm] = result.alarms
+    assert alarm.verdict == "operator exited"
+    assert "the change of site/blog (spec.servers: set to 2) fails" in alarm.symptoms[0]
+    assert alarm.symptoms[1].startswith("AssertionError")
+
+
+FORGETFUL = """
+import controller, sys
+is_broken = False
+def reconcile(api, site):
+    global is_broken
+    servers = site["spec"]["servers"]
+    try:
+        if servers < 3 or not is_broken:
+            api.ensure("configmaps", {"metadata": {"name": f"step-{servers}"}})
+    except controller.ApiError as error:
+        if error.code == 429:
+            sys.exit(1)
+        is_broken = True
+        raise
+controller.run(reconcile)
+"""
+"""After a status 500, it ignores the third step until it is restarted. It exits on a status 429."""
+
+
+def scale_to_three(kube: LocalCluster) -> None:
+    for servers in (1, 2, 3):
+        kube.apply(build_site(servers=servers))
+
+
+@pytest.mark.slow
+def test_an_exit_in_a_shared_run_does_not_repair_the_damage_of_an_earlier_fault(kube: LocalCluster):
+    only = ["500:create:configmaps:step-1:1", "429:create:configmaps:step-2:1"]
+    observed = observe(kube, FORGETFUL, scenario=scale_to_three, samples=None, only=only)
+    assert observed.list_begun("run")[0] == only
+    assert [run.verdict for run in observed.result.runs] == ["wrong state", "passed"]
+    assert "exit-after-fault" in observed.result.tolerances
+
+
+@pytest.mark.slow
+def test_without_its_tolerance_an_exit_after_a_fault_is_an_alarm(kube: LocalCluster):
+    options = {"only": "429:create:configmaps:step-2:1", "disabled_tolerances": ["exit-after-fault"]}
+    [alarm] = explore_source(kube, FORGETFUL, scenario=scale_to_three, samples=None, **options).alarms
+    assert (alarm.verdict, alarm.symptoms) == ("operator exited", ["the operator exits with code 1"])
+
+
+@pytest.mark.slow
+def test_an_error_of_a_late_run_does_not_discard_the_alarms(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    run_cases = scheduler.Scheduler.run
+
+    async def fail_afterwards(self: scheduler.Scheduler, cases, budget) -> None:
+        await run_cases(self, cases[:1], budget)
+        raise ExplorationError("the operator cannot be started")
+
+    monkeypatch.setattr(scheduler.Scheduler, "run", fail_afterwards)
+    only = ["500:create:configmaps:step-1:1", "kill:create:configmaps:step-2:1"]
+    with pytest.raises(ExplorationError, match="(?s)^the operator cannot be started.*step-3 is missing") as caught:
+        explore_source(kube, FORGETFUL, scenario=scale_to_three, samples=None, only=only)
+    assert (only[1], "interrupted") in [(fault.id, reason) for fault, reason in caught.value.exploration.left_out]
+
+
+STATEFUL = """
+import controller, json
+def reconcile(api, site):
+    template = {"metadata": {"labels": {"site": "blog"}}, "spec": {"containers": [{"name": "db", "image": "db"}]}}
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    spec = {"replicas": site["spec"]["servers"], "selector": {"matchLabels": {"site": "blog"}}, "template": template,
+            "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}]}
+    body = json.dumps({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "blog"}, "spec": spec})
+    connection = controller.sys.modules["api"].HTTPSConnection(api._host, context=api._tls)
+    path = "/apis/apps/v1/namespaces/default/statefulsets/blog?fieldManager=sites"
+    connection.request("PATCH", path, body, {"Content-Type": "application/apply-patch+yaml"})
+    connection.getresponse().read()
+controller.run(reconcile)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.kube(nodes=1, apply=[CRD])
+def test_a_scale_down_that_starts_early_need_not_leave_the_volumes_of_the_references(kube: LocalCluster):
+    def scale_down(kube: LocalCluster) -> None:
+        kube.apply(build_site(servers=4))
+        kube.apply(build_site(servers=1))
+
+    result = explore_source(kube, STATEFUL, scenario=scale_down, samples=None, only="early:step:2")
+    assert [run.symptoms for run in result.runs] == [[]]
+    assert "missed-step" in result.tolerances
+
+
+RESTORER = """
+import controller, time
+def build(site):
+    owner = dict(apiVersion="example.com/v1", kind="Site", name="blog", uid=site["metadata"]["uid"])
+    return {"metadata": {"name": "blog", "ownerReferences": [owner]}}
+def reconcile(api, site):
+    try:
+        api.ensure("configmaps", build(site))
+    except controller.ApiError:
+        pending.append(site)
+        raise
+def on_delete(api, name):
+    while pending:
+        while api.get("configmaps", "blog"):
+            time.sleep(0.01)
+        api.create("configmaps", build(pending.pop()))
+pending = []
+controller.run(reconcile, on_delete=on_delete)
+"""
+"""After an error, it acts like a reconcile that is still under way when its Site is deleted."""
+
+
+@pytest.mark.slow
+def test_a_dependent_that_is_created_again_after_a_users_deletion_is_a_warning(kube: LocalCluster):
+    def create_and_delete(kube: LocalCluster) -> None:
+        kube.apply(build_site(servers=1))
+        kube.delete("site/blog")
+
+    result = explore_source(kube, RESTORER, scenario=create_and_delete, samples=None, only="500:create:*")
+    assert [(run.verdict, run.tolerance) for run in result.runs] == [("warning", "recreated-dependent")]
+
+
+@pytest.mark.slow
+def test_that_warning_does_not_cover_a_later_loss_of_the_same_dependent(kube: LocalCluster):
+    def create_twice(kube: LocalCluster) -> None:
+        kube.apply(build_site(servers=1))
+        kube.delete("site/blog")
+        kube.apply(build_site(servers=2))
+
+    replace_it = """
+    if api.has_failed and site["spec"]["servers"] == 2:
+        api.ensure("configmaps", build(site))
+        api.delete("configmaps", "blog")
+    try:"""
+    source = RESTORER.replace("\n    try:", replace_it).replace(
+        "pending.append(site)", "pending.append(site); api.has_failed = True"
+    )
+    source = source.replace("pending = []", "pending = []; controller.Api.has_failed = False")
+    result = explore_source(kube, source, scenario=create_twice, samples=None, only="500:create:configmaps:blog:1")
+    assert [(run.verdict, run.symptoms[0]) for run in result.runs] == [
+        ("wrong state", "configmap/blog was deleted 3 times instead of once, and was created 4 times instead of twice")
+    ]

@@ -19,10 +19,9 @@ from apiserver.explore.properties.changes.derivation import (
     derive_toggles,
     list_unchanged,
 )
-from apiserver.explore.properties.changes.dry_run import REJECTIONS, find_rejection
+from apiserver.explore.properties.changes.dry_run import find_rejection
 
 __all__ = [
-    "REJECTIONS",
     "Change",
     "build_schema",
     "derive_broken",

@@ -6,9 +6,8 @@ from apiserver.client import Client, Object
 from apiserver.errors import StatusError, ignoring
 from apiserver.explore.properties.changes.derivation import Change
 from apiserver.explore.properties.changes.fields import NOT_DESIRED_STATE
+from apiserver.testing.operator.writes import REJECTIONS
 
-REJECTIONS = (400, 403, 422)
-"""The statuses with which validation and admission reject an object."""
 NO_EFFECT = "the defaults undo it"
 
 

@@ -1,0 +1,81 @@
+"""What the operator has sent during one step of a run, and whether that is a hot loop."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from apiserver.explore.running.experiment import Activity, Experiment
+from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from apiserver.testing.operator.supervisor import Supervisor
+from apiserver.testing.operator.writes import REJECTIONS, is_write
+
+HOT_REQUESTS = 500
+"""A step is a hot loop once it has this many requests more than ten whole references.
+
+Restarts and retries with a backoff stay far below that number, and a loop without a backoff reaches it within seconds.
+"""
+HOT_WRITES = 200
+"""Without a reference for a step, so many writes of one object are a hot loop. A rollout of 50 pods needs fewer."""
+
+
+class StepLog:
+    """The operator's requests since the last checkpoint.
+
+    Attributes:
+        began_s: When the step began, on the clock of the run.
+        requests: The requests.
+        counts: Their numbers by verb and resource, as in `Activity`.
+        pause_s: The longest time for which the operator was quiet before one of those.
+        requests_during_fault: How many were sent until the end of a lasting fault, which can cause any number.
+    """
+
+    def __init__(self, operator: Supervisor) -> None:
+        self.began_s = operator.now_s
+        self.requests: list[LoggedRequest] = []
+        self.counts: Counter[tuple[str, str]] = Counter()
+        self.pause_s = 0.0
+        self.requests_during_fault = 0
+        self._operator = operator
+        self._first_request = len(operator.requests)
+        self._first_own_request = len(operator.own_requests)
+        self._updates_by_path: Counter[str] = Counter()
+
+    def update(self, quiet_s: float) -> None:
+        """Takes the new requests. `quiet_s` is how long the operator had been quiet at the previous sample."""
+        for request in self._operator.own_requests[self._first_own_request + len(self.requests) :]:
+            self.requests.append(request)
+            if request.verb == "watch" or request.resource in ("", *ROUTINE_RESOURCES):
+                continue
+            self.counts[request.verb, request.resource_path] += 1
+            self.pause_s = max(self.pause_s, quiet_s)
+            if _is_update(request):
+                self._updates_by_path[request.path] += 1
+
+    def is_hot(self, experiment: Experiment, usual: Activity | None) -> bool:
+        """Returns whether the requests are a hot loop. `usual` is what the references do in this step, if they have it."""
+        if usual is None:
+            return experiment.is_derived and self._has_hot_object
+        requests = len(self.requests) - self.requests_during_fault
+        return not usual.is_polling and requests > 10 * experiment.profile.requests + HOT_REQUESTS
+
+    def find_frequent_request(self) -> str:
+        """Returns the request that describes a loop best, such as "update sites/status"."""
+        requests = self.requests
+        if self._has_hot_object:
+            requests = list(filter(_is_update, requests))
+        return self._operator.find_frequent_request(requests)
+
+    def list_rejected_writes(self) -> list[LoggedRequest]:
+        """Returns the writes of all clients that validation, admission or RBAC has rejected."""
+        requests = self._operator.requests[self._first_request :]
+        return [request for request in requests if request.status in REJECTIONS and is_write(request)]
+
+    @property
+    def _has_hot_object(self) -> bool:
+        return max(self._updates_by_path.values(), default=0) > HOT_WRITES
+
+
+def _is_update(request: LoggedRequest) -> bool:
+    """Creates do not count, since all creates of one resource have the same path."""
+    return is_write(request) and request.verb != "create"

@@ -158,7 +158,7 @@ _TABLE = (
     Tolerance(
         SHARED_OBJECT,
         Effect.IGNORE,
-        "A second custom resource adds to an object without a controller.",
+        "A second custom resource adds to a dependent without a controller.",
         "The object may serve both.",
     ),
     Tolerance(

@@ -184,6 +184,8 @@ class SampleStates:
 
     def _may_be_shared(self, difference: Difference, goal: Goal, start: Start) -> bool:
         """Returns whether an object may differ because it serves two custom resources, as a list of routes does."""
+        if difference.name == self.sample.name:
+            return False
         if goal is Goal.BESIDE:
             return difference.name in start.state.objects and difference.name not in self._controlled
         if goal is Goal.UNDISTURBED and difference.is_excess and not difference.is_derived:

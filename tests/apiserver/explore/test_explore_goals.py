@@ -104,3 +104,10 @@ def test_a_handler_that_kopf_will_retry_is_found_in_both_of_its_storages(play: P
     for obj in (annotated, site(kopf={"progress": {"create": RETRY}})):
         assert find_failing_handler(play(obj)) == "the handler create keeps failing for site/blog: no license"
     assert not find_failing_handler(play(site(kopf={"progress": {"create": RETRY | {"success": True}}})))
+
+
+def test_a_second_object_must_not_add_to_the_sample_itself(play: Play):
+    empty, before = play(), play(site(readyReplicas=2))
+    known = SampleStates(SAMPLE, [empty], [before], {"sites"}, Tolerances())
+    violations = known.assess(Goal.UNDISTURBED, play(site(readyReplicas=5)), Start(empty, before)).violations
+    assert [violation.path for violation in violations] == ["status.readyReplicas"]

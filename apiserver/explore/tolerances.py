@@ -136,7 +136,7 @@ _TABLE = (
         HISTORY_FIELD,
         Effect.WARN,
         "A status field looks like a duration or generation; in a check also like a counter, "
-        "message or past value, or a number in metadata grows.",
+        "message or past value, or is additional, or a number in metadata grows.",
         "It may record history, but that is a guess.",
         covers_difference=predicates.may_record_history,
     ),
@@ -144,7 +144,7 @@ _TABLE = (
     Tolerance(
         ADDED_RECORD,
         Effect.IGNORE,
-        "A check adds an annotation with a time, or a status field that reports no failure and is independent of the change.",
+        "A check adds an annotation with a time, or Kubernetes adds a status field that reports no failure.",
         "A check takes more steps than its references.",
         covers_difference=predicates.is_added_record,
     ),

@@ -161,11 +161,8 @@ def is_added_record(difference: Difference, check: CheckContext | None) -> bool:
         )
     if difference.name.group in ("", "apps", "batch") and not _BUILT_IN_HISTORY.isdisjoint(path):
         return True
-    if not difference.is_excess or _reports_failure(difference):
-        return False
-    if difference.is_number:
-        return not check.is_own  # the operator's own number may describe the present, such as `members`
-    return not _is_undeclared_sentence(difference)
+    # What the operator adds may describe the present, such as a condition that is stuck.
+    return difference.is_excess and not check.is_own and not _reports_failure(difference)
 
 
 def may_record_history(difference: Difference, check: CheckContext | None) -> bool:
@@ -193,6 +190,8 @@ def may_record_history(difference: Difference, check: CheckContext | None) -> bo
     if difference.is_number:
         is_counter = _PRESENT_WORDS.isdisjoint(words) and any(map(_COUNTING_WORD.fullmatch, words))
         return is_counter or path[-1].role is Role.UNDECLARED
+    if difference.is_excess and check.is_own:
+        return True
     return (len(words) > 1 and words[-1] in ("message", "reason")) or _is_undeclared_sentence(difference)
 
 

@@ -22,6 +22,7 @@ pytestmark = pytest.mark.integration
 SAMPLE = Sample("site/blog", site({"namespace": "default"}), "sites", {}, [])
 ONCE = [config_map()]
 TWICE = [config_map(), "configmap/c", config_map()]
+UNSCHEDULABLE = {"type": "Unschedulable", "status": "True"}
 
 
 @pytest.fixture(scope="module")
@@ -41,6 +42,10 @@ def ready(message: str) -> Object:
 def retried(count: int) -> Object:
     progress = json.dumps({"started": "", "retries": count})
     return site({"annotations": {"example.com/kopf-managed": "yes", "example.com/create": progress}})
+
+
+def note_time(previous: Object) -> Object:
+    return annotated(previous["metadata"]["creationTimestamp"])
 
 
 def note_uid(owner: Object) -> Object:
@@ -64,7 +69,10 @@ def note_uid(owner: Object) -> Object:
         ("history-field", None, [[site(syncDuration="1s")]], [site(syncDuration="2s")]),
         ("history-field", Goal.SAMPLE, [[site(lastAction="Create")]], [site(lastAction="Update")]),
         ("history-field", Goal.SAMPLE, [[annotated("1")]], [annotated("3")]),
-        ("added-record", Goal.SAMPLE, [[site(a=1)]], [site(a=1, resized=True)]),
+        ("history-field", Goal.SAMPLE, [[site(a=1)]], [site(a=1, resized=True)]),
+        ("history-field", Goal.SAMPLE, [[site(plain=["a"])]], [site(plain=["a", "gone"])]),
+        ("history-field", Goal.SAMPLE, [[site(a=1)]], [site(a=1, conditions=[UNSCHEDULABLE])]),
+        ("added-record", Goal.SAMPLE, [[site(), config_map()]], [site(), config_map(), note_time]),
         ("managed-object", Goal.GONE, [[]], [pvc("data")]),
         ("shared-object", Goal.UNDISTURBED, [[config_map(a="x")]], [config_map(a="x", b="y")]),
         ("opaque-annotation", Goal.SAMPLE, [[annotated("9265358979323846264")]], [annotated("14159265358979323846")]),

@@ -30,6 +30,7 @@ ADDED_RECORD = "added-record"
 MANAGED_OBJECT = "managed-object"
 SHARED_OBJECT = "shared-object"
 SHARED_NAME = "shared-name"
+DESTROYED_OBJECT = "destroyed-object"
 OPAQUE_ANNOTATION = "opaque-annotation"
 FEWER_WRITES = "fewer-writes"
 MISSED_STEP = "missed-step"
@@ -166,6 +167,12 @@ _TABLE = (
         Effect.WARN,
         "Two custom resources want one dependent, whose name contains a value of their spec.",
         "A user might choose different values.",
+    ),
+    Tolerance(
+        DESTROYED_OBJECT,
+        Effect.WARN,
+        "After the sample's deletion, an object that existed before the sample is missing.",
+        "The operator may have adopted it.",
     ),
     Tolerance(
         OPAQUE_ANNOTATION,

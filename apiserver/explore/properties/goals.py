@@ -17,6 +17,7 @@ from apiserver.explore.paths import ANNOTATIONS, is_desired_state
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
 from apiserver.explore.tolerances import (
+    DESTROYED_OBJECT,
     OPAQUE_ANNOTATION,
     SHARED_NAME,
     SHARED_OBJECT,
@@ -119,6 +120,8 @@ class SampleStates:
                 and name in start.state.objects
             ):
                 tolerance = TOLERANCES[SHARED_NAME]
+            if goal is Goal.GONE and difference.kind == "missing":
+                tolerance = TOLERANCES[DESTROYED_OBJECT]
             if tolerance is None or not tolerances.apply(tolerance.id):
                 violations.append(difference)
             elif tolerance.effect is Effect.WARN:
@@ -167,7 +170,8 @@ class SampleStates:
                 return [
                     one
                     for one in self._expected_empty.compare(state).differences
-                    if one.kind == "surplus" or (one.kind == "field" and one.resource in self.own_resources)
+                    if one.kind in ("surplus", "missing")
+                    or (one.kind == "field" and one.resource in self.own_resources)
                 ]
             case Goal.BESIDE:
                 return [one for one in self.expected.compare(state).differences if one.kind != "surplus"]

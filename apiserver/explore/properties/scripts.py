@@ -38,7 +38,7 @@ class Goal(Enum):
     CHANGED = auto()
     """The state is that of the changed sample, created directly."""
     GONE = auto()
-    """No object exists that did not before the sample, and the operator has taken back what it wrote into others."""
+    """The same objects exist as before the sample, and the operator has taken back what it wrote into others."""
     UNCHANGED = auto()
     """The state is what it was in this run before the check, even in its random values."""
     UNDISTURBED = auto()

@@ -42,6 +42,8 @@ def complain(script: Script, stage: Stage, violations: Sequence[Difference], mov
     complaint = stage.complaint
     if stage.goal is Goal.CHANGED and (ignored := [one for one in violations if not overlaps(one, moved)]):
         complaint, violations = "changing it has no effect on {}", ignored
+    if stage.goal is Goal.GONE and (destroyed := [one for one in violations if one.kind == "missing"]):
+        complaint, violations = f"deleting {script.check.sample} also destroys {{}}", destroyed
     names = ", ".join(limit(list(dict.fromkeys(str(one.name) for one in violations)), MAX_NAMES))
     return ": ".join(filter(None, (script.check.field, complaint.replace("{}", names))))
 

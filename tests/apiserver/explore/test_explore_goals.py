@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 import pytest
 
 from apiserver.client import Object
+from apiserver.explore.comparing.assessment import Assessment
 from apiserver.explore.kopf import find_failing_handler
 from apiserver.explore.properties.goals import SampleStates, Start
 from apiserver.explore.properties.samples import Sample
@@ -111,3 +112,17 @@ def test_a_second_object_must_not_add_to_the_sample_itself(play: Play):
     known = SampleStates(SAMPLE, [empty], [before], {"sites"}, Tolerances())
     violations = known.assess(Goal.UNDISTURBED, play(site(readyReplicas=5)), Start(empty, before)).violations
     assert [violation.path for violation in violations] == ["status.readyReplicas"]
+
+
+def test_a_deletion_that_destroys_an_object_of_the_user_is_reported(play: Play):
+    config = manifest("v1", "ConfigMap")
+    empty, before, state = play(config), play(config, site()), play(config, site(), "site/blog", "configmap/blog")
+
+    def assess(*disabled: str) -> Assessment:
+        known = SampleStates(SAMPLE, [empty], [before], {"sites"}, Tolerances(disabled=disabled))
+        return known.assess(Goal.GONE, state, Start(empty, before))
+
+    [(difference, tolerance)] = assess().warnings
+    assert (str(difference), tolerance) == ("configmap/blog is missing", "destroyed-object")
+    assert not assess().violations
+    assert assess("destroyed-object").violations == (difference,)

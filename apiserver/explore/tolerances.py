@@ -165,7 +165,7 @@ _TABLE = (
     Tolerance(
         SHARED_NAME,
         Effect.WARN,
-        "Two custom resources want one dependent, whose name contains a value of their spec.",
+        "Two custom resources want one dependent, whose name contains a value of both specs.",
         "A user might choose different values.",
     ),
     Tolerance(

@@ -15,7 +15,7 @@ from apiserver.explore.comparing.predicates import CheckContext
 from apiserver.explore.differences import REPLICA_SET, Difference, DifferenceContent, NotCompared, ObjectName, overlaps
 from apiserver.explore.paths import ANNOTATIONS, is_desired_state
 from apiserver.explore.properties.samples import Sample
-from apiserver.explore.properties.scripts import Goal
+from apiserver.explore.properties.scripts import OTHER_PREFIX, Goal
 from apiserver.explore.tolerances import (
     DESTROYED_OBJECT,
     OPAQUE_ANNOTATION,
@@ -79,7 +79,6 @@ class SampleStates:
         self._expected_empty = ExpectedState(empty, tolerances, self.expected.patterns)
         self._tolerances = tolerances
         self._controlled = _list_controlled(sample, references[0])
-        self._named_by_spec = _find_named_by_spec(sample, references[0], self._controlled)
 
     def learn_target(self, states: Sequence[EndState]) -> Target:
         """Returns the goal of a change. One state is enough for a pass, since the sample's references show what is random."""
@@ -113,12 +112,7 @@ class SampleStates:
                 has_second_object=goal is Goal.UNDISTURBED,
             )
             tolerance = tolerances.find(difference, context)
-            if (
-                tolerance is None
-                and goal is Goal.BESIDE
-                and name in self._named_by_spec
-                and name in start.state.objects
-            ):
+            if tolerance is None and goal is Goal.BESIDE and self._is_named_by_both_specs(name, start):
                 tolerance = TOLERANCES[SHARED_NAME]
             if goal is Goal.GONE and difference.kind == "missing":
                 tolerance = TOLERANCES[DESTROYED_OBJECT]
@@ -196,6 +190,20 @@ class SampleStates:
             return _find_controller(start.state.objects.get(difference.name, {})) is None
         return False
 
+    def _is_named_by_both_specs(self, name: ObjectName, start: Start) -> bool:
+        """Returns whether the earlier object has a dependent of the sample, whose name contains a choice of the user.
+
+        The user would choose differently for a second object. A value in which the two objects already differ, such as
+        `replicas`, cannot be the reason for the common name.
+        """
+        if name not in self._controlled or name not in start.state.objects:
+            return False
+        sample = self.sample
+        earlier = start.state.objects.get(sample.name._replace(name=OTHER_PREFIX + sample.name.name), {})
+        choices = _list_choices(self.references[0].objects[sample.name], sample.schema)
+        choices &= _list_choices(earlier, sample.schema)
+        return any(choice in _as_words(name.name) for choice in choices)
+
     def _is_opaque_annotation(self, difference: Difference, state: EndState) -> bool:
         """Returns whether a difference is a hash that the operator has put into the metadata of a dependent."""
         name, path = difference.name, difference.field
@@ -260,15 +268,10 @@ def _list_controlled(sample: Sample, state: EndState) -> set[ObjectName]:
     return {name for name, obj in state.objects.items() if _find_controller(obj) == uid}
 
 
-def _find_named_by_spec(sample: Sample, state: EndState, dependents: Iterable[ObjectName]) -> set[ObjectName]:
-    """Returns the dependents whose names contain a choice of the user, who would choose differently for a second object."""
-    stored = state.objects.get(sample.name, {})
-    desired = {key: value for key, value in stored.items() if key not in ("apiVersion", "kind", "metadata", "status")}
-    properties = sample.schema.get("properties", {})
-    choices = {
-        _as_words(choice) for key, value in desired.items() for choice in _walk_choices(value, properties.get(key, {}))
-    }
-    return {name for name in dependents if any(choice in _as_words(name.name) for choice in choices)}
+def _list_choices(obj: Object, schema: Object) -> set[str]:
+    """Returns the values in the desired state of an object, in the form of `_as_words`."""
+    desired = {key: value for key, value in obj.items() if key not in ("apiVersion", "kind", "metadata", "status")}
+    return {_as_words(choice) for choice in _walk_choices(desired, schema)}
 
 
 def _walk_choices(value: Any, schema: Object) -> Iterator[str]:

@@ -46,7 +46,9 @@ def test_a_field_about_the_past_must_follow_the_change_on_which_it_depends(play:
     assert [violation.path for violation in violations] == ["status.lastImage"]
 
 
-def assess_beside(play: Play, spec: Object, name: str, *, is_controller: bool = True) -> tuple[set[str], set[str]]:
+def assess_beside(
+    play: Play, spec: Object, name: str, *, is_controller: bool = True, earlier_spec: Object | None = None
+) -> tuple[set[str], set[str]]:
     """Creates the sample after another object that already has its ConfigMap. Returns warnings and violations."""
 
     def build_config(owner: Object) -> Object:
@@ -54,7 +56,7 @@ def assess_beside(play: Play, spec: Object, name: str, *, is_controller: bool = 
         reference = {"apiVersion": "example.com/v1", "kind": "Site", "controller": is_controller, **names}
         return manifest("v1", "ConfigMap", metadata={"name": name, "ownerReferences": [reference]})
 
-    empty, sample, earlier = play(), site(spec=spec), site({"name": "other-blog"}, spec)
+    empty, sample, earlier = play(), site(spec=spec), site({"name": "other-blog"}, earlier_spec or spec)
     references = [play(sample, build_config) for _ in range(2)]
     schema = {"properties": {"spec": {"properties": {"users": {"additionalProperties": {}}}}}}
     known = SampleStates(SAMPLE._replace(schema=schema), [empty], references, {"sites", "configmaps"}, Tolerances())
@@ -81,6 +83,13 @@ def test_a_dependent_must_not_have_an_earlier_object_as_its_controller(play: Pla
 )
 def test_a_shared_dependent_whose_name_may_follow_from_the_spec_is_a_warning(play: Play, spec: Object, name: str):
     assert assess_beside(play, spec, name) == ({"shared-name"}, set())
+
+
+def test_a_value_in_which_the_two_objects_differ_does_not_explain_a_shared_name(play: Play):
+    assert assess_beside(play, {"replicas": 1}, "cache-1", earlier_spec={"replicas": 2}) == (
+        set(),
+        {"configmap/cache-1"},
+    )
 
 
 def test_a_new_time_in_a_dependent_is_no_effect_to_recover_from(play: Play):

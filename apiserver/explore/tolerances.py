@@ -210,7 +210,10 @@ _TABLE = (
     Tolerance(UNCONFIRMED, Effect.WARN, "A second run does not fail.", "The failure may be chance."),
     Tolerance(ALSO_WITHOUT_FAULT, Effect.WARN, "A control run shows the same.", "The fault is not the cause."),
     Tolerance(
-        EDIT_NOT_REVERTED, Effect.WARN, "An edit of a dependent stays.", "Many operators create objects only once."
+        EDIT_NOT_REVERTED,
+        Effect.WARN,
+        "An edit of a dependent stays, and no object is lost.",
+        "Many operators create objects only once.",
     ),
     Tolerance(
         SIMULATED_POD,

@@ -368,6 +368,8 @@ class CheckCase(Case):
         else:
             shown = drop_consequences(run.differences, states)
             error = complain(script, stage, shown, states.expected.compare(state).differences)
+            if script.edit is not None and script.edit.stays_in(state):
+                error = f"{script.edit.name}: an edit of {script.edit.field} stays"
 
         wait = None
         if stage.goal is Goal.CHANGED and self._target is not None:
@@ -381,8 +383,12 @@ class CheckCase(Case):
         return run._replace(differences=shown, error=state.redact(error), reproduction=reproduction)
 
     def tolerate(self, failure: Run, recording: Recording) -> Run:
-        if self._script.is_edit and recording.ending is Ending.WRONG_STATE:
-            return tolerate(failure, EDIT_NOT_REVERTED, self._checks.tolerances)
+        edit, last = self._script.edit, recording.last
+        if edit is not None and recording.ending is Ending.WRONG_STATE and edit.stays_in(last.state):
+            # An edit of a template replaces pods, but no edit explains the loss of another object.
+            lost = [one for one in last.assessment.violations if one.kind == "missing" and not one.is_derived]
+            if not lost:
+                return tolerate(failure, EDIT_NOT_REVERTED, self._checks.tolerances)
         return _tolerate_simulated_pod(failure, recording, self._checks.tolerances)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from apiserver.client import Object, is_deleting
 from apiserver.explore.comparing.end_state import SECRET, EndState
@@ -19,6 +19,8 @@ SPARED_KINDS = ("Namespace", "CustomResourceDefinition", "PersistentVolumeClaim"
 """Nobody expects an operator to undo the deletion of these, which destroys data, or waits for their users."""
 EDITED = "edited-by-hand"
 EDITED_IMAGE = f"registry.example.com/{EDITED}:1"
+_EDITED_BASE64 = base64.b64encode(EDITED.encode()).decode()
+_RULES = fields("rules")
 
 
 class Drift(NamedTuple):
@@ -38,6 +40,20 @@ class Drift(NamedTuple):
     def field(self) -> str:
         """The path as a report prints it."""
         return format_path(self.path)
+
+    def stays_in(self, state: EndState) -> bool:
+        """Returns whether the dependent exists, and its field has the value of the edit."""
+        if self.name not in state.objects:
+            return False
+        value: Any = state.objects[self.name]
+        for segment in self.path:
+            if segment.is_item:
+                value = next((item for item in value or () if item["name"] == segment.label), None)
+            else:
+                value = (value or {}).get(segment.label)
+        if self.path == _RULES:
+            return not value
+        return value in (EDITED, EDITED_IMAGE, _EDITED_BASE64)
 
 
 def derive_drifts(references: Sequence[EndState], dependents: Collection[ObjectName]) -> Iterator[Drift]:
@@ -103,9 +119,9 @@ def _find_edits(name: ObjectName, versions: Sequence[Object]) -> list[tuple[Path
         key = min(obj["spec"]["selector"])
         return [((*fields("spec", "selector"), Segment(Role.KEY, key)), {"spec": {"selector": {key: EDITED}}})]
     if name.group == "rbac.authorization.k8s.io" and obj.get("rules"):
-        return [(fields("rules"), {"rules": []})]
+        return [(_RULES, {"rules": []})]
     if name.group_kind in (SECRET, ("", "ConfigMap")) and not obj.get("immutable"):
-        value = base64.b64encode(EDITED.encode()).decode() if name.group_kind == SECRET else EDITED
+        value = _EDITED_BASE64 if name.group_kind == SECRET else EDITED
         # A generated value cannot be restored, and the comparison would accept any.
         return [
             ((*fields("data"), Segment(Role.KEY, key)), {"data": {key: value}})

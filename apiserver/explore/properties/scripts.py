@@ -70,7 +70,7 @@ class Script(NamedTuple):
         change: For path independence, the change. Runs that create the changed sample define its goal.
         needs_sample: Whether it begins after the sample has been created. Otherwise only the companions exist.
         obstacle: Why it cannot run; "" if it can.
-        is_edit: Whether it edits a dependent.
+        edit: The edit of a dependent, if it makes one.
     """
 
     check: Check
@@ -78,7 +78,7 @@ class Script(NamedTuple):
     change: Change | None = None
     needs_sample: bool = True
     obstacle: str = ""
-    is_edit: bool = False
+    edit: Drift | None = None
 
 
 def write_scripts(
@@ -160,13 +160,17 @@ def _damage(sample: Sample, drift: Drift) -> Script:
     name = drift.name
     place = "/".join(filter(None, (name.kind.lower(), name.namespace.removeprefix("default"), name.name)))
     if drift.field:
-        verb, action, complaint = "edit", f"edit {drift.field} of {name}", f"{name}: an edit of {drift.field} stays"
+        verb, action, complaint = (
+            "edit",
+            f"edit {drift.field} of {name}",
+            f"an edit of {drift.field} of {name} leaves {{}} wrong",
+        )
     else:
         verb, action, complaint = "delete", f"delete {name}", f"{name} is not restored after its deletion"
     check = Check("drift", sample.label, f"{verb}:{place.replace('*', '%')}", action)
     if drift.step is None:
         return Script(check, obstacle="its name is generated, and no labels tell it from other objects")
-    return Script(check, [Stage([drift.step], Goal.SAMPLE, complaint)], is_edit=bool(drift.field))
+    return Script(check, [Stage([drift.step], Goal.SAMPLE, complaint)], edit=drift if drift.field else None)
 
 
 def _delete(sample: Sample) -> Iterator[Script]:

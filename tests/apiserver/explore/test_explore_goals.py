@@ -10,12 +10,16 @@ import pytest
 
 from apiserver.client import Object
 from apiserver.explore.comparing.assessment import Assessment
+from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.kopf import find_failing_handler
+from apiserver.explore.properties.dependents import derive_drifts
 from apiserver.explore.properties.goals import SampleStates, Start
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
 from apiserver.explore.tolerances import Tolerances
-from tests.apiserver.explore.recorded_states import Play, manifest, player, site
+from apiserver.objects.meta import merge_patch
+from tests.apiserver.explore.recorded_states import Play, manifest, player, role, secret, site
+from tests.builders import deployment, service
 
 pytestmark = pytest.mark.integration
 
@@ -135,3 +139,16 @@ def test_a_deletion_that_destroys_an_object_of_the_user_is_reported(play: Play):
     assert (str(difference), tolerance) == ("configmap/blog is missing", "destroyed-object")
     assert not assess().violations
     assert assess("destroyed-object").violations == (difference,)
+
+
+@pytest.mark.parametrize(
+    "obj", [deployment("web", replicas=0), service("web", selector={"app": "web"}), role(pods="get"), secret(pin="739")]
+)
+def test_an_edit_stays_only_while_the_dependent_has_its_value(play: Play, obj: Object):
+    before = play(obj)
+    [name] = [name for name in before.written if name.kind == obj["kind"]]
+    _, edit = derive_drifts([before], [name])
+    edited = merge_patch(before.objects[name], edit.step["with"])
+    assert edit.stays_in(EndState({name: edited}))
+    assert not edit.stays_in(before)
+    assert not edit.stays_in(EndState())

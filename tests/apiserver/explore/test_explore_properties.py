@@ -146,6 +146,21 @@ def test_an_edit_that_stays_is_a_warning(kube: LocalCluster):
     assert [warning.tolerance for warning in result.warnings] == ["edit-not-reverted"]
 
 
+def test_an_edit_after_which_the_dependent_is_lost_is_an_alarm(kube: LocalCluster):
+    source = """
+import controller
+def reconcile(api, site):
+    if "status" not in site:
+        api.ensure("configmaps", {"metadata": {"name": "blog", "labels": {"site": "blog"}}, "data": {"a": "1"}})
+        api.set_phase(site, "Ready")
+    elif (config := api.get("configmaps", "blog")) and config["data"] != {"a": "1"}:
+        api.delete("configmaps", "blog")
+controller.run(reconcile, watch=["configmaps"])
+"""
+    [alarm] = explore_source(kube, source, only="drift:site/blog:edit:configmap/blog").alarms
+    assert alarm.symptoms[1:] == ["configmap/blog is missing"]
+
+
 def test_an_operator_that_crashes_on_a_valid_spec_raises_an_alarm(kube: LocalCluster):
     source = (
         "import controller, crash\n"

@@ -353,9 +353,11 @@ class CheckCase(Case):
         unwatched = recording.experiment.profile.watched - checkpoint.watched
         if stage.goal is Goal.UNCHANGED and unwatched and not violations:
             return f"the restarted operator does not watch {', '.join(sorted(unwatched))}"
-        if stage.goal in (Goal.SAMPLE, Goal.CHANGED):
+        # The server or a webhook may default a patched sample differently, and the dependents then rightly differ too.
+        if stage.goal in (Goal.SAMPLE, Goal.CHANGED) and self.planned.kind != "drift":
             for violation in filter(states.is_in_spec, violations):
-                return f"the sample itself ends with other defaults: {violation}"
+                if not self._checks.first.has_written(violation.field):
+                    return f"the sample itself ends with other defaults: {violation}"
         return ""
 
     def _describe_violation(self, run: Run, stages: Sequence[tuple[Stage, Checkpoint]], state: EndState) -> Run:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from apiserver.errors import StatusError
 from apiserver.explore import kopf
 from apiserver.explore.differences import ObjectName
+from apiserver.explore.paths import SPEC, Path, is_within
 from apiserver.explore.properties.accepted_changes import AcceptedChanges
 from apiserver.explore.properties.changes import REJECTIONS
 from apiserver.explore.properties.samples import Sample, identify
@@ -103,6 +104,24 @@ class FirstReference:
             return
         self.can_check_convergence = True
 
+    def has_written(self, path: Path) -> bool:
+        """Returns whether the operator has written into the part of the sample that has a field.
+
+        A part is a direct member of the spec, or another top-level field such as `data`.
+        """
+        part = [segment.label for segment in path[: 2 if is_within(path, SPEC) else 1]]
+        return any(written.split(".")[: len(part)] == part for written in self._list_written_content())
+
+    def _list_written_content(self) -> list[str]:
+        """Returns the paths of the sample's fields that the operator has changed, outside of metadata and status."""
+        sample = self.sample
+        paths = []
+        for observation in self.recording.trace.observations.values():
+            is_sample = (observation.resource.partition("/")[0], observation.name) == (sample.plural, sample.name.name)
+            if is_sample and (observation.namespace or "default") == (sample.name.namespace or "default"):
+                paths += [change.path for change in observation.changes if change.is_content]
+        return paths
+
     def _describe_rejection(self) -> str:
         """Returns why the server rejects the sample. Raises ExplorationError if the server has not been able to decide."""
         error, last = self.recording.exception, self.recording.last
@@ -129,10 +148,8 @@ class FirstReference:
         if writes and set(stored.get("status") or ()) - {kopf.STATUS_KEY}:
             return True
         # A controller for a built-in kind may only fill in the sample itself, such as the data of a Secret.
-        for write in writes:
-            observation = self.recording.trace.observations.get(write.number)
-            if observation is not None and any(change.is_content for change in observation.changes):
-                return True
+        if self._list_written_content():
+            return True
         # The operator may have no work until the deletion. Its webhook may have added the finalizer.
         finalizers = stored.get("metadata", {}).get("finalizers") or ()
         return not self.problem and not all(map(kopf.is_own_finalizer, finalizers))

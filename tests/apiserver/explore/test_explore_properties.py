@@ -553,3 +553,15 @@ controller.run(reconcile)
         "independence": "wrong state",
     }
     assert result.alarms[0].symptoms[0] == "an earlier Site changes configmap/blog"
+
+
+def test_content_that_the_operator_writes_into_the_sample_must_follow_a_change(kube: LocalCluster):
+    source = """
+import controller
+def reconcile(api, site):
+    if "mirror" not in site["spec"]:
+        api.update("sites", site | {"spec": site["spec"] | {"mirror": site["spec"]["image"]}})
+controller.run(reconcile)
+"""
+    [alarm] = explore_source(kube, source, only=CHANGE).alarms
+    assert [difference.path for difference in alarm.runs[0].differences] == ["spec.mirror"]

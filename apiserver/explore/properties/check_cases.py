@@ -11,7 +11,7 @@ from apiserver.explore.comparing.assessment import Assessment
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import Difference
 from apiserver.explore.properties.dependents import derive_drifts
-from apiserver.explore.properties.first_reference import FirstReference, find_reported_problem, list_dependents
+from apiserver.explore.properties.first_reference import FirstReference, list_dependents
 from apiserver.explore.properties.goals import SampleStates, Start, Target, compare_with_times
 from apiserver.explore.properties.scripts import Goal, Script, Stage, create_directly, name_convergence, write_scripts
 from apiserver.explore.properties.wording import build_wait, complain, drop_consequences, format_steps
@@ -281,8 +281,6 @@ class CheckCase(Case):
             defect = "a pod does not start"
         elif lacks_objects and list_dependents(references[0]) and not list_dependents(checkpoint):
             defect = "the operator creates nothing for it"
-        elif lacks_objects and find_reported_problem(checkpoint.requests) and not self._checks.first.problem:
-            defect = "the operator reports an error"
         else:
             return ""
         return f"the changed sample does not work when it is created: {defect}"

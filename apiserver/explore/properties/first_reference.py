@@ -50,7 +50,8 @@ class FirstReference:
         recording: The run, once `record` has returned.
         obstacle: Why no other run can use the sample; "" if they can.
         can_check_convergence: Whether the run says anything about the operator's convergence.
-        problem: The first problem that the operator has reported in an Event; "" if there is none.
+        problem: The first problem that the operator has reported in an Event; "" if there is none. It only explains
+            a result and never decides one, since kopf can post any log line as an Event.
     """
 
     recording: Recording
@@ -81,7 +82,7 @@ class FirstReference:
         )
         recording = self.recording = await pool.run(experiment)
         requests = [request for checkpoint in recording.checkpoints[create_step:] for request in checkpoint.requests]
-        self.problem = recording.last.state.redact(find_reported_problem(requests))
+        self.problem = recording.last.state.redact(_find_reported_problem(requests))
 
         if recording.ending is Ending.STEP_REJECTED:
             self.obstacle = self._describe_rejection()
@@ -152,7 +153,7 @@ class FirstReference:
             return True
         # The operator may have no work until the deletion. Its webhook may have added the finalizer.
         finalizers = stored.get("metadata", {}).get("finalizers") or ()
-        return not self.problem and not all(map(kopf.is_own_finalizer, finalizers))
+        return not all(map(kopf.is_own_finalizer, finalizers))
 
 
 def list_dependents(checkpoint: Checkpoint) -> list[ObjectName]:
@@ -171,7 +172,7 @@ def list_dependents(checkpoint: Checkpoint) -> list[ObjectName]:
     return dependents
 
 
-def find_reported_problem(requests: Sequence[LoggedRequest]) -> str:
+def _find_reported_problem(requests: Sequence[LoggedRequest]) -> str:
     """Returns the first line of the operator's first Event that is not of the type Normal; "" if there is none."""
     for request in requests:
         if request.resource == "events" and request.verb == "create":

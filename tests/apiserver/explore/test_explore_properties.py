@@ -565,3 +565,37 @@ controller.run(reconcile)
 """
     [alarm] = explore_source(kube, source, only=CHANGE).alarms
     assert [difference.path for difference in alarm.runs[0].differences] == ["spec.mirror"]
+
+
+WARN = """
+import controller
+def warn(api):
+    involved = {"kind": "Site", "namespace": "default", "name": "blog"}
+    api.ensure("events", {"metadata": {"name": "hint"}, "involvedObject": involved, "type": "Warning", "message": "old"})
+"""
+
+
+def test_a_warning_event_does_not_hide_an_object_that_a_change_leaves_behind(kube: LocalCluster):
+    source = f"""{WARN}
+def reconcile(api, site):
+    api.ensure("configmaps", dict(metadata=dict(name="blog")))
+    if site["spec"]["image"] == "nginx:1.28":
+        api.ensure("configmaps", dict(metadata=dict(name="legacy")))
+    else:
+        warn(api)
+controller.run(reconcile)
+"""
+    [alarm] = explore_source(kube, source, only=CHANGE).alarms
+    assert alarm.symptoms[1:] == ["configmap/legacy exists, but should not"]
+
+
+def test_a_warning_event_does_not_hide_a_finalizer_that_stays(kube: LocalCluster):
+    source = f"""{WARN}
+def reconcile(api, site):
+    warn(api)
+    if "finalizers" not in site["metadata"]:
+        api.update("sites", site | dict(metadata=site["metadata"] | dict(finalizers=["example.com/dns"])))
+controller.run(reconcile)
+"""
+    [alarm] = explore_source(kube, source, only="cleanup:site/blog:object").alarms
+    assert alarm.symptoms[0] == "deleting site/blog leaves site/blog"

@@ -83,7 +83,8 @@ class ExpectedState:
         if not self.tolerances.is_enabled(VARYING):
             references = references[:1]
         self.patterns = patterns or learn_patterns(references)
-        self._references = [StableState(state, self.patterns, self.tolerances) for state in references]
+        self._has_placement = any(state.chosen_nodes for state in references)
+        self._references = [self._stabilize(state) for state in references]
         self._written = {name for reference in self._references for name in reference.written}
         self._resources = {kind: resource for state in references for kind, resource in state.resources.items()}
         # These are filled on demand, because most objects are never written.
@@ -102,7 +103,7 @@ class ExpectedState:
 
     def compare(self, state: EndState) -> Comparison:
         """Returns how a state differs from the references."""
-        run = StableState(state, self.patterns, self.tolerances)
+        run = self._stabilize(state)
         found = list(self._compare_copies(run))
         for name in _sort(self._written | run.written):
             expected, *others = set(self._count(name))
@@ -146,6 +147,9 @@ class ExpectedState:
         return sorted(
             {NotCompared(name, self._redact(format_path(path), first), reason) for name, path, reason in gaps}
         )
+
+    def _stabilize(self, state: EndState) -> StableState:
+        return StableState(state, self.patterns, self.tolerances, has_placement=self._has_placement)
 
     # ---- objects and fields ----
 

@@ -171,7 +171,7 @@ class Branch:
         tokens = []
         for key in () if self.is_list else self.raw:
             if not self.place.declares(key):
-                tokens += [token for token in self.origin.tokenizer.split(key) if token.meaning]
+                tokens += [token for token in self.origin.tokenizer.split_label(key) if token.meaning]
         return tokens
 
 

@@ -29,12 +29,13 @@ class StableState:
         left_out: The groups with a written object that is not compared, each with the cause.
     """
 
-    def __init__(self, state: EndState, patterns: NamePatterns, tolerances: Tolerances) -> None:
+    def __init__(self, state: EndState, patterns: NamePatterns, tolerances: Tolerances, *, has_placement: bool) -> None:
         self.state = state
         self.names = StableNames(state, patterns)
         self.written: set[ObjectName] = set()
         self.left_out: set[tuple[ObjectName, Exclusion]] = set()
         self._tolerances = tolerances
+        self._has_placement = has_placement
         self._groups: dict[GroupKind, dict[ObjectName, list[Object]]] = {}
         self._trees: dict[ObjectName, list[Branch]] = {}
         self._living: dict[ObjectName, int] = {}
@@ -96,7 +97,8 @@ class StableState:
 
     @cached_property
     def _tokenizer(self) -> Tokenizer:
-        return Tokenizer(self.state, self.names, is_literal=not self._tolerances.is_enabled(INCIDENTAL))
+        is_literal = not self._tolerances.is_enabled(INCIDENTAL)
+        return Tokenizer(self.state, self.names, is_literal=is_literal, has_placement=self._has_placement)
 
     @cached_property
     def outdated_inputs(self) -> Counter[tuple[ObjectName, ObjectName, bool]]:

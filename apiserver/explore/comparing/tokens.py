@@ -23,6 +23,7 @@ OWN_STATE = "it belongs to this copy of the cluster"
 PLACEMENT = "it depends on the node of a pod"
 RECENT_TIME = "it has a time of the run"
 
+_ANY_NODE = "<node>"
 _ADDRESS = (
     r"(?<![\d.])\d{1,3}(?:\.\d{1,3}){3}(?!\.?\d)|(?<![\w:])(?:[0-9a-f]{1,4}:){2,7}(?::[0-9a-f]{1,4}){1,5}(?![\w:])"
 )
@@ -62,9 +63,18 @@ class Token(NamedTuple):
 
 
 class Tokenizer:
-    """Splits the values of one run. With `is_literal`, each word stands only for itself."""
+    """Splits the values of one run.
 
-    def __init__(self, state: EndState, names: StableNames, *, is_literal: bool) -> None:
+    Args:
+        state: The state of the run.
+        names: Its stable names.
+        is_literal: Whether each word stands only for itself.
+        has_placement: Whether the scheduler has placed a pod in the references. Only then may a key such as "node-0"
+            depend on its choice.
+    """
+
+    def __init__(self, state: EndState, names: StableNames, *, is_literal: bool, has_placement: bool) -> None:
+        self._has_placement = has_placement
         self.state = state
         self._names = names
         self._is_literal = is_literal
@@ -108,9 +118,15 @@ class Tokenizer:
         """Returns whether each word of a string stands only for itself."""
         return not any(token.meaning or token.time_s is not None for token in self.split(text))
 
-    def stabilize(self, text: str) -> str:
-        """Returns a string in which each word is replaced by what it stands for."""
-        return "".join([token.meaning or token.text for token in self.split(text)])
+    def split_label(self, label: str) -> Sequence[Token]:
+        """Returns the words of the key of a map, or of the name of an item."""
+        if self._has_placement:
+            return self.split(label)
+        return [Token(token.text) if token.meaning == _ANY_NODE else token for token in self.split(label)]
+
+    def stabilize(self, label: str) -> str:
+        """Returns a label in which each word is replaced by what it stands for."""
+        return "".join([token.meaning or token.text for token in self.split_label(label)])
 
     def _split_at_names(self, text: str) -> list[Token]:
         found = []
@@ -192,5 +208,5 @@ def _describe_node(node: Object, *, is_chosen: bool) -> Iterator[Token]:
     metadata = node["metadata"]
     addresses = [entry["address"] for entry in (node.get("status") or {}).get("addresses") or ()]
     meanings = {**dict.fromkeys(addresses, "<address of a node>"), metadata.get("uid"): "<uid of a node>"}
-    for text, meaning in {**meanings, metadata["name"]: "<node>"}.items():
+    for text, meaning in {**meanings, metadata["name"]: _ANY_NODE}.items():
         yield Token(text, meaning, is_incidental=is_chosen, loss=PLACEMENT)

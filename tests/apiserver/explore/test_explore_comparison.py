@@ -137,6 +137,20 @@ def test_random_names_and_keys_are_learned_from_the_references(play: Play):
     ]
 
 
+def test_a_key_stands_for_any_node_only_if_the_references_have_placed_a_pod(play: Play):
+    def assign(*roles: str) -> Object:
+        return manifest("v1", "ConfigMap", data=dict(zip(["node-0", "node-1"], roles, strict=True)))
+
+    usual, swapped = assign("primary", "replica"), assign("replica", "primary")
+    expected = ExpectedState([play(usual), play(usual)])
+    assert differences(expected, play(swapped)) == [
+        'configmap/blog: data.node-0 is "replica" instead of "primary"',
+        'configmap/blog: data.node-1 is "primary" instead of "replica"',
+    ]
+    assert differences(expected, play(usual, pod("p"), "pod/p")) == []
+    assert differences(ExpectedState([play(usual, pod("p"))]), play(swapped, pod("p"))) == []
+
+
 def test_a_change_of_an_object_that_the_references_do_not_write(play: Play):
     labelled = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default", "labels": {"a": "b"}}}
     assert differences(ExpectedState([play()]), play(labelled)) == [

@@ -16,7 +16,7 @@ from apiserver.explore.properties.changes import (
     find_rejection,
     list_unchanged,
 )
-from apiserver.explore.properties.samples import Sample
+from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.scripts import name_change
 from apiserver.explore.results import Check, ExplorationError
 from kvcluster.support.timing.unpatched import monotonic
@@ -33,7 +33,7 @@ class AcceptedChanges:
 
     Args:
         sample: The sample.
-        names: The names of the other objects, to which a field may refer.
+        names: The names of all samples and companions, to which a field may refer.
         is_wanted: Returns whether `only` includes a check. So a pattern can reach any field of the schema.
         all_fields: Whether FURTHER_FIELDS does not apply.
         deadline_s: When the budget ends, by `time.monotonic`.
@@ -61,7 +61,8 @@ class AcceptedChanges:
         self.left_out: list[tuple[str, str]] = []
         self.is_complete = True
         self._sample = sample
-        self._names = names
+        # A value that repeats the sample's own name refers to another object only if a companion has that name too.
+        self._names = (set(names) - {sample.name.name}) | {identify(obj).name for obj in sample.companions}
         self._is_wanted = is_wanted
         self._limits = (inf, inf) if all_fields else (FURTHER_FIELDS, FURTHER_DRY_RUNS)
         self._deadline_s = deadline_s

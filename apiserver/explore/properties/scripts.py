@@ -15,12 +15,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
 from apiserver.client import Object
 from apiserver.explore.properties.changes import Change
+from apiserver.explore.properties.changes.meaning import names_an_image, words_of
 from apiserver.explore.properties.dependents import Drift
 from apiserver.explore.properties.samples import Sample, build_namespace, identify
 from apiserver.explore.results import Check, Property
@@ -28,6 +30,7 @@ from apiserver.explore.results import Check, Property
 OTHER_NAMESPACE = "other-namespace"
 OTHER_PREFIX = "other-"
 """It begins the name of a second object, so that the names of its dependents do not begin like those of the first."""
+_LABELS = re.compile(r"\blabels$|^((pod|label) )?selector$")
 
 
 class Goal(Enum):
@@ -209,10 +212,19 @@ def _add_second(sample: Sample, main: Change | None) -> Iterator[Script]:
     yield Script(check, stages, needs_sample=False)
 
 
-def _rename(value: Any, name: str) -> Any:
-    """Replaces the sample's name where it repeats it, as in a selector. A user would do so in a copy."""
+def _rename(value: Any, name: str, *, has_labels: bool = False) -> Any:
+    """Replaces the sample's name where it repeats it, as in a selector. A user would do so in a copy.
+
+    An image stays, and so does a field `name`, which may refer to another object. The key of a label means nothing.
+    """
     if isinstance(value, dict):
-        return {key: member if key == "name" else _rename(member, name) for key, member in value.items()}
+        renamed = {}
+        for key, member in value.items():
+            if not has_labels and (key == "name" or names_an_image(key)):
+                renamed[key] = member
+            else:
+                renamed[key] = _rename(member, name, has_labels=bool(_LABELS.search(words_of(key))))
+        return renamed
     if isinstance(value, list):
         return [_rename(item, name) for item in value]
     return OTHER_PREFIX + name if value == name else value

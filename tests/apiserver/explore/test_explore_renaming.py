@@ -7,16 +7,19 @@ import re
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
+from math import inf
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from apiserver.client import Object
 from apiserver.explore.comparing.assessment import Assessment, assess_step
 from apiserver.explore.comparing.end_state import EndState
+from apiserver.explore.properties.accepted_changes import AcceptedChanges
 from apiserver.explore.properties.goals import SampleStates, Start
 from apiserver.explore.properties.samples import Sample
-from apiserver.explore.properties.scripts import Goal
+from apiserver.explore.properties.scripts import Goal, write_scripts
 from apiserver.explore.tolerances import Tolerances
 from tests.apiserver.explore.recorded_states import Action, manifest, player, site
 from tests.builders import container, deployment
@@ -140,3 +143,35 @@ def test_renaming_changes_no_assessment(recorded: States, original: dict, shift:
     renamed = assess_all(rename(recorded, names), names["zzobject"])
     for case, findings in original.items():
         assert Counter(renamed[case]) == Counter(rename(findings, names)), (case, names)
+
+
+async def derive_checks(name: str, key: str) -> tuple[list[str], Object]:
+    """Returns the ids of the checks and toggles of a sample whose changes are all accepted, and its second object."""
+    part = {"properties": {"replicas": {"type": "integer"}, "resources": {"type": "object"}}}
+    maps = {
+        "parts": {"type": "object", "additionalProperties": part},
+        "groups": {"type": "object", "additionalProperties": {"type": "array", "items": part}},
+    }
+    spec = {
+        "image": "nginx",
+        "title": "nginx",
+        "selector": {key: name},
+        "parts": {key: {"replicas": 3}},
+        "groups": {key: [{"replicas": 3}]},
+    }
+    obj = site({"name": name, "namespace": "default"}, spec)
+    sample = Sample("site", obj, "sites", {"properties": {"spec": {"properties": maps}}}, [])
+    accepted = AcceptedChanges(sample, {name}, lambda _: True, all_fields=True, deadline_s=inf)
+    await accepted.find(None)
+    scripts = {script.check.id: script for script in write_scripts(sample, accepted.changes, accepted.broken, [], None)}
+    [step] = scripts["independence:site:name"].stages[0].steps
+    return [*scripts, *(toggle.id for toggle in accepted.toggles)], step["apply"]
+
+
+@pytest.mark.parametrize("key", ["git-ref", "name", "selector", "storage", "paused", "secret", "namespaces"])
+async def test_renaming_changes_no_derived_check(key: str, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(AcceptedChanges, "_reject", AsyncMock(return_value=None))
+    original, _ = await derive_checks("zzobject", "zzkey")
+    renamed, second = await derive_checks("nginx", key)
+    assert renamed == rename(original, {"zzkey": key})
+    assert (second["spec"]["image"], second["spec"]["selector"]) == ("nginx", {key: "other-nginx"})

@@ -19,6 +19,7 @@ from apiserver.explore.properties.changes.meaning import (
     is_free_entry,
     is_in_pod,
     is_pod_spec,
+    read_api_name,
     words_of,
 )
 from apiserver.explore.properties.changes.validity import list_problems, read_schema
@@ -146,7 +147,7 @@ def _spoil_image(field: Field) -> Iterator[str]:
 
 def _spoil_resources(field: Field) -> Iterator[Object]:
     resources = field.value or {}
-    is_of_volume = any(re.search("storage|volume|persist", outer.name.lower()) for outer in field.lineage)
+    is_of_volume = any(re.search("storage|volume|persist", read_api_name(outer)) for outer in field.lineage)
     if values.find_well_known(field) == "resources" and isinstance(resources, dict) and not is_of_volume:
         bounds = {bound: resources.get(bound) or {} for bound in ("requests", "limits")}
         if all(isinstance(amounts, dict) and "storage" not in amounts for amounts in bounds.values()):
@@ -214,7 +215,7 @@ class _Derivation:
         return None if self._is_selected(field) else self.choose(field, "remove", [None])
 
     def _is_essential(self, field: Field) -> bool:
-        is_named = not is_free_entry(field) and _ESSENTIAL.search(words_of(field.name))
+        is_named = _ESSENTIAL.search(read_api_name(field))
         return bool(is_named or self.ties.find(field) or (field.key == "value" and is_in_pod(field)))
 
     def _is_selected(self, field: Field) -> bool:

@@ -54,8 +54,22 @@ def is_free_entry(field: Field) -> bool:
     return is_map or bool(re.search(r"\b(labels|annotations|data)$", words_of(field.parent_name)))
 
 
+def read_api_name(field: Field | None) -> str:
+    """Returns the words of a field's name; "" if the user has chosen that name. An item has the name of its list."""
+    while field is not None and isinstance(field.key, int):
+        field = field.parent
+    if field is None or is_free_entry(field):
+        return ""
+    return words_of(field.name)
+
+
+def names_an_image(name: str) -> bool:
+    """Returns whether a field of this name holds an image. An image may be called like an object, but refers to none."""
+    return bool(re.search(r"\bimage( name)?$", words_of(name)))
+
+
 def is_namespace_list(field: Field) -> bool:
-    return isinstance(field.value, list) and bool(re.search(r"\bnamespaces?$", words_of(field.name)))
+    return isinstance(field.value, list) and bool(re.search(r"\bnamespaces?$", read_api_name(field)))
 
 
 def takes_any_word(field: Field) -> bool:
@@ -82,24 +96,26 @@ class Ties:
 
     def find(self, field: Field) -> str | None:
         """Returns why a field keeps its value, or None if it is free."""
-        value, words = field.value, "" if is_free_entry(field) else words_of(field.name)
+        value, words = field.value, read_api_name(field)
         if _is_in_selector(field) or (isinstance(value, str) and (field.key, value) in self._selected):
             return SELECTOR
         if _PAUSES.search(words):
             return PAUSE
-        if any(_CONTAINS_A_REFERENCE.search(words_of(outer.name)) for outer in field.lineage):
+        if any(_CONTAINS_A_REFERENCE.search(read_api_name(outer)) for outer in field.lineage):
             return REFERENCE
         if is_namespace_list(field):
             return None  # every cluster has other namespaces
         if _names_an_item(field) or (field.key == "name" and self._is_mentioned(field)):
-            is_reference = _NAMES_AN_OBJECT.search(words_of(field.parent_name)) or str(value) in self._names
+            is_reference = _NAMES_AN_OBJECT.search(read_api_name(field.parent)) or str(value) in self._names
             return REFERENCE if is_reference else IDENTITY
+        if names_an_image(words):
+            return None
         if words.endswith("port") and isinstance(value, str) and not value.isdigit():
             return IDENTITY
-        if words and isinstance(value, str) and value in self._items and words != "image":
+        if words and isinstance(value, str) and value in self._items:
             return IDENTITY
-        if field.key in ("name", "key"):
-            words = words_of(field.parent_name)
+        if words and field.key in ("name", "key"):
+            words = read_api_name(field.parent) or words
         if _holds_strings(field) and _NAMES_AN_OBJECT.search(words):
             return REFERENCE
         return REFERENCE if words and isinstance(value, str) and value in self._names else None
@@ -118,7 +134,7 @@ def _names_an_item(field: Field) -> bool:
 
 
 def _is_in_selector(field: Field) -> bool:
-    return any(_SELECTS.search(words_of(outer.name)) and not is_free_entry(outer) for outer in field.lineage)
+    return any(_SELECTS.search(read_api_name(outer)) for outer in field.lineage)
 
 
 def _holds_strings(field: Field) -> bool:

@@ -17,6 +17,7 @@ from apiserver.explore.properties.changes.meaning import (
     is_free_entry,
     is_namespace_list,
     is_pod_spec,
+    names_an_image,
     takes_any_word,
     words_of,
 )
@@ -115,7 +116,7 @@ def find_well_known(field: Field) -> str | None:
 
 
 def is_image(field: Field) -> bool:
-    return isinstance(field.value, str) and bool(re.search(r"\bimage( name)?$", words_of(field.name)))
+    return isinstance(field.value, str) and names_an_image(field.name)
 
 
 def with_tag(image: str, tag: str) -> str:

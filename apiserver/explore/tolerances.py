@@ -30,6 +30,7 @@ ADDED_RECORD = "added-record"
 MANAGED_OBJECT = "managed-object"
 SHARED_OBJECT = "shared-object"
 SHARED_NAME = "shared-name"
+DESTROYED_OBJECT = "destroyed-object"
 OPAQUE_ANNOTATION = "opaque-annotation"
 FEWER_WRITES = "fewer-writes"
 MISSED_STEP = "missed-step"
@@ -137,7 +138,7 @@ _TABLE = (
         HISTORY_FIELD,
         Effect.WARN,
         "A status field looks like a duration or generation; in a check also like a counter, "
-        "message or past value, or a number in metadata grows.",
+        "message or past value, or is additional, or a number in metadata grows.",
         "It may record history, but that is a guess.",
         covers_difference=predicates.may_record_history,
     ),
@@ -145,7 +146,7 @@ _TABLE = (
     Tolerance(
         ADDED_RECORD,
         Effect.IGNORE,
-        "A check adds an annotation with a time, or a status field that reports no failure and is independent of the change.",
+        "A check adds an annotation with a time, or Kubernetes adds a status field that reports no failure.",
         "A check takes more steps than its references.",
         covers_difference=predicates.is_added_record,
     ),
@@ -159,14 +160,20 @@ _TABLE = (
     Tolerance(
         SHARED_OBJECT,
         Effect.IGNORE,
-        "A second custom resource adds to an object without a controller.",
+        "A second custom resource adds to a dependent without a controller.",
         "The object may serve both.",
     ),
     Tolerance(
         SHARED_NAME,
         Effect.WARN,
-        "Two custom resources want one dependent, whose name contains a value of their spec.",
+        "Two custom resources want one dependent, whose name contains a value of both specs.",
         "A user might choose different values.",
+    ),
+    Tolerance(
+        DESTROYED_OBJECT,
+        Effect.WARN,
+        "After the sample's deletion, an object that existed before the sample is missing.",
+        "The operator may have adopted it.",
     ),
     Tolerance(
         OPAQUE_ANNOTATION,
@@ -212,7 +219,10 @@ _TABLE = (
         ALSO_WITHOUT_FAULT, Effect.WARN, "A run without the fault shows the same.", "The fault is not the cause."
     ),
     Tolerance(
-        EDIT_NOT_REVERTED, Effect.WARN, "An edit of a dependent stays.", "Many operators create objects only once."
+        EDIT_NOT_REVERTED,
+        Effect.WARN,
+        "An edit of a dependent stays, and no object is lost.",
+        "Many operators create objects only once.",
     ),
     Tolerance(
         SIMULATED_POD,

@@ -11,7 +11,7 @@ from apiserver.explore.comparing.assessment import Assessment
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import Difference
 from apiserver.explore.properties.dependents import derive_drifts
-from apiserver.explore.properties.first_reference import FirstReference, find_reported_problem, list_dependents
+from apiserver.explore.properties.first_reference import FirstReference, list_dependents
 from apiserver.explore.properties.goals import SampleStates, Start, Target, compare_with_times
 from apiserver.explore.properties.scripts import Goal, Script, Stage, create_directly, name_convergence, write_scripts
 from apiserver.explore.properties.wording import build_wait, complain, drop_consequences, format_steps
@@ -281,8 +281,6 @@ class CheckCase(Case):
             defect = "a pod does not start"
         elif lacks_objects and list_dependents(references[0]) and not list_dependents(checkpoint):
             defect = "the operator creates nothing for it"
-        elif lacks_objects and find_reported_problem(checkpoint.requests) and not self._checks.first.problem:
-            defect = "the operator reports an error"
         else:
             return ""
         return f"the changed sample does not work when it is created: {defect}"
@@ -353,9 +351,11 @@ class CheckCase(Case):
         unwatched = recording.experiment.profile.watched - checkpoint.watched
         if stage.goal is Goal.UNCHANGED and unwatched and not violations:
             return f"the restarted operator does not watch {', '.join(sorted(unwatched))}"
-        if stage.goal in (Goal.SAMPLE, Goal.CHANGED):
+        # The server or a webhook may default a patched sample differently, and the dependents then rightly differ too.
+        if stage.goal in (Goal.SAMPLE, Goal.CHANGED) and self.planned.kind != "drift":
             for violation in filter(states.is_in_spec, violations):
-                return f"the sample itself ends with other defaults: {violation}"
+                if not self._checks.first.has_written(violation.field):
+                    return f"the sample itself ends with other defaults: {violation}"
         return ""
 
     def _describe_violation(self, run: Run, stages: Sequence[tuple[Stage, Checkpoint]], state: EndState) -> Run:
@@ -368,6 +368,8 @@ class CheckCase(Case):
         else:
             shown = drop_consequences(run.differences, states)
             error = complain(script, stage, shown, states.expected.compare(state).differences)
+            if script.edit is not None and script.edit.stays_in(state):
+                error = f"{script.edit.name}: an edit of {script.edit.field} stays"
 
         wait = None
         if stage.goal is Goal.CHANGED and self._target is not None:
@@ -381,8 +383,12 @@ class CheckCase(Case):
         return run._replace(differences=shown, error=state.redact(error), reproduction=reproduction)
 
     def tolerate(self, failure: Run, recording: Recording) -> Run:
-        if self._script.is_edit and recording.ending is Ending.WRONG_STATE:
-            return tolerate(failure, EDIT_NOT_REVERTED, self._checks.tolerances)
+        edit, last = self._script.edit, recording.last
+        if edit is not None and recording.ending is Ending.WRONG_STATE and edit.stays_in(last.state):
+            # An edit of a template replaces pods, but no edit explains the loss of another object.
+            lost = [one for one in last.assessment.violations if one.kind == "missing" and not one.is_derived]
+            if not lost:
+                return tolerate(failure, EDIT_NOT_REVERTED, self._checks.tolerances)
         return _tolerate_simulated_pod(failure, recording, self._checks.tolerances)
 
 

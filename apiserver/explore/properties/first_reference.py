@@ -12,6 +12,7 @@ from contextlib import suppress
 from apiserver.errors import StatusError
 from apiserver.explore import kopf
 from apiserver.explore.differences import ObjectName
+from apiserver.explore.paths import SPEC, Path, is_within
 from apiserver.explore.properties.accepted_changes import AcceptedChanges
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.scripts import name_convergence
@@ -48,7 +49,8 @@ class FirstReference:
         recording: The run, once `record` has returned.
         obstacle: Why no other run can use the sample; "" if they can.
         can_check_convergence: Whether the run says anything about the operator's convergence.
-        problem: The first problem that the operator has reported in an Event; "" if there is none.
+        problem: The first problem that the operator has reported in an Event; "" if there is none. It only explains
+            a result and never decides one, since kopf can post any log line as an Event.
     """
 
     recording: Recording
@@ -79,7 +81,7 @@ class FirstReference:
         )
         recording = self.recording = await pool.run(experiment)
         requests = [request for checkpoint in recording.checkpoints[create_step:] for request in checkpoint.requests]
-        self.problem = recording.last.state.redact(find_reported_problem(requests))
+        self.problem = recording.last.state.redact(_find_reported_problem(requests))
 
         if recording.ending is Ending.STEP_REJECTED:
             self.obstacle = self._describe_rejection()
@@ -101,6 +103,24 @@ class FirstReference:
             self.obstacle = self._describe_inaction()
             return
         self.can_check_convergence = True
+
+    def has_written(self, path: Path) -> bool:
+        """Returns whether the operator has written into the part of the sample that has a field.
+
+        A part is a direct member of the spec, or another top-level field such as `data`.
+        """
+        part = [segment.label for segment in path[: 2 if is_within(path, SPEC) else 1]]
+        return any(written.split(".")[: len(part)] == part for written in self._list_written_content())
+
+    def _list_written_content(self) -> list[str]:
+        """Returns the paths of the sample's fields that the operator has changed, outside of metadata and status."""
+        sample = self.sample
+        paths = []
+        for observation in self.recording.trace.observations.values():
+            is_sample = (observation.resource.partition("/")[0], observation.name) == (sample.plural, sample.name.name)
+            if is_sample and (observation.namespace or "default") == (sample.name.namespace or "default"):
+                paths += [change.path for change in observation.changes if change.is_content]
+        return paths
 
     def _describe_rejection(self) -> str:
         """Returns why the server rejects the sample. Raises ExplorationError if the server has not been able to decide."""
@@ -128,13 +148,11 @@ class FirstReference:
         if writes and set(stored.get("status") or ()) - {kopf.STATUS_KEY}:
             return True
         # A controller for a built-in kind may only fill in the sample itself, such as the data of a Secret.
-        for write in writes:
-            observation = self.recording.trace.observations.get(write.number)
-            if observation is not None and any(change.is_content for change in observation.changes):
-                return True
+        if self._list_written_content():
+            return True
         # The operator may have no work until the deletion. Its webhook may have added the finalizer.
         finalizers = stored.get("metadata", {}).get("finalizers") or ()
-        return not self.problem and not all(map(kopf.is_own_finalizer, finalizers))
+        return not all(map(kopf.is_own_finalizer, finalizers))
 
 
 def list_dependents(checkpoint: Checkpoint) -> list[ObjectName]:
@@ -153,7 +171,7 @@ def list_dependents(checkpoint: Checkpoint) -> list[ObjectName]:
     return dependents
 
 
-def find_reported_problem(requests: Sequence[LoggedRequest]) -> str:
+def _find_reported_problem(requests: Sequence[LoggedRequest]) -> str:
     """Returns the first line of the operator's first Event that is not of the type Normal; "" if there is none."""
     for request in requests:
         if request.resource == "events" and request.verb == "create":

@@ -15,12 +15,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum, auto
 from typing import Any, NamedTuple
 
 from apiserver.client import Object
 from apiserver.explore.properties.changes import Change
+from apiserver.explore.properties.changes.meaning import names_an_image, words_of
 from apiserver.explore.properties.dependents import Drift
 from apiserver.explore.properties.samples import Sample, build_namespace, identify
 from apiserver.explore.results import Check, Property
@@ -28,6 +30,7 @@ from apiserver.explore.results import Check, Property
 OTHER_NAMESPACE = "other-namespace"
 OTHER_PREFIX = "other-"
 """It begins the name of a second object, so that the names of its dependents do not begin like those of the first."""
+_LABELS = re.compile(r"\blabels$|^((pod|label) )?selector$")
 
 
 class Goal(Enum):
@@ -38,7 +41,7 @@ class Goal(Enum):
     CHANGED = auto()
     """The state is that of the changed sample, created directly."""
     GONE = auto()
-    """No object exists that did not before the sample, and the operator has taken back what it wrote into others."""
+    """The same objects exist as before the sample, and the operator has taken back what it wrote into others."""
     UNCHANGED = auto()
     """The state is what it was in this run before the check, even in its random values."""
     UNDISTURBED = auto()
@@ -70,7 +73,7 @@ class Script(NamedTuple):
         change: For path independence, the change. Runs that create the changed sample define its goal.
         needs_sample: Whether it begins after the sample has been created. Otherwise only the companions exist.
         obstacle: Why it cannot run; "" if it can.
-        is_edit: Whether it edits a dependent.
+        edit: The edit of a dependent, if it makes one.
     """
 
     check: Check
@@ -78,7 +81,7 @@ class Script(NamedTuple):
     change: Change | None = None
     needs_sample: bool = True
     obstacle: str = ""
-    is_edit: bool = False
+    edit: Drift | None = None
 
 
 def write_scripts(
@@ -160,13 +163,17 @@ def _damage(sample: Sample, drift: Drift) -> Script:
     name = drift.name
     place = "/".join(filter(None, (name.kind.lower(), name.namespace.removeprefix("default"), name.name)))
     if drift.field:
-        verb, action, complaint = "edit", f"edit {drift.field} of {name}", f"{name}: an edit of {drift.field} stays"
+        verb, action, complaint = (
+            "edit",
+            f"edit {drift.field} of {name}",
+            f"an edit of {drift.field} of {name} leaves {{}} wrong",
+        )
     else:
         verb, action, complaint = "delete", f"delete {name}", f"{name} is not restored after its deletion"
     check = Check("drift", sample.label, f"{verb}:{place.replace('*', '%')}", action)
     if drift.step is None:
         return Script(check, obstacle="its name is generated, and no labels tell it from other objects")
-    return Script(check, [Stage([drift.step], Goal.SAMPLE, complaint)], is_edit=bool(drift.field))
+    return Script(check, [Stage([drift.step], Goal.SAMPLE, complaint)], edit=drift if drift.field else None)
 
 
 def _delete(sample: Sample) -> Iterator[Script]:
@@ -205,10 +212,19 @@ def _add_second(sample: Sample, main: Change | None) -> Iterator[Script]:
     yield Script(check, stages, needs_sample=False)
 
 
-def _rename(value: Any, name: str) -> Any:
-    """Replaces the sample's name where it repeats it, as in a selector. A user would do so in a copy."""
+def _rename(value: Any, name: str, *, has_labels: bool = False) -> Any:
+    """Replaces the sample's name where it repeats it, as in a selector. A user would do so in a copy.
+
+    An image stays, and so does a field `name`, which may refer to another object. The key of a label means nothing.
+    """
     if isinstance(value, dict):
-        return {key: member if key == "name" else _rename(member, name) for key, member in value.items()}
+        renamed = {}
+        for key, member in value.items():
+            if not has_labels and (key == "name" or names_an_image(key)):
+                renamed[key] = member
+            else:
+                renamed[key] = _rename(member, name, has_labels=bool(_LABELS.search(words_of(key))))
+        return renamed
     if isinstance(value, list):
         return [_rename(item, name) for item in value]
     return OTHER_PREFIX + name if value == name else value

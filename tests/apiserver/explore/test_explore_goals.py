@@ -9,12 +9,17 @@ from datetime import datetime, timedelta
 import pytest
 
 from apiserver.client import Object
+from apiserver.explore.comparing.assessment import Assessment
+from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.kopf import find_failing_handler
+from apiserver.explore.properties.dependents import derive_drifts
 from apiserver.explore.properties.goals import SampleStates, Start
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
 from apiserver.explore.tolerances import Tolerances
-from tests.apiserver.explore.recorded_states import Play, manifest, player, site
+from apiserver.objects.meta import merge_patch
+from tests.apiserver.explore.recorded_states import Play, manifest, player, role, secret, site
+from tests.builders import deployment, service
 
 pytestmark = pytest.mark.integration
 
@@ -45,7 +50,9 @@ def test_a_field_about_the_past_must_follow_the_change_on_which_it_depends(play:
     assert [violation.path for violation in violations] == ["status.lastImage"]
 
 
-def assess_beside(play: Play, spec: Object, name: str, *, is_controller: bool = True) -> tuple[set[str], set[str]]:
+def assess_beside(
+    play: Play, spec: Object, name: str, *, is_controller: bool = True, earlier_spec: Object | None = None
+) -> tuple[set[str], set[str]]:
     """Creates the sample after another object that already has its ConfigMap. Returns warnings and violations."""
 
     def build_config(owner: Object) -> Object:
@@ -53,7 +60,7 @@ def assess_beside(play: Play, spec: Object, name: str, *, is_controller: bool = 
         reference = {"apiVersion": "example.com/v1", "kind": "Site", "controller": is_controller, **names}
         return manifest("v1", "ConfigMap", metadata={"name": name, "ownerReferences": [reference]})
 
-    empty, sample, earlier = play(), site(spec=spec), site({"name": "other-blog"}, spec)
+    empty, sample, earlier = play(), site(spec=spec), site({"name": "other-blog"}, earlier_spec or spec)
     references = [play(sample, build_config) for _ in range(2)]
     schema = {"properties": {"spec": {"properties": {"users": {"additionalProperties": {}}}}}}
     known = SampleStates(SAMPLE._replace(schema=schema), [empty], references, {"sites", "configmaps"}, Tolerances())
@@ -82,6 +89,13 @@ def test_a_shared_dependent_whose_name_may_follow_from_the_spec_is_a_warning(pla
     assert assess_beside(play, spec, name) == ({"shared-name"}, set())
 
 
+def test_a_value_in_which_the_two_objects_differ_does_not_explain_a_shared_name(play: Play):
+    assert assess_beside(play, {"replicas": 1}, "cache-1", earlier_spec={"replicas": 2}) == (
+        set(),
+        {"configmap/cache-1"},
+    )
+
+
 def test_a_new_time_in_a_dependent_is_no_effect_to_recover_from(play: Play):
     def build_config(delay_s: int, image: str = "web:1") -> Callable[[Object], Object]:
         def build(owner: Object) -> Object:
@@ -104,3 +118,37 @@ def test_a_handler_that_kopf_will_retry_is_found_in_both_of_its_storages(play: P
     for obj in (annotated, site(kopf={"progress": {"create": RETRY}})):
         assert find_failing_handler(play(obj)) == "the handler create keeps failing for site/blog: no license"
     assert not find_failing_handler(play(site(kopf={"progress": {"create": RETRY | {"success": True}}})))
+
+
+def test_a_second_object_must_not_add_to_the_sample_itself(play: Play):
+    empty, before = play(), play(site(readyReplicas=2))
+    known = SampleStates(SAMPLE, [empty], [before], {"sites"}, Tolerances())
+    violations = known.assess(Goal.UNDISTURBED, play(site(readyReplicas=5)), Start(empty, before)).violations
+    assert [violation.path for violation in violations] == ["status.readyReplicas"]
+
+
+def test_a_deletion_that_destroys_an_object_of_the_user_is_reported(play: Play):
+    config = manifest("v1", "ConfigMap")
+    empty, before, state = play(config), play(config, site()), play(config, site(), "site/blog", "configmap/blog")
+
+    def assess(*disabled: str) -> Assessment:
+        known = SampleStates(SAMPLE, [empty], [before], {"sites"}, Tolerances(disabled=disabled))
+        return known.assess(Goal.GONE, state, Start(empty, before))
+
+    [(difference, tolerance)] = assess().warnings
+    assert (str(difference), tolerance) == ("configmap/blog is missing", "destroyed-object")
+    assert not assess().violations
+    assert assess("destroyed-object").violations == (difference,)
+
+
+@pytest.mark.parametrize(
+    "obj", [deployment("web", replicas=0), service("web", selector={"app": "web"}), role(pods="get"), secret(pin="739")]
+)
+def test_an_edit_stays_only_while_the_dependent_has_its_value(play: Play, obj: Object):
+    before = play(obj)
+    [name] = [name for name in before.written if name.kind == obj["kind"]]
+    _, edit = derive_drifts([before], [name])
+    edited = merge_patch(before.objects[name], edit.step["with"])
+    assert edit.stays_in(EndState({name: edited}))
+    assert not edit.stays_in(before)
+    assert not edit.stays_in(EndState())

@@ -146,6 +146,21 @@ def test_an_edit_that_stays_is_a_warning(kube: LocalCluster):
     assert [warning.tolerance for warning in result.warnings] == ["edit-not-reverted"]
 
 
+def test_an_edit_after_which_the_dependent_is_lost_is_an_alarm(kube: LocalCluster):
+    source = """
+import controller
+def reconcile(api, site):
+    if "status" not in site:
+        api.ensure("configmaps", {"metadata": {"name": "blog", "labels": {"site": "blog"}}, "data": {"a": "1"}})
+        api.set_phase(site, "Ready")
+    elif (config := api.get("configmaps", "blog")) and config["data"] != {"a": "1"}:
+        api.delete("configmaps", "blog")
+controller.run(reconcile, watch=["configmaps"])
+"""
+    [alarm] = explore_source(kube, source, only="drift:site/blog:edit:configmap/blog").alarms
+    assert alarm.symptoms[1:] == ["configmap/blog is missing"]
+
+
 def test_an_operator_that_crashes_on_a_valid_spec_raises_an_alarm(kube: LocalCluster):
     source = (
         "import controller, crash\n"
@@ -538,3 +553,49 @@ controller.run(reconcile)
         "independence": "wrong state",
     }
     assert result.alarms[0].symptoms[0] == "an earlier Site changes configmap/blog"
+
+
+def test_content_that_the_operator_writes_into_the_sample_must_follow_a_change(kube: LocalCluster):
+    source = """
+import controller
+def reconcile(api, site):
+    if "mirror" not in site["spec"]:
+        api.update("sites", site | {"spec": site["spec"] | {"mirror": site["spec"]["image"]}})
+controller.run(reconcile)
+"""
+    [alarm] = explore_source(kube, source, only=CHANGE).alarms
+    assert [difference.path for difference in alarm.runs[0].differences] == ["spec.mirror"]
+
+
+WARN = """
+import controller
+def warn(api):
+    involved = {"kind": "Site", "namespace": "default", "name": "blog"}
+    api.ensure("events", {"metadata": {"name": "hint"}, "involvedObject": involved, "type": "Warning", "message": "old"})
+"""
+
+
+def test_a_warning_event_does_not_hide_an_object_that_a_change_leaves_behind(kube: LocalCluster):
+    source = f"""{WARN}
+def reconcile(api, site):
+    api.ensure("configmaps", dict(metadata=dict(name="blog")))
+    if site["spec"]["image"] == "nginx:1.28":
+        api.ensure("configmaps", dict(metadata=dict(name="legacy")))
+    else:
+        warn(api)
+controller.run(reconcile)
+"""
+    [alarm] = explore_source(kube, source, only=CHANGE).alarms
+    assert alarm.symptoms[1:] == ["configmap/legacy exists, but should not"]
+
+
+def test_a_warning_event_does_not_hide_a_finalizer_that_stays(kube: LocalCluster):
+    source = f"""{WARN}
+def reconcile(api, site):
+    warn(api)
+    if "finalizers" not in site["metadata"]:
+        api.update("sites", site | dict(metadata=site["metadata"] | dict(finalizers=["example.com/dns"])))
+controller.run(reconcile)
+"""
+    [alarm] = explore_source(kube, source, only="cleanup:site/blog:object").alarms
+    assert alarm.symptoms[0] == "deleting site/blog leaves site/blog"

@@ -32,6 +32,7 @@ from apiserver.explore.running.experiment import Ending, Experiment, Profile, Re
 from apiserver.explore.running.fault_cases import ExpectedScenario, FaultCase, StepMeanings
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.references import (
+    REFERENCES,
     ReferenceFailedError,
     describe_pending_pods,
     merge_profiles,
@@ -98,6 +99,7 @@ class Explorer:
         # A replay needs the first references too, since they show the timers for which all other references wait.
         if inputs.samples:
             await self._record_first_references()
+            say(f"the first reference has finished; {REFERENCES} more run without a fault")
 
         # If the scenario fails without a fault, the checks may still show why.
         references: list[Recording] = []

@@ -214,7 +214,7 @@ _TABLE = (
         "A kubelet restarts it too.",
     ),
     # ---- whole runs ----
-    Tolerance(UNCONFIRMED, Effect.WARN, "A second run does not fail.", "The failure may be chance."),
+    Tolerance(UNCONFIRMED, Effect.WARN, "No second run has failed.", "The failure may be chance."),
     Tolerance(
         ALSO_WITHOUT_FAULT, Effect.WARN, "A run without the fault shows the same.", "The fault is not the cause."
     ),

@@ -10,6 +10,9 @@ from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import VOLUMES, Difference, overlaps
 from apiserver.explore.tolerances import MISSED_STEP, RECREATED_DEPENDENT, Effect, Tolerances
 
+_WITHOUT_OWNER = ("Endpoints", "IPAddress")
+"""These kinds come and go with a Service, but have no owner reference to it. The Service has a difference of its own."""
+
 
 class Tolerated(NamedTuple):
     """A difference that is only a warning, and the id of the tolerance that makes it one."""
@@ -77,7 +80,10 @@ def assess_step(
 
     # A reconcile that is under way when its object is deleted creates the dependents again. No operator can prevent that.
     for difference in comparison.recreated:
-        is_dependent = has_deleted_sample or (has_deleted and difference.name in expected.list_collected(state))
+        is_dependent = has_deleted_sample
+        if has_deleted and not is_dependent:
+            follows_service = difference.name.kind in _WITHOUT_OWNER and difference.is_derived
+            is_dependent = follows_service or difference.name in expected.list_collected(state)
         if is_dependent and tolerances.apply(RECREATED_DEPENDENT):
             warnings.append(Tolerated(difference, RECREATED_DEPENDENT))
         else:

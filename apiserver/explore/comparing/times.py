@@ -55,6 +55,8 @@ def parse_time(text: str, periods: Sequence[Period]) -> float | None:
         for units in UNITS_PER_S:
             if is_near(time_s := float(text) / units, periods, MAX_NUMBER_DISTANCE_S):
                 return time_s
+        if not text.startswith("20"):  # otherwise it may be a date without separators, such as 20260131
+            return None
     with suppress(ValueError, OverflowError):
         if text[0].isalpha():
             moment = parsedate_to_datetime(text)

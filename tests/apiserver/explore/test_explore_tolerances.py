@@ -125,6 +125,23 @@ def test_an_operator_that_has_missed_steps_need_not_create_an_object_but_must_no
     assert assess_step(strict, empty, equivalent=before).violations
 
 
+def test_after_a_deletion_only_the_dependents_of_a_deleted_owner_may_be_created_again(play: Play):
+    def build_service(owner: Object) -> Object:
+        reference = {"apiVersion": "example.com/v1", "kind": "Site", "name": "blog", "uid": owner["metadata"]["uid"]}
+        spec = {"selector": {"app": "blog"}, "ports": [{"port": 80}]}
+        return manifest("v1", "Service", metadata={"name": "web", "ownerReferences": [reference]}, spec=spec)
+
+    life = [site(), build_service, "site/blog"]
+    expected = ExpectedState([play(*ONCE, *life)])
+
+    def build_orphan(service: Object) -> Object:
+        return build_service({"metadata": service["metadata"]["ownerReferences"][0]})
+
+    assessment = assess_step(expected, play(*TWICE, *life, build_orphan), has_deleted=True)
+    assert {str(one.name) for one in assessment.violations} == {"configmap/c"}
+    assert {"Service", "Endpoints"} <= {warning.difference.name.kind for warning in assessment.warnings}
+
+
 def test_a_hash_is_a_violation_in_a_pod_template_or_beside_another_difference(play: Play):
     def web(own: str, of_template: str = "0a1b2c3d") -> Object:
         obj = deployment("web", replicas=1)

@@ -11,7 +11,7 @@ import pytest
 from apiserver.client import Object
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
-from apiserver.explore.comparing.times import Period
+from apiserver.explore.comparing.times import Period, parse_time
 from apiserver.explore.differences import ObjectName
 from apiserver.explore.tolerances import Tolerances
 from tests.apiserver.explore.recorded_states import site
@@ -202,3 +202,8 @@ def test_masks_of_the_user(mask: str, count: int):
 def test_an_invalid_mask_is_rejected(mask: Any):
     with pytest.raises(ValueError, match="expected KIND/NAME, KIND/NAME:FIELD or FIELD"):
         Tolerances([mask])
+
+
+@pytest.mark.parametrize(("digits", "is_time"), [("20260131", True), ("2026013112", True), ("7891011212", False)])
+def test_a_long_number_is_a_date_only_in_this_century(digits: str, is_time: bool):
+    assert (parse_time(digits, [Period(START_S, START_S)]) is not None) == is_time

@@ -6,6 +6,7 @@ the same format as that of `kvcluster up` (kvcluster/cluster/processes/state.py)
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -17,6 +18,11 @@ from kvcluster.support.errors import KvClusterError
 from kvcluster.support.terminal import echo
 
 LOG_NAME = "apiserver.log"
+RUN_DIR_VARIABLE = "KVCLUSTER_RUN_DIR"
+"""`apiserver run` sets it to a temporary directory that has the file `kubeconfig` of its cluster.
+
+Our commands then target that cluster, and not one that the developer runs in the background.
+"""
 STOP_S = 30.0
 """The shutdown timeout. A multi-process cluster needs several seconds.
 
@@ -24,8 +30,17 @@ It is Kubernetes' default grace period, which pods on real nodes may use up.
 """
 
 
+def find_run_dir() -> Path | None:
+    """Returns the directory of the `apiserver run` under which this process runs, if there is one."""
+    path = os.environ.get(RUN_DIR_VARIABLE)
+    return Path(path) if path else None
+
+
 def open_dir(state_dir: Path | None) -> StateDir:
-    return StateDir(state_dir or default_state_dir() / "apiserver", "apiserver up --detach", "apiserver down")
+    """Returns a state directory, by default that of the user's background cluster. `apiserver run` has one of its own."""
+    if state_dir is None:
+        state_dir = (find_run_dir() or default_state_dir()) / "apiserver"
+    return StateDir(state_dir, "apiserver up --detach", "apiserver down")
 
 
 def spawn(directory: StateDir, arguments: Sequence[str]) -> tuple[subprocess.Popen[str], Path]:

@@ -1,7 +1,8 @@
 """Finds the running cluster that a command targets.
 
-Without --kubeconfig, this is the background cluster of `apiserver up --detach`, or else the cluster of `apiserver up`
-in the current directory. The user's own kubeconfig is never read, because it may point to a production cluster.
+Without --kubeconfig, this is the cluster of an enclosing `apiserver run`, or else the background cluster of
+`apiserver up --detach`, or else the cluster of `apiserver up` in the current directory. The user's own kubeconfig is never
+read, because it may point to a production cluster.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 from apiserver.cli.addresses import Addresses, parse_addresses
-from apiserver.cli.background import open_dir
+from apiserver.cli.background import find_run_dir, open_dir
 from apiserver.cli.clients import KNOWN_ERRORS, connect
 from apiserver.cli.paused_server import find_paused_server
 from apiserver.client import Client, load_kubeconfig
@@ -35,6 +36,8 @@ def find_kubeconfig(explicit: Path | None = None) -> Path:
     """Returns `explicit`, or else the kubeconfig of the local running cluster. Raises ClusterError if there is none."""
     if explicit is not None:
         return explicit
+    if run_dir := find_run_dir():
+        return run_dir / "kubeconfig"
     background = open_dir(None).members()
     if any(is_alive(process.pid, process.started) for process in background):
         return Path(find_addresses(None).kubeconfig)

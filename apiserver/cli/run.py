@@ -11,8 +11,10 @@ import os
 import signal
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
+from apiserver.cli.background import RUN_DIR_VARIABLE
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail
@@ -39,18 +41,19 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
     async def use(running: RunningCluster) -> int:
         failure = asyncio.create_task(running.wait_failed())
         try:
-            with PrivateDir() as cache:
-                code = await run_wrapped(command, _build_environment(running, Path(cache)), PROCESSES_STOP_S)
+            with PrivateDir() as run_dir:
+                code = await run_wrapped(command, _prepare_environment(running, Path(run_dir)), PROCESSES_STOP_S)
             if failure.done():  # tests that pass without a scheduler, for example, prove nothing
                 return fail(f"the cluster has failed while the command ran: {failure.result()}", code or 1)
         finally:
             await cancel_tasks([failure])
         outcome = f"{os.path.basename(command[0])} exited with code {code}"
-        if code == 0:
-            if assumptions := await describe_assumptions(running.client):
-                echo(f"apiserver: {outcome}. {assumptions.rstrip()}", file=sys.stderr)
-        elif code != 128 + signal.SIGINT:
-            await _print_diagnosis(running.client, outcome)
+        with suppress(OSError):  # a full disk behind stderr must not replace the command's exit code
+            if code == 0:
+                if assumptions := await describe_assumptions(running.client):
+                    echo(f"apiserver: {outcome}. {assumptions.rstrip()}", file=sys.stderr)
+            elif code != 128 + signal.SIGINT:
+                await _print_diagnosis(running.client, outcome)
         return code
 
     # As with --json, the cluster takes a free port and a temporary kubeconfig, and prints nothing about its start.
@@ -58,9 +61,12 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
     return run_cluster(options, log_level, use, is_version_given=is_version_given, fails_on_signal=True)
 
 
-def _build_environment(running: RunningCluster, kubectl_cache: Path) -> dict[str, str]:
-    variables = {**os.environ, **build_client_variables(running.kubeconfig, kubectl_cache)}
+def _prepare_environment(running: RunningCluster, run_dir: Path) -> dict[str, str]:
+    """Fills the directory of RUN_DIR_VARIABLE, and returns the variables of the command."""
+    (run_dir / "kubeconfig").symlink_to(os.path.abspath(running.kubeconfig))
+    variables = {**os.environ, **build_client_variables(running.kubeconfig, run_dir / "kubectl-cache")}
     environment = {name: value for name, value in variables.items() if value is not None}
+    environment[RUN_DIR_VARIABLE] = str(run_dir)
     if running.test_url:
         environment["KVCLUSTER_TEST_URL"] = running.test_url
     return environment

@@ -15,8 +15,8 @@ from apiserver.nodes.simulated.annotations import ASSUMING
 from kvcluster.support.terminal import sanitize_line
 from kvcluster.support.timing.timeouts import response_timeout
 
-MAX_LOGS = 20
-"""The logs that are read, those of the newest pods first. Each is a request, and the report should stay short."""
+MAX_LINES = 20
+"""The containers that are listed, those of the newest pods first. Further ones are counted, so that the report stays short."""
 TIMEOUT_S = 5.0
 """The time for all requests. The cluster of a failed test may be down, and the report should not wait for it."""
 FIRST_LINES = 2
@@ -26,9 +26,11 @@ FIRST_LINES = 2
 async def describe_assumptions(client: Client) -> str:
     """Returns a heading and a line for each container, or "" if nothing was assumed.
 
-    The replicas of a workload get one line. What cannot be read is left out, so that it cannot change the result of a test.
+    The replicas of a workload get one line. Logs that cannot be read are counted. No error is raised, so that this function
+    cannot change the result of a test.
     """
-    lines = ""
+    lines: list[str] = []
+    unread = 0
     with suppress(StatusError, ServerUnreachableError, TimeoutError):
         async with response_timeout(TIMEOUT_S):
             pods, _ = await client.list_all("pods")
@@ -37,10 +39,20 @@ async def describe_assumptions(client: Client) -> str:
                 owner = (pod["metadata"].get("ownerReferences") or [pod["metadata"]])[0]
                 for name in _find_candidates(pod):
                     containers.setdefault((owner["uid"], name), pod)
-            for (_, name), pod in list(containers.items())[:MAX_LOGS]:
-                if assumptions := await _read_assumptions(client, pod, name):
-                    lines += f"  pod {key_of(pod)}, container {name}: {assumptions}\n"
-    return f"Only assumed, because simulated pods run nothing (see --runtime process):\n{lines}" if lines else ""
+            unread = len(containers)
+            for (_, name), pod in containers.items():
+                with suppress(StatusError):  # for example, the pod has been deleted meanwhile
+                    if assumptions := await _read_assumptions(client, pod, name):
+                        lines.append(f"pod {key_of(pod)}, container {name}: {assumptions}")
+                    unread -= 1
+    if len(lines) > MAX_LINES:
+        lines[MAX_LINES:] = [f"and {len(lines) - MAX_LINES} more"]
+    if unread:
+        lines.append(f"perhaps more: the logs of {unread} of {len(containers)} containers could not be read")
+    if not lines:
+        return ""
+    heading = "Only assumed, because simulated pods run nothing (see --runtime process):"
+    return "\n  ".join([heading, *lines]) + "\n"
 
 
 def _find_candidates(pod: Object) -> Iterator[str]:

@@ -156,3 +156,25 @@ def test_a_command_that_cannot_start_gets_the_exit_code_of_a_shell(tmp_path: Pat
         assert "pytest tests: command not found; for shell syntax" in missing.stderr
         assert CliRunner().invoke(command_line, ["run", "--", str(tmp_path / "text")]).exit_code == 126
         assert CliRunner().invoke(command_line, ["run"]).exit_code == 2
+
+
+@pytest.mark.integration
+def test_our_commands_target_the_cluster_of_the_run_and_not_a_background_cluster(home: Path) -> None:
+    def run_to_end(*arguments: str) -> tuple[int, str]:
+        with wrap(home, *arguments) as process:
+            out, _ = process.communicate(timeout=WAIT_S)
+        return process.returncode, out
+
+    script = """
+        kubectl run web --image=nginx --overrides='{"spec": {"nodeSelector": {"disk": "ssd"}}}'
+        kubectl wait pod/web --for=condition=PodScheduled=false
+        apiserver why
+        apiserver down
+    """
+    try:
+        assert run_to_end("apiserver", "up", "--detach", "--nodes", "1", "--port", "0")[0] == 0
+        _, out = run_to_end(*KUBERNETES, "--", "sh", "-c", script)
+        assert "node affinity/selector" in out
+        assert run_to_end("apiserver", "status")[0] == 0
+    finally:
+        run_to_end("apiserver", "down")

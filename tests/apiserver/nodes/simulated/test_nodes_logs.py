@@ -237,6 +237,16 @@ def test_a_log_has_the_output_so_far_and_what_was_assumed():
         assert report.splitlines()[1:] == ["  pod default/guessed, container c: `./migrate` succeeds"]
 
 
+def test_newer_containers_that_assume_nothing_do_not_hide_an_assumption():
+    with LocalCluster(time="manual") as kube:
+        kube.apply(command_pod("guessed", "./migrate"))
+        kube.advance(5)
+        kube.apply([command_pod(f"known-{number}", "sleep 3600") for number in range(25)])
+        kube.settle()
+        report = thread_of(kube).run(lambda: describe_assumptions(backend_of(kube).client()))
+        assert report.splitlines()[1:] == ["  pod default/guessed, container c: `./migrate` succeeds"]
+
+
 async def test_a_followed_log_gets_the_lines_of_a_loop(client):
     pod = command_pod("p", "i=0; while true; do i=$((i + 1)); echo $i; sleep 0.01; done", namespace="default")
     pod["spec"] |= {"nodeName": "node-0", "tolerations": [{"operator": "Exists"}]}

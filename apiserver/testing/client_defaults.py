@@ -93,9 +93,16 @@ def _redirecting_generated_client(package: str, kubeconfig: Path, call: Call) ->
 def _hiding_kr8s_clients() -> Iterator[None]:
     before = dict(_find_kr8s_clients())
     _find_kr8s_clients().clear()
+    # `kr8s.api()` connects at once. Without its HTTP session, a client needs a new connection, which the guard blocks.
+    clients = [client for cached in before.values() for client in list(cached.values())]
+    sessions = [(client, client._session) for client in clients if hasattr(client, "_session")]
+    for client, _ in sessions:
+        client._session = None
     try:
         yield
     finally:
+        for client, session in sessions:
+            client._session = session
         _find_kr8s_clients().clear()
         _find_kr8s_clients().update(before)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncIterator, Iterator
+from concurrent.futures import Future
 
 
 def is_true(result: object) -> bool:
@@ -19,6 +20,8 @@ def is_true(result: object) -> bool:
         if inspect.iscoroutine(result):
             result.close()  # otherwise Python would also warn that it was never awaited
         remedy = "a predicate must not be asynchronous"
+    elif isinstance(result, Future):
+        remedy = "return its result()"
     elif isinstance(result, Iterator):
         remedy = "pass it to any() or all()"
     elif inspect.isroutine(result):

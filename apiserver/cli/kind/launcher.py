@@ -26,8 +26,9 @@ class Launcher:
         if prepared is not None:
             return prepared
         command = [sys.executable, "-P", "-m", "apiserver.cli.kind.server"]
+        stderr = subprocess.DEVNULL if sys.stderr is None else None  # the server needs one, to replace it with its log
         return subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True, text=True
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr, start_new_session=True, text=True
         )
 
     def close(self) -> None:

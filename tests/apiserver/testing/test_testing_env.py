@@ -120,8 +120,7 @@ def test_other_libraries_reach_only_the_cluster_under_test(kube: LocalCluster, c
     with kube.env():
         inside = connect()
         assert inside() == "test"
-        if connect is not connect_kr8s:  # it has opened its connection already
-            assert_blocked(earlier)
+        assert_blocked(earlier)
     assert (connect()(), earlier(), inside()) == ("developer", "developer", "test")
 
 

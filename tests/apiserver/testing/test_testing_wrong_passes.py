@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from typing import Any
 
 import pytest
@@ -49,6 +50,7 @@ def run_command(name: str, *command: str) -> dict[str, Any]:
         lambda obj: is_never_ready(obj),
         lambda obj: (False for _ in obj),
         lambda obj: filter(None, ()),
+        lambda obj: Future(),
         lambda obj: obj["metadata"]["name"].isdigit,
     ],
 )

@@ -54,16 +54,20 @@ class _OperationError(Exception):
 
 def json_patch(obj: Any, operations: Any) -> Any:
     """Applies the operations in order. Raises BadRequest, RequestEntityTooLarge, or PatchError."""
+    # Go decodes null as the zero value of any type. So null is no error here, and an operation that is null fails below.
+    if operations is None:
+        operations = []
     if not isinstance(operations, list):
-        raise _patch_decode_error(operations, "[]handlers.jsonPatchOp")
+        raise _patch_decode_error(operations, "value of type []handlers.jsonPatchOp")
     if len(operations) > MAX_OPERATIONS:
         raise too_large(f"The allowed maximum operations in a JSON patch is {MAX_OPERATIONS}, got {len(operations)}")
+    operations = [{} if operation is None else operation for operation in operations]
     for operation in operations:
         if not isinstance(operation, dict):
-            raise _patch_decode_error(operation, "handlers.jsonPatchOp")
+            raise _patch_decode_error(operation, "value of type handlers.jsonPatchOp")
         for field in ("op", "path", "from"):
-            if not isinstance(operation.get(field, ""), str):
-                raise _patch_decode_error(operation[field], "string")
+            if not isinstance(operation.get(field), str | None):
+                raise _patch_decode_error(operation[field], f"struct field jsonPatchOp.{field} of type string")
     document = deep_copy(obj)
     budget = [MAX_COPIED_BYTES]
     for operation in operations:
@@ -76,13 +80,15 @@ def json_patch(obj: Any, operations: Any) -> Any:
 
 def _patch_decode_error(value: Any, wanted: str) -> StatusError:
     name = JSON_NAMES[type(value)]
-    return bad_request(f"error decoding patch: json: cannot unmarshal {name} into Go value of type {wanted}")
+    return bad_request(f"error decoding patch: json: cannot unmarshal {name} into Go {wanted}")
 
 
 def _apply(document: Any, operation: dict[str, Any], budget: list[int]) -> Any:
     """Applies one operation and returns the document. `budget` holds the bytes that `copy` may still copy."""
     op, value = operation.get("op"), deep_copy(operation.get("value"))
     path = operation.get("path", "")
+    if path is None:
+        raise _OperationError
     if path == "" and op in ("replace", "test"):
         if op == "replace":
             return value
@@ -90,7 +96,7 @@ def _apply(document: Any, operation: dict[str, Any], budget: list[int]) -> Any:
             raise _OperationError
         return document
     if op in ("move", "copy"):
-        parent, key = _find(document, operation.get("from", ""))
+        parent, key = _find(document, operation.get("from") or "")
         value = _get(parent, key)
         if op == "move":
             _remove(parent, key)

@@ -153,7 +153,7 @@ def test_patches_with_a_failing_operation_change_nothing(operation: dict[str, An
 
 @pytest.mark.parametrize(
     "operations",
-    [{"a": 1}, "x", None, [1], [{"op": "add", "path": 1}], [{"op": "move", "from": {}, "path": "/a"}]],
+    [{"a": 1}, "x", [1], [{"op": "add", "path": 1}], [{"op": "move", "from": {}, "path": "/a"}]],
 )
 def test_malformed_patches_are_bad_requests(operations: Any):
     with pytest.raises(StatusError) as caught:
@@ -176,3 +176,9 @@ def test_copies_of_long_strings_are_limited():
     with pytest.raises(StatusError) as caught:
         json_patch({"a": "x" * 100_000}, operations)
     assert caught.value.code == 413
+
+
+def test_null_is_an_empty_json_patch_and_an_absent_from():
+    """kube-apiserver 1.34.3 accepts both."""
+    assert json_patch({"a": 1}, None) == {"a": 1}
+    assert json_patch({}, [{"op": "add", "path": "/a", "from": None, "value": 1}]) == {"a": 1}

@@ -206,6 +206,10 @@ class FaultCase(Case):
         if recording.ending is Ending.STEP_REJECTED and len(steps) in hurried_steps:
             reason = f"step {len(steps)} cannot start before the operator has finished: {recording.error}"
             return mark_not_checked(run, reason)
+        # An operator that is down still serves its webhooks, but cannot write. A webhook may have to.
+        is_down = self.planned.kind == "down" and len(steps) == self._location.step
+        if recording.ending is Ending.STEP_REJECTED and is_down:
+            return mark_not_checked(run, f"step {len(steps)} needs an operator that is running: {recording.error}")
         # If the run has failed, the operator was killed, though not quite as planned, and must recover from that too.
         if record.miss and not recording.has_failed:
             return mark_not_checked(run, record.miss)

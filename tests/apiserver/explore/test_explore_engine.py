@@ -338,3 +338,15 @@ def test_no_process_is_left_behind(stop: signal.Signals):
         with connection:
             connection.settimeout(WAIT_S)
             assert connection.recv(1) == b""
+
+
+@slow
+def test_a_step_that_is_rejected_while_the_operator_is_down_is_not_checked(kube: LocalCluster):
+    """A webhook that has to write rejects such a step. Here the first step of each run with the fault is invalid."""
+    runs = itertools.count()
+
+    def apply_blog(kube: LocalCluster) -> None:
+        kube.apply(BLOG if next(runs) < REFERENCES else {**BLOG, "data": {"no key": ""}})
+
+    with pytest.raises(ExplorationError, match="step 1 needs an operator that is running"):
+        kube.explore(apply_blog, operator=mirror(), only="down:step:1")

@@ -67,6 +67,9 @@ class Injection:
     async def poll(self) -> None:
         """Handles any activity since the last call."""
 
+    def disarm(self) -> None:
+        """Called when the next fault is armed. If this one has not begun by then, it must not begin unnoticed."""
+
     async def before_step(self, number: int) -> None:
         """Called before each step of the scenario."""
 
@@ -123,6 +126,10 @@ class _WithRule(_AtPoint):
     def _on_point(self, request: FaultMatch) -> None:
         super()._on_point(request)
         self._rule = self._add_rule(request)
+
+    def disarm(self) -> None:
+        if self._rule is not None and not self.has_begun:  # for example, there has been no event to hold back yet
+            self._rule.stop()
 
     def awaits_request(self, checkpoint: int, *, is_last: bool) -> bool:
         if self.has_begun:

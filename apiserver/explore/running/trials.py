@@ -73,6 +73,7 @@ class Trials:
             self.takes_further = False
             return
         self._tracker.forget_point()  # the previous fault may have missed its point
+        previous.disarm()
         self.current = arm(self._unarmed.popleft(), self._faults, self._operator, self._tracker)
         self.armed.append(self.current)
 

@@ -175,6 +175,14 @@ def test_an_exit_in_a_shared_run_does_not_repair_the_damage_of_an_earlier_fault(
     assert "exit-after-fault" in observed.result.tolerances
 
 
+def test_a_fault_that_has_had_no_effect_in_its_step_does_not_disturb_the_next_fault(kube: LocalCluster):
+    """No Site changes between the first create of a ConfigMap and the next step, so no event is held back by then."""
+    only = ["stale-cache:create:configmaps:step-1:1:sites", "lost-response:create:configmaps:step-2:1"]
+    observed = observe(kube, FORGETFUL, scenario=scale_to_three, samples=None, only=only)
+    assert observed.list_begun("run")[0] == only[1:]
+    assert observed.result.runs[1].symptoms == []
+
+
 @pytest.mark.slow
 def test_without_its_tolerance_an_exit_after_a_fault_is_an_alarm(kube: LocalCluster):
     options = {"only": "429:create:configmaps:step-2:1", "disabled_tolerances": ["exit-after-fault"]}

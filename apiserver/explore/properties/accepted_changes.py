@@ -76,6 +76,20 @@ class AcceptedChanges:
             (change for change in values if _MAIN_FIELD.search(change.field)), next(iter(values or present), None)
         )
 
+    def list_checked(self) -> list[Change]:
+        """Returns the changes whose path independence is checked: `changes`, and the toggles that scale down.
+
+        Without those checks, a member that never returns after a scale down and up would be taken for the right state.
+        """
+        patches = [change.patch for change in self.changes]
+        decreases = [
+            toggle._replace(kind="decrease")
+            for toggle in self.toggles
+            if toggle.patch not in patches and not toggle.is_increase
+        ]
+        values = [change for change in self.changes if change.kind == "value"]
+        return [*values, *decreases, *(change for change in self.changes if change.kind != "value")]
+
     async def find(self, client: Client) -> None:
         """Fills the attributes. Raises ExplorationError if the server cannot decide on a change."""
         sample = self._sample

@@ -73,7 +73,7 @@ class SampleChecks:
             if not tolerances.is_excluded(drift.name, drift.path)  # its check could not fail
         ]
         changes = first.changes
-        self.scripts = write_scripts(sample, changes.changes, changes.broken, drifts, changes.main)
+        self.scripts = write_scripts(sample, changes.list_checked(), changes.broken, drifts, changes.main)
 
     def build_experiment(self, checks: Sequence[tuple[Script, Target | None]], *, needs_sample: bool) -> Experiment:
         """Returns an experiment that executes checks one after another, each with the goal of its change."""
@@ -99,7 +99,7 @@ class SampleChecks:
         """Returns the expectation for a goal. `start` is the checkpoint before the check."""
         if goal is Goal.BROKEN:
             return Expectation(Wait.OPERATOR)
-        if goal is Goal.HANDLED:
+        if goal in (Goal.ANY, Goal.HANDLED):
             return Expectation(Wait.SETTLED)
         wait = Wait.SETTLED if goal in WITHIN_RUN else Wait.QUIET
         return Expectation(wait, partial(self._assess, goal, start, target), is_irreversible=goal is Goal.UNCHANGED)
@@ -241,7 +241,9 @@ class CheckCase(Case):
             return recording
         self._target = target
         checks.states.own_resources |= {request.resource for request in recording.last.requests if is_write(request)}
-        checks.has_effect[self.planned] = bool(checks.states.list_effects(target.effects))
+        effects = {(effect.name, effect.path) for effect in checks.states.list_effects(target.effects)}
+        effects.discard((checks.sample.name, self._script.change.field))  # a changed annotation is no effect
+        checks.has_effect[self.planned] = bool(effects)
         return None
 
     async def refine(self, recording: Recording) -> bool:

@@ -275,7 +275,10 @@ def _list_choices(obj: Object, schema: Object) -> set[str]:
 
 
 def _walk_choices(value: Any, schema: Object) -> Iterator[str]:
-    """Yields the strings and numbers in a value, and the keys of its maps. Without a schema, a key may be a field."""
+    """Yields the strings and numbers in a value, and the keys of its maps.
+
+    The value of an enum is no free choice. Without a schema, a key may be a field.
+    """
     if isinstance(value, dict):
         members = schema.get("additionalProperties")
         if isinstance(members, dict):
@@ -286,7 +289,7 @@ def _walk_choices(value: Any, schema: Object) -> Iterator[str]:
     elif isinstance(value, list):
         for item in value:
             yield from _walk_choices(item, schema.get("items", {}))
-    elif value is not None and not isinstance(value, bool):
+    elif value is not None and not isinstance(value, bool) and "enum" not in schema:
         yield str(value)
 
 

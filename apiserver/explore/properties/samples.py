@@ -156,6 +156,9 @@ def _read_source(source: Any, crds: Mapping[tuple[str, str], Object], namespaces
     written = load_manifests(source)
     if not written:
         raise ExplorationError("the sample has no objects")
+    for obj in written:
+        if not isinstance(obj.get("metadata") or {}, dict):
+            raise ExplorationError(f"the metadata of a {obj['kind']} in the sample is not a map")
     _check_kinds(written, crds)
 
     # Separate the samples from the objects that all of them need.

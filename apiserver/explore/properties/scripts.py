@@ -8,6 +8,7 @@
 | drift             | delete or edit a dependent                      | SAMPLE                      |
 | cleanup           | delete the sample                               | GONE                        |
 |                   | create it in a new namespace; delete that       | HANDLED; GONE               |
+|                   | delete the sample; create it again              | ANY; SAMPLE                 |
 | independence      | create a second object; delete it               | UNDISTURBED; INTACT         |
 |                   | create a second object; create the sample       | HANDLED; BESIDE             |
 | recovery          | change to a spec that cannot work; change back  | BROKEN; SAMPLE              |
@@ -50,6 +51,8 @@ class Goal(Enum):
     """The same for the sample and its dependents, without that exception."""
     BESIDE = auto()
     """The objects that the sample has added beside another, or that it controls, are as if it were alone."""
+    ANY = auto()
+    """Any state."""
     HANDLED = auto()
     """Any state. If the operator has written nothing, the check ends without a result."""
     BROKEN = auto()
@@ -179,6 +182,17 @@ def _damage(sample: Sample, drift: Drift) -> Script:
 def _delete(sample: Sample) -> Iterator[Script]:
     stage = Stage([sample.build_step("delete") | {"wait": False}], Goal.GONE, f"deleting {sample.label} leaves {{}}")
     yield Script(Check("cleanup", sample.label, "object", "delete it"), [stage])
+
+    # A deletion can also leave something in the operator's memory. The companions may have been deleted with the sample.
+    second_create = [{"apply": obj} for obj in (*sample.companions, sample.obj)]
+    stages = [
+        Stage([sample.build_step("delete")], Goal.ANY),
+        Stage(
+            second_create, Goal.SAMPLE, f"the first and the second create of {sample.label} end differently for {{}}"
+        ),
+    ]
+    yield Script(Check("cleanup", sample.label, "second-create", "delete it, and create it again"), stages)
+
     if sample.name.namespace:  # its own may be `default`, which cannot be deleted
         deletion = {"delete": f"namespace/{OTHER_NAMESPACE}", "wait": False}
         stages = [
@@ -191,7 +205,7 @@ def _delete(sample: Sample) -> Iterator[Script]:
 def _add_second(sample: Sample, main: Change | None) -> Iterator[Script]:
     obj, name = main.changed if main else sample.obj, sample.name
     is_reference = any(identify(companion).name == name.name for companion in sample.companions)
-    renamed = obj if is_reference else _rename(obj, name.name)
+    renamed = obj if is_reference else _rename(obj, name.name, sample.schema)
     renamed = {**renamed, "metadata": {**renamed["metadata"], "name": OTHER_PREFIX + name.name}}
     variants = [("name", "with another name", [{"apply": renamed}], renamed)]
     if name.namespace:
@@ -212,10 +226,11 @@ def _add_second(sample: Sample, main: Change | None) -> Iterator[Script]:
     yield Script(check, stages, needs_sample=False)
 
 
-def _rename(value: Any, name: str, *, has_labels: bool = False) -> Any:
+def _rename(value: Any, name: str, schema: Object, *, has_labels: bool = False) -> Any:
     """Replaces the sample's name where it repeats it, as in a selector. A user would do so in a copy.
 
-    An image stays, and so does a field `name`, which may refer to another object. The key of a label means nothing.
+    An image and the value of an enum stay, and so does a field `name`, which may refer to another object. The key of a
+    label means nothing.
     """
     if isinstance(value, dict):
         renamed = {}
@@ -223,11 +238,14 @@ def _rename(value: Any, name: str, *, has_labels: bool = False) -> Any:
             if not has_labels and (key == "name" or names_an_image(key)):
                 renamed[key] = member
             else:
-                renamed[key] = _rename(member, name, has_labels=bool(_LABELS.search(words_of(key))))
+                member_schema = schema.get("properties", {}).get(key, {})
+                renamed[key] = _rename(member, name, member_schema, has_labels=bool(_LABELS.search(words_of(key))))
         return renamed
     if isinstance(value, list):
-        return [_rename(item, name) for item in value]
-    return OTHER_PREFIX + name if value == name else value
+        return [_rename(item, name, schema.get("items", {})) for item in value]
+    if value == name and "enum" not in schema:
+        return OTHER_PREFIX + name
+    return value
 
 
 def _move(obj: Object) -> Object:

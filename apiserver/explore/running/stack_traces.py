@@ -30,10 +30,11 @@ ERROR_LINES = 8
 HANDLER_LINES = 24
 """How many lines a Go stack may have above the frame of `panic`. These are the frames of the handler that has recovered."""
 
-_REQUEST_ERROR = re.compile(
-    r"(?i)\b\w*(api|http|client|connect|protocol|retry)\w*(error|exception)\b|disconnected|socket hang up|fetch failed"
-)
-"""The errors that client libraries raise for a request, such as ApiException or ConnectionResetError."""
+_REQUEST_ERROR = re.compile(r"(?i)(api|http|client|connect|protocol|retry)\w*(error|exception)\b|disconnected")
+"""The types of the errors that client libraries raise for a request, such as ApiException or ConnectionResetError."""
+_NODE_MESSAGES = ("socket hang up", "fetch failed")
+"""Node has no such types."""
+_QUOTED = re.compile(r"'[^']*'|\"[^\"]*\"")
 
 
 class StackTrace(NamedTuple):
@@ -52,10 +53,12 @@ class StackTrace(NamedTuple):
 
     def reports_failure_of(self, requests: Iterable[LoggedRequest]) -> bool:
         """Returns whether the error is that of one of these requests, and not a crash of the operator's own code."""
-        if _REQUEST_ERROR.search(self.error):
+        error_type, _, message = self.error.partition(": ")
+        if _REQUEST_ERROR.search(error_type) or message.startswith(_NODE_MESSAGES):
             return True
+        # A status counts only as a word of its own. It does not in quotes, or in a name such as `shop-500`.
         statuses = {str(request.status) for request in requests if request.status >= 400}
-        return not statuses.isdisjoint(re.findall(r"\w+", self.error))
+        return not statuses.isdisjoint(re.findall(r"[\w.-]*\w", _QUOTED.sub("", message)))
 
 
 def find_stack_traces(log: Sequence[str]) -> list[StackTrace]:

@@ -21,7 +21,7 @@ from apiserver.explore.results import FAILURES, Run
 from apiserver.explore.running.cases import Case
 from apiserver.explore.running.experiment import Recording
 from apiserver.explore.running.scheduler import Scheduler
-from apiserver.explore.running.stack_traces import find_stack_traces
+from apiserver.explore.running.stack_traces import StackTrace, find_stack_traces
 from tests.apiserver.explore.site_operators import CRD, build_site, explore_source
 
 pytestmark = pytest.mark.integration
@@ -158,6 +158,24 @@ def test_a_stack_trace_is_found_in_each_language_and_style_of_log(text: str, err
     [trace] = find_stack_traces(["starting", *logs[style].splitlines(), "retrying"])
     assert error in trace.error
     assert frame in trace.frame
+
+
+@pytest.mark.parametrize(
+    ("error", "is_injected"),
+    [
+        ("api.ApiError: 500 Internal error", True),
+        ("OSError: status 500", True),
+        ("http.client.RemoteDisconnected: Remote end closed connection without response", True),
+        ("TypeError: fetch failed", True),
+        ("KeyError: 'shop-500'", False),
+        ("KeyError: '500'", False),
+        ("ValueError: no size for shop-500", False),
+        ("KeyError: 'api_error'", False),
+    ],
+)
+def test_no_name_makes_a_crash_look_like_the_injected_error(recorded: Recorded, error: str, is_injected: bool):
+    requests = [request for _, recording in recorded.runs for request in recording.requests]
+    assert StackTrace(error, "a.py").reports_failure_of(requests) == is_injected
 
 
 def test_the_stack_below_an_ordinary_error_of_a_go_operator_is_no_crash():

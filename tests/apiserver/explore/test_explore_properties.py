@@ -18,7 +18,7 @@ from apiserver.explore.properties import first_reference
 from apiserver.explore.properties.samples import read_samples
 from apiserver.explore.running import runner, scheduler
 from apiserver.explore.steps import read_scenario
-from tests.apiserver.explore.site_operators import EXAMPLES, SAMPLE, explore_source
+from tests.apiserver.explore.site_operators import EXAMPLES, SAMPLE, build_site, explore_source
 from tests.apiserver.testing.installations import MIRROR_OPERATOR
 
 # It sets no owner references, and does not watch what it has created.
@@ -599,3 +599,29 @@ controller.run(reconcile)
 """
     [alarm] = explore_source(kube, source, only="cleanup:site/blog:object").alarms
     assert alarm.symptoms[0] == "deleting site/blog leaves site/blog"
+
+
+def test_bugs_that_need_a_second_create_or_a_scale_down_and_up_are_found_without_a_fault(kube: LocalCluster):
+    source = """
+import controller
+uids, sizes = set(), set()
+def reconcile(api, site):
+    uids.add(site["metadata"]["uid"])
+    sizes.add(site["spec"]["servers"])
+    if len(uids) > 1:
+        return
+    owner = dict(apiVersion="example.com/v1", kind="Site", name="blog", uid=site["metadata"]["uid"])
+    config = api.ensure("configmaps", {"metadata": {"name": "blog", "ownerReferences": [owner]}})
+    data = {"servers": str(min(sizes) if site["spec"]["servers"] == 3 else site["spec"]["servers"])}
+    if config.get("data") != data:
+        api.update("configmaps", config | {"data": data})
+controller.run(reconcile)
+"""
+    result = explore_source(
+        kube, source, samples=build_site(servers=3), only=["*:second-create", "*:spec.servers"], faults=[]
+    )
+    assert {run.check.id: run.verdict for run in result.runs if run.check.place != "remove:spec.servers"} == {
+        "cleanup:site/blog:second-create": "wrong state",
+        "path-independence:site/blog:value:spec.servers": "passed",
+        "path-independence:site/blog:decrease:spec.servers": "wrong state",
+    }

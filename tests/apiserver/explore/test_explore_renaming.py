@@ -34,7 +34,7 @@ NAMES = [
     "last-applied", "containerID", "status", "restartCount",
 ]  # fmt: skip
 """Each placeholder gets each of these names once."""
-GOALS = [goal for goal in Goal if goal not in (Goal.HANDLED, Goal.BROKEN)]  # these two accept any state
+GOALS = [goal for goal in Goal if goal not in (Goal.ANY, Goal.HANDLED, Goal.BROKEN)]  # these accept any state
 
 States = dict[str, EndState]
 
@@ -155,15 +155,19 @@ async def derive_checks(name: str, key: str) -> tuple[list[str], Object]:
     spec = {
         "image": "nginx",
         "title": "nginx",
+        "engine": "nginx",
         "selector": {key: name},
         "parts": {key: {"replicas": 3}},
         "groups": {key: [{"replicas": 3}]},
     }
+    maps["engine"] = {"type": "string", "enum": ["nginx", "caddy"]}
     obj = site({"name": name, "namespace": "default"}, spec)
     sample = Sample("site", obj, "sites", {"properties": {"spec": {"properties": maps}}}, [])
     accepted = AcceptedChanges(sample, {name}, lambda _: True, all_fields=True, deadline_s=inf)
     await accepted.find(None)
-    scripts = {script.check.id: script for script in write_scripts(sample, accepted.changes, accepted.broken, [], None)}
+    scripts = {
+        script.check.id: script for script in write_scripts(sample, accepted.list_checked(), accepted.broken, [], None)
+    }
     [step] = scripts["independence:site:name"].stages[0].steps
     return [*scripts, *(toggle.id for toggle in accepted.toggles)], step["apply"]
 
@@ -175,3 +179,4 @@ async def test_renaming_changes_no_derived_check(key: str, monkeypatch: pytest.M
     renamed, second = await derive_checks("nginx", key)
     assert renamed == rename(original, {"zzkey": key})
     assert (second["spec"]["image"], second["spec"]["selector"]) == ("nginx", {key: "other-nginx"})
+    assert second["spec"]["engine"] == "nginx"

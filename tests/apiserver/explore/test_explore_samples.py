@@ -93,6 +93,21 @@ def test_each_accepted_change_of_a_built_in_sample_can_be_undone(kube: LocalClus
     assert expected in accepted
 
 
+def test_the_labels_and_annotations_of_a_built_in_sample_are_changed(kube: LocalCluster):
+    [sample] = read(CONFIG_MAP.replace("settings", "settings, annotations: {expose: 'true'}, labels: {tier: web}"))
+    kube.apply(sample.obj)
+    accepted = set()
+    for change in derive_changes(sample.obj, sample.schema):
+        if not thread_of(kube).run(find_rejection, backend_of(kube).client(), sample.resource, sample.obj, change):
+            accepted.add(change.id)
+    assert accepted >= {"value:metadata.annotations.expose", "value:metadata.labels.tier"}
+
+
+def test_metadata_that_is_no_map_is_rejected():
+    with pytest.raises(ExplorationError, match="the metadata of a ConfigMap in the sample is not a map"):
+        read("{apiVersion: v1, kind: ConfigMap, metadata: blog}")
+
+
 def test_printed_steps_are_valid_without_the_values_of_a_secret(kube: LocalCluster):
     [sample] = read(SECRET)
     steps = [{"apply": obj} for obj in (*sample.companions, sample.obj)]

@@ -31,6 +31,8 @@ def build_schema(resource: Resource) -> Object:
         schema = _convert(resource.schema, ())
     for name in (*NOT_DESIRED_STATE, *_NEVER_ADDED):
         schema["properties"].pop(name, None)
+    strings = {"type": "object", "additionalProperties": {"type": "string"}}
+    schema["properties"]["metadata"] = {"type": "object", "properties": {"labels": strings, "annotations": strings}}
     return schema
 
 

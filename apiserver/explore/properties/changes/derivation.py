@@ -25,7 +25,7 @@ from apiserver.explore.properties.changes.meaning import (
 from apiserver.explore.properties.changes.validity import list_problems, read_schema
 from apiserver.objects.meta import deep_copy, equal_json
 
-Kind = Literal["value", "add", "remove", "add-item", "remove-item", "break"]
+Kind = Literal["value", "decrease", "add", "remove", "add-item", "remove-item", "break"]
 
 NO_VALUE = "no other valid value is known"
 MISSING_TAG = "does-not-exist"
@@ -162,6 +162,10 @@ class _Derivation:
         self._root = Field(None, "", "", sample, self._schema)
         self._problems = list_problems(sample, self._schema)
         self.fields = list(self._root.walk())
+        # Labels and annotations are the usual input of a controller for a built-in kind. A CRD cannot declare them.
+        for entries in map(self._root.child("metadata").child, ("labels", "annotations")):
+            if entries.is_declared and entries.value:
+                self.fields += entries.walk()
         self.ties = Ties(self.fields, names)
 
     def choose(self, field: Field, kind: Kind, candidates: Iterable[Any]) -> Change | None:

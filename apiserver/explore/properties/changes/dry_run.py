@@ -37,4 +37,6 @@ async def find_rejection(client: Client, resource: str, sample: Object, change: 
             raise
         return error.message
     is_same = all(stored.get(key) == updated.get(key) for key in {*stored, *updated} - {*NOT_DESIRED_STATE})
+    for entries in ("labels", "annotations"):
+        is_same = is_same and stored["metadata"].get(entries) == updated["metadata"].get(entries)
     return NO_EFFECT if is_same else None

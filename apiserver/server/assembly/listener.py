@@ -166,8 +166,9 @@ class Listener:
     def shorten_handshakes(self) -> None:
         """Saves CPU time with clients that connect for each request. The server must have TLS.
 
-        OpenSSL accepts the client's first curve, and P-384 takes several times as long as all the rest of a handshake.
-        Every client supports P-256 (RFC 8446, section 9.1). Kubernetes clients do not resume sessions.
+        OpenSSL accepts the client's first curve. Some hosts configure P-384, which takes several times as long as all the
+        rest of a handshake. Every client supports P-256 (RFC 8446, section 9.1), which costs as much as the usual X25519.
+        Kubernetes clients do not resume sessions.
         """
         assert self._tls is not None, "the server has no certificate"
         self._tls.context.set_ecdh_curve("prime256v1")

@@ -231,8 +231,7 @@ class Runner:
                     await self._raise(ExplorationError, problem)
                 break
         self._watched_at_start = operator.watched
-        self._step_log.pause_s = 0.0  # other runs wait for the watches, and not for the pauses before them
-        self._step_log.began_s = operator.now_s
+        self._step_log.forget_pauses()  # other runs wait for the watches, and not for the pauses before them
 
     async def _check_reference(self) -> None:
         """Fails a reference in which webhooks have never responded, or a fault of the scenario has hit nothing."""
@@ -284,7 +283,7 @@ class Runner:
         self._step_log.update(quiet_s)
         if self._step_log.counts.total() == known:
             return
-        if self._is_tested and quiet_s > TIMER_S:
+        if self._is_tested and self._step_log.last_pause_s > TIMER_S:
             self._real_pause_s = max(self._real_pause_s, monotonic() - self._real_activity_s)
         self._real_activity_s = monotonic()
 
@@ -577,14 +576,14 @@ class Runner:
         request_pauses_s: list[float] = []
         while True:
             changes, requests = operator.changes, self._step_log.counts.total()
-            unchanged_s, quiet_s = operator.unchanged_s, operator.quiet_s
+            unchanged_s = operator.unchanged_s
             await self._sample()
             if operator.changes != changes:
                 if self._waited_s > self._settings.patience_s + hold_s:
                     raise _RunFailedError(Ending.NEVER_IDLE, self._describe_activity())
                 change_pauses_s.append(unchanged_s)
-            elif self._step_log.counts.total() != requests and quiet_s > SETTLED_S:
-                request_pauses_s.append(quiet_s)
+            elif self._step_log.counts.total() != requests and self._step_log.last_pause_s > SETTLED_S:
+                request_pauses_s.append(self._step_log.last_pause_s)
 
             # Requests that come back are a periodic resync, for which no step needs to wait.
             is_periodic = len(request_pauses_s) >= POLLING_ROUNDS or operator.unchanged_s > POLLING_ROUNDS * hold_s

@@ -27,6 +27,7 @@ class StepLog:
         requests: The requests.
         counts: Their numbers by verb and resource, as in `Activity`.
         pause_s: The longest time for which the operator was quiet before one of those.
+        last_pause_s: That time for the latest of those.
         requests_during_fault: How many were sent until the end of a lasting fault, which can cause any number.
     """
 
@@ -35,22 +36,39 @@ class StepLog:
         self.requests: list[LoggedRequest] = []
         self.counts: Counter[tuple[str, str]] = Counter()
         self.pause_s = 0.0
+        self.last_pause_s = 0.0
         self.requests_during_fault = 0
         self._operator = operator
         self._first_request = len(operator.requests)
         self._first_own_request = len(operator.own_requests)
         self._updates_by_path: Counter[str] = Counter()
+        self._longest_quiet_s = 0.0  # since the last of those requests, or the last change
+        self._changes = operator.changes
 
     def update(self, quiet_s: float) -> None:
         """Takes the new requests. `quiet_s` is how long the operator had been quiet at the previous sample."""
+        # The last sample before a request may find the operator awake already, for example in a TLS handshake.
+        self._longest_quiet_s = max(self._longest_quiet_s, quiet_s)
+        known = self.counts.total()
         for request in self._operator.own_requests[self._first_own_request + len(self.requests) :]:
             self.requests.append(request)
             if request.verb == "watch" or request.resource in ("", *ROUTINE_RESOURCES):
                 continue
             self.counts[request.verb, request.resource_path] += 1
-            self.pause_s = max(self.pause_s, quiet_s)
             if _is_update(request):
                 self._updates_by_path[request.path] += 1
+
+        if self.counts.total() != known:
+            self.last_pause_s = self._longest_quiet_s
+            self.pause_s = max(self.pause_s, self.last_pause_s)
+        if self.counts.total() != known or self._operator.changes != self._changes:
+            self._longest_quiet_s = 0.0
+            self._changes = self._operator.changes
+
+    def forget_pauses(self) -> None:
+        """Lets the step begin now, with the requests so far."""
+        self.began_s = self._operator.now_s
+        self.pause_s = self._longest_quiet_s = 0.0
 
     def is_hot(self, experiment: Experiment, usual: Activity | None) -> bool:
         """Returns whether the requests are a hot loop. `usual` is what the references do in this step, if they have it."""

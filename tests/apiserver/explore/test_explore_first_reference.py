@@ -73,6 +73,9 @@ import controller, time
 def reconcile(api, site):
     api.ensure("configmaps", {{"metadata": {{"name": "blog"}}}})
     time.sleep({pause_s})
+    busy_until = time.monotonic() + 0.2  # samples find the operator awake before its request
+    while time.monotonic() < busy_until:
+        pass
     api.ensure("configmaps", {{"metadata": {{"name": "blog"}}}})
 controller.run(reconcile)
 """

@@ -129,9 +129,11 @@ class Scheduler:
         begun = _list_begun(group, recording)
         for case in begun:
             case.has_started = True
+        has_warnings = any(checkpoint.assessment.warnings for checkpoint in recording.checkpoints)
+        was_stopped = recording.has_failed or has_warnings or recording.is_late or bool(recording.exits)
         for position, case in reversed(list(enumerate(group))):
             # A later case has had its chance only if the run has got to it, and has not been stopped by an earlier case.
-            has_missed = position == 0 or (position < len(recording.trials) and not recording.has_failed)
+            has_missed = position == 0 or (position < len(recording.trials) and not was_stopped)
             if case in begun:
                 continue
             if has_missed:

@@ -242,7 +242,7 @@ class CheckCase(Case):
         self._target = target
         checks.states.own_resources |= {request.resource for request in recording.last.requests if is_write(request)}
         effects = {(effect.name, effect.path) for effect in checks.states.list_effects(target.effects)}
-        effects.discard((checks.sample.name, self._script.change.field))  # a changed annotation is no effect
+        effects.discard((checks.sample.name, self.planned.field))  # a changed annotation is no effect
         checks.has_effect[self.planned] = bool(effects)
         return None
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
-from apiserver.explore.differences import VOLUMES, Difference, overlaps
+from apiserver.explore.differences import VOLUMES, Difference, ObjectName, overlaps
 from apiserver.explore.tolerances import MISSED_STEP, RECREATED_DEPENDENT, Effect, Tolerances
 
 _WITHOUT_OWNER = ("Endpoints", "IPAddress")
@@ -66,24 +66,28 @@ def assess_step(
     from_equivalent = None
     if equivalent is not None and comparison.differences:
         from_equivalent = equivalent.compare(state).differences
+    deleted: set[ObjectName] = set()
+    if comparison.differences and (equivalent is not None or may_lack_volumes):
+        deleted = expected.list_deleted(state)
     for difference in comparison.differences:
         is_missing = difference.kind == "missing"
         is_as_earlier = from_equivalent is not None and not overlaps(difference, from_equivalent)
         is_unused_volume = may_lack_volumes and is_missing and difference.name.group_kind in VOLUMES
-        is_explained = is_as_earlier or is_unused_volume
-        if is_explained and is_missing:
-            is_explained = difference.name not in expected.list_deleted(state)
-        if is_explained and tolerances.apply(MISSED_STEP):
+        is_lost = is_missing and difference.name in deleted
+        if (is_as_earlier or is_unused_volume) and not is_lost and tolerances.apply(MISSED_STEP):
             has_missed_steps = True
         else:
             remaining.append(difference)
 
     # A reconcile that is under way when its object is deleted creates the dependents again. No operator can prevent that.
+    collected: set[ObjectName] = set()
+    if comparison.recreated and has_deleted:
+        collected = expected.list_collected(state)
     for difference in comparison.recreated:
         is_dependent = has_deleted_sample
         if has_deleted and not is_dependent:
             follows_service = difference.name.kind in _WITHOUT_OWNER and difference.is_derived
-            is_dependent = follows_service or difference.name in expected.list_collected(state)
+            is_dependent = follows_service or difference.name in collected
         if is_dependent and tolerances.apply(RECREATED_DEPENDENT):
             warnings.append(Tolerated(difference, RECREATED_DEPENDENT))
         else:

@@ -85,7 +85,8 @@ def measure(packages: Path, arguments: Sequence[str]) -> Costs:
         wall_s = time.perf_counter() - started_s
         fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
     # A fault that misses its point is an error, because `--only` names it. The verdicts show how many have.
-    if report["outcome"] == "interrupted" or not report.get("runs"):
+    has_ended_early = any(fault["reason"] == "interrupted" for fault in report.get("left_out", ()))
+    if has_ended_early or not report.get("runs"):
         raise RuntimeError(f"explore has ended without a verdict: {report['error']}")
     user_s, system_s, children_user_s, children_system_s = (int(n) / os.sysconf("SC_CLK_TCK") for n in fields[11:15])
     own_cpu_s = user_s + system_s

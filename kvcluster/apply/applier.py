@@ -21,7 +21,7 @@ from kvcluster.apply import ops
 from kvcluster.apply.alarm import NOSPACE, alarm_error, apply_alarm, needs_space
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.attributes import apply_attributes, apply_downgrade
-from kvcluster.apply.auth import AUTH_TABLE, check_access, split_identity
+from kvcluster.apply.auth import AUTH_TABLE, check_access, has_credentials_for, split_identity
 from kvcluster.apply.checks import check_delete_range, check_put, check_txn
 from kvcluster.apply.kv import apply_compact, apply_delete_range, apply_put
 from kvcluster.apply.lease import apply_lease_grant, apply_lease_revoke
@@ -114,7 +114,24 @@ class Applier:
         outcome = self.begin(op, payload, parsed, True)
         return outcome if isinstance(outcome, Applied) else finish(outcome)
 
-    def find_no_space_error(self, op: int, payload: bytes, parsed: Any, auth_info: AuthInfo | None) -> EtcdError | None:
+    def find_early_error(self, op: int, payload: bytes, parsed: Any, auth_info: AuthInfo | None) -> EtcdError | None:
+        """Returns the error of a valid request that must not enter the log, or None.
+
+        These are requests without valid credentials, and requests that the alarm NOSPACE forbids.
+        """
+        state = self.state
+        if auth_info is not None and state.auth.is_enabled and not has_credentials_for(state.auth, op, auth_info):
+            request = parsed if parsed is not None else _TABLE[op][0](payload)
+            try:
+                state.auth.check_authenticated(auth_info)  # even for a transaction that names no key
+                check_access(state, op, auth_info, request)
+            except EtcdError as error:
+                return error
+        return self._find_no_space_error(op, payload, parsed, auth_info) if state.alarms else None
+
+    def _find_no_space_error(
+        self, op: int, payload: bytes, parsed: Any, auth_info: AuthInfo | None
+    ) -> EtcdError | None:
         """Returns the error that `apply` would return now for a valid request that the alarm NOSPACE forbids, or None."""
         state = self.state
         if not any(kind == NOSPACE for kind, _ in state.alarms):

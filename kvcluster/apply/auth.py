@@ -1,7 +1,8 @@
 """Applies changes to users and roles, and authorizes each log entry for its user.
 
 An entry contains its user (ops.AUTHORIZED): the name, and the auth revision seen by the proposing member. Permissions are
-checked when the entry is applied, not before, so every member decides with the same data.
+checked when the entry is applied, so every member decides with the same data. Only the credentials are also checked before
+the entry is proposed, so that a stranger cannot fill the log.
 
 Upstream: server/etcdserver/apply.
 """
@@ -17,7 +18,7 @@ from kvcluster.apply import ops
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.state import State
 from kvcluster.apply.txn_plan import DELETE_RANGE, PUT, RANGE, TXN, Op, TxnPlan, plan_txn
-from kvcluster.auth import AuthInfo, AuthStore, KeyPermission
+from kvcluster.auth import ROOT, AuthInfo, AuthStore, KeyPermission
 from kvcluster.errors import InvalidAuthManagementError, PermissionDeniedError, PermissionNotGivenError
 
 _IDENTITY_HEADER: Final = struct.Struct(">QH")
@@ -114,14 +115,15 @@ def _check_admin(state: State, auth_info: AuthInfo, request: Any) -> None:
     state.auth.check_admin(auth_info)
 
 
+_ADMIN_OPS: Final = (ops.AUTH_OPS - {ops.AUTHENTICATE}) | {ops.COMPACT}
+
 _CHECKS: Final[dict[int, Callable[[State, AuthInfo, Any], None]]] = {
     ops.PUT: _check_put,
     ops.DELETE_RANGE: _check_delete_range,
     ops.TXN: _check_txn,
-    ops.COMPACT: _check_admin,
     ops.LEASE_GRANT: _check_authenticated,
     ops.LEASE_REVOKE: lambda state, auth_info, request: check_lease_keys(state, auth_info, request.ID),
-    **dict.fromkeys(ops.AUTH_OPS - {ops.AUTHENTICATE}, _check_admin),
+    **dict.fromkeys(_ADMIN_OPS, _check_admin),
 }
 
 
@@ -130,6 +132,16 @@ def check_access(state: State, op: int, auth_info: AuthInfo, request: Any) -> No
     check = _CHECKS.get(op)
     if check is not None:
         check(state, auth_info, request)
+
+
+def has_credentials_for(auth: AuthStore, op: int, auth_info: AuthInfo) -> bool:
+    """Returns whether the user exists, has a current token, and has the role root if the operation needs it.
+
+    It does not look at the request, so it is cheap. `check_access` may still deny the keys of the request.
+    """
+    if auth_info.revision < auth.revision or not auth.has_user(auth_info.user):
+        return False
+    return op not in _ADMIN_OPS or auth.has_role(auth_info.user, ROOT)
 
 
 # ---- changes ----

@@ -289,9 +289,10 @@ class Member:
             rejection = TooManyRequestsError()
         if rejection is not None:
             done(Applied(self.store.revision, b"", rejection))
-        elif self.applier.state.alarms and self.applier.find_no_space_error(op, payload, parsed, auth_info):
-            # The entry would be rejected when it is applied, but would use the space that a full member has left for
-            # deletes. The read barrier, which writes nothing, shows whether the alarm was disarmed a moment ago.
+        elif (auth_info or self.applier.state.alarms) and self.applier.find_early_error(op, payload, parsed, auth_info):
+            # The entry would be rejected when it is applied. But it would let a stranger write to the disks of all members,
+            # or use the space that a full member has left for deletes. The read barrier, which writes nothing, shows
+            # whether authentication was disabled, the user was changed or the alarm was disarmed a moment ago.
             self.read_barrier(partial(self._reject_or_propose, op, payload, done, parsed, auth_info))
         elif self.disk_queue.room_bytes is not None and op in _LARGE_OPS and self.disk_queue.is_full_for(len(payload)):
             retry = partial(self.propose, op, payload, done, parsed, auth_info)
@@ -308,8 +309,8 @@ class Member:
     def _reject_or_propose(
         self, op: int, payload: bytes, done: Done, parsed: Any, auth_info: AuthInfo | None, error: EtcdError | None
     ) -> None:
-        """Decides on a write under the alarm NOSPACE, after a read barrier whose result is `error`."""
-        error = error or self.applier.find_no_space_error(op, payload, parsed, auth_info)
+        """Decides on a write that had an early error, after a read barrier whose result is `error`."""
+        error = error or self.applier.find_early_error(op, payload, parsed, auth_info)
         if error is None:
             self.propose(op, payload, done, parsed, auth_info)
         else:

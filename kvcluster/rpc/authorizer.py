@@ -4,8 +4,9 @@
     no token, but a client certificate                  the user named in it (--client-cert-auth; not through the gateway)
     neither                                             no user
 
-Changes carry the user into the log, and are authorized when applied (kvcluster/apply/auth.py). Reads, and calls that concern only
-this member, are authorized here. A simple token may not have reached this member yet: the call then waits for it.
+Changes carry the user into the log, and are authorized when applied (kvcluster/apply/auth.py); Member.propose keeps those without
+valid credentials out of the log. Reads, and calls that concern only this member, are authorized here. A simple token may not have
+reached this member yet: the call then waits for it.
 
 Upstream: AuthInfoFromCtx in server/etcdserver/v3_server.go.
 """

@@ -8,16 +8,19 @@ FIRST_KEYS keys; later ones grow or shrink towards the largest request size.
 A compaction does not disturb a stream whose client reads. But the stream keeps the compacted records in memory, so from then on
 it waits for its client only for MAX_STALL_S in total. Then it fails with CompactedError, as etcd's stream does at once.
 
-Upstream: rangeStream in server/etcdserver/v3_server.go.
+If any user, role or permission changes while the stream of a user runs, the stream fails with AuthOldRevisionError, as in etcd.
+etcd sends all remaining chunks before that error; this stream sends no further chunk.
+
+Upstream: rangeStream and doSerialize in server/etcdserver/v3_server.go.
 """
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Final
 
 from kvcluster import pb
-from kvcluster.errors import CompactedError, EtcdError, NoLeaderError
+from kvcluster.auth import SYSTEM, AuthInfo
+from kvcluster.errors import AuthOldRevisionError, CompactedError, EtcdError, NoLeaderError
 from kvcluster.member import Member, check_range, has_filters, range_totals
 from kvcluster.mvcc import ReadView, encode_pairs
 from kvcluster.rpc.authorizer import RpcAuthorizer
@@ -71,6 +74,8 @@ class RangeStream:
         self._chunk_keys = FIRST_KEYS
         self._is_stalled = False
         self._stalled_ticks = 0
+        self._auth_revision: int | None = None
+        """The auth revision at which the user was authorized. None without authentication, and for the server itself."""
 
     def on_message(self, payload: bytes) -> None:
         request = decode(pb.RangeRequest, payload, self._call)
@@ -97,8 +102,13 @@ class RangeStream:
         if error is not None:
             self._call.finish(*status_of(error))
             return
-        check = partial(self._member.auth.check_range, key=self._request.key, range_end=self._request.range_end)
-        self._streams.authorizer.check(self._call, check, self._start)
+        self._streams.authorizer.check(self._call, self._check_permission, self._start)
+
+    def _check_permission(self, auth_info: AuthInfo) -> None:
+        auth = self._member.auth
+        auth.check_range(auth_info, self._request.key, self._request.range_end)
+        if auth_info != SYSTEM:
+            self._auth_revision = auth.revision
 
     def _start(self) -> None:
         """Fixes the revision of the stream."""
@@ -148,6 +158,11 @@ class RangeStream:
                 yield cursor.cost + sum(map(len, encoded))
             assert cursor.count == key_count, "the view has changed since it was counted"
             self._unsent_keys -= key_count
+
+        if self._auth_revision not in (None, self._member.auth.revision):
+            self._unpin()
+            self._call.finish(*status_of(AuthOldRevisionError()))
+            return
 
         is_last = not self._unsent_keys
         if is_last:

@@ -15,8 +15,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from kvcluster import pb
-from kvcluster.errors import ConfigError
-from kvcluster.member import Member
+from kvcluster.auth import AuthInfo
+from kvcluster.errors import AuthOldRevisionError, ConfigError, PermissionDeniedError
+from kvcluster.member import Applied, Member, ops
 from kvcluster.rpc import AuthOptions
 from kvcluster.wire import HIGH_WATER_BYTES
 
@@ -451,3 +452,70 @@ def test_watches_of_a_deleted_user_end_if_the_client_does_not_read(
     bench.tick()
     assert stream.call.status == (2, "etcdserver: too many requests")
     assert len(bench.member.hub) == 0
+
+
+EMPTY_NESTED_TXN = pb.TxnRequest(success=[{"request_txn": {}}])
+
+
+@pytest.mark.parametrize("token", [None, "abcdefghijklmnop.1"])
+def test_no_method_adds_to_the_log_without_valid_credentials(bench: Bench, token: str | None) -> None:
+    samples: dict[str, list[Any]] = {"TxnRequest": [EMPTY_NESTED_TXN]}
+    for _, request in ALLOWED_FOR_ALICE + FORBIDDEN_FOR_ALICE:
+        samples.setdefault(type(request).__name__, []).append(request)
+    leader = pb.LeaderKey(name=b"a", key=b"a/1", rev=1, lease=1)
+    samples["LockRequest"] = [pb.LockRequest(name=b"a"), pb.LockRequest(name=b"a", lease=1)]
+    samples["UnlockRequest"] = [pb.UnlockRequest(key=b"a/1")]
+    samples["CampaignRequest"] = [pb.CampaignRequest(name=b"a"), pb.CampaignRequest(name=b"a", lease=1)]
+    samples["ProclaimRequest"] = [pb.ProclaimRequest(leader=leader)]
+    samples["ResignRequest"] = [pb.ResignRequest(leader=leader)]
+    last_index = bench.storage.last_index()
+    for service in (service for file in pb.FILES for service in file.services_by_name.values()):
+        for method in service.methods:
+            served = bench.services.methods.get(f"/{service.full_name}/{method.name}".encode())
+            if served is None or method.server_streaming:
+                continue
+            payloads = [request.SerializeToString() for request in samples.get(method.input_type.name, [])]
+            for payload in (b"", *payloads):
+                unary = FakeCall(None if token is None else {"token": token})
+                served.handler(unary, payload)
+                bench.turn()
+                assert unary.status is not None, method.name
+                assert bench.storage.last_index() == last_index, method.name
+
+
+@pytest.mark.parametrize(
+    ("auth_info", "op", "error"),
+    [
+        (AuthInfo("alice", 5), ops.PUT, AuthOldRevisionError),
+        (AuthInfo("name in a certificate", 1000), ops.PUT, PermissionDeniedError),
+        (AuthInfo("alice", 1000), ops.COMPACT, PermissionDeniedError),
+        (AuthInfo("alice", 1000), ops.ROLE_ADD, PermissionDeniedError),
+    ],
+)
+def test_write_with_insufficient_credentials_stays_out_of_the_log(
+    bench: Bench, auth_info: AuthInfo, op: int, error: type[Exception]
+) -> None:
+    last_index = bench.storage.last_index()
+    results: list[Applied] = []
+    bench.member.propose(op, pb.PutRequest(key=b"a").SerializeToString(), results.append, None, auth_info)
+    bench.turn()
+    assert isinstance(results[0].error, error)
+    assert bench.storage.last_index() == last_index
+
+
+def test_range_stream_fails_if_permissions_change_while_it_runs(bench: Bench) -> None:
+    root, alice = log_in(bench, "root", "r"), log_in(bench, "alice", "a")
+    call(bench, "KV/Put", pb.PutRequest(key=b"a1"), alice)
+    early, late = streams = [
+        bench.stream("/etcdserverpb.KV/RangeStream", pb.RangeStreamResponse, {"token": alice}) for _ in range(2)
+    ]
+    late.call.buffered_bytes = HIGH_WATER_BYTES + 1
+    for stream in streams:
+        stream.send(pb.RangeRequest(key=b"a", range_end=b"b"))
+    call(bench, "UserRevokeRole", pb.AuthUserRevokeRoleRequest(name="alice", role="some"), root)
+    late.call.buffered_bytes = 0
+    late.handler.on_drain()
+    bench.turn()
+    assert early.call.status == (0, "")
+    assert late.call.status == (INVALID, "etcdserver: revision of auth store is old")
+    assert late.responses() == []

@@ -14,6 +14,9 @@ An index is built in steps, by the reads that need it. Changes keep the part tha
 that is cancelled leaves no work behind. All labels share one index, so a client that selects by ever new label keys causes no
 further builds (decision 0051).
 
+An index can be much larger than what it indexes: a label of ten bytes may need a bucket of its own. So the indexes estimate
+their memory, and the cache counts it toward the budget of its recent changes.
+
 Upstream: apiserver/pkg/storage/cacher, which has a few fixed indexes, such as that of spec.nodeName.
 """
 
@@ -44,6 +47,23 @@ STEP_BYTES = 4 * 1024 * 1024
 
 An indexer or a selector may decode them. It bounds how long other requests wait; a smaller value makes a long list wait for
 them more often.
+"""
+BUCKET_BYTES = 480
+"""The memory of a bucket besides the characters of its value, in CPython 3.11.
+
+It covers the bucket, its two lists with their first entries, its entry in a dict, and a pair of strings.
+"""
+KEY_BYTES = 8
+"""The memory of a key in a bucket: one pointer, because the key itself belongs to the cache."""
+CHANGE_BYTES = 16
+"""The memory of a change in a bucket: a pointer from the bucket to the change, and one from `recorded` to the bucket."""
+RECORD_BYTES = 56
+"""The memory of an entry of `recorded` without its pointers."""
+FREE_BYTES_PER_OBJECT = 2048
+"""The memory that the indexes may use for each current object, outside the budget.
+
+The number of objects has no limit either, and a large cluster needs its indexes most. The value is enough for the name of a
+pod and three labels that no other pod has.
 """
 UNKNOWN: Hashable = object()
 """The value of an object that has too many values, or that the indexer cannot read. It satisfies every term."""
@@ -108,14 +128,19 @@ class _Bucket:
         value: The value.
         keys: The sorted keys of the objects that have the value.
         changes: The recent changes in which the object had the value, before or afterwards. The oldest is first.
+        size_bytes: The memory of the bucket without its entries.
     """
 
-    __slots__ = ("value", "keys", "changes")
+    __slots__ = ("value", "keys", "changes", "size_bytes")
 
     def __init__(self, value: Hashable) -> None:
         self.value = value
         self.keys: list[bytes] = []
         self.changes: list[CacheEvent] = []
+        self.size_bytes = BUCKET_BYTES
+        for part in value if isinstance(value, tuple) else (value,):
+            if isinstance(part, (str, bytes)):
+                self.size_bytes += len(part)
 
 
 class _Index:
@@ -124,22 +149,45 @@ class _Index:
     Attributes:
         next_key: The key at which the build continues; None if all objects are covered.
         recorded: For each covered change, the buckets that have it. The entries correspond to the end of the ring.
+        object_bytes: The memory that the objects need: their keys, and the buckets that have keys.
+        change_bytes: The rest of the memory, which is freed when the changes are evicted.
     """
 
-    __slots__ = ("indexer", "buckets", "next_key", "recorded")
+    __slots__ = ("indexer", "buckets", "next_key", "recorded", "object_bytes", "change_bytes")
 
     def __init__(self, indexer: Indexer) -> None:
         self.indexer = indexer
         self.buckets: dict[Hashable, _Bucket] = {}
         self.next_key: bytes | None = b""
         self.recorded: deque[tuple[_Bucket, ...]] = deque()
+        self.object_bytes = 0
+        self.change_bytes = 0
 
     def bucket(self, value: Hashable) -> _Bucket:
         """Returns the bucket of a value, which is created if necessary."""
         bucket = self.buckets.get(value)
         if bucket is None:
             bucket = self.buckets[value] = _Bucket(value)
+            self.change_bytes += bucket.size_bytes
         return bucket
+
+    def add_key(self, bucket: _Bucket, key: bytes) -> None:
+        if not bucket.keys:
+            self.change_bytes -= bucket.size_bytes
+            self.object_bytes += bucket.size_bytes
+        self.object_bytes += KEY_BYTES
+        insort(bucket.keys, key)
+
+    def remove_key(self, bucket: _Bucket, key: bytes) -> None:
+        position = bisect_left(bucket.keys, key)
+        # The key may be elsewhere, if a client in this process has modified an object that it shares with the cache.
+        if position == len(bucket.keys) or bucket.keys[position] != key:
+            return
+        del bucket.keys[position]
+        self.object_bytes -= KEY_BYTES
+        if not bucket.keys:
+            self.object_bytes -= bucket.size_bytes
+            self.change_bytes += bucket.size_bytes
 
     def find_buckets(self, term: Term) -> list[_Bucket]:
         """Returns the buckets that have the candidates of a term."""
@@ -152,32 +200,34 @@ class _Index:
         new = self.indexer.values(change.now)
         buckets = tuple([self.bucket(value) for value in old | new])
         self.recorded.append(buckets)
+        self.change_bytes += RECORD_BYTES + CHANGE_BYTES * len(buckets)
         moves_key = old != new and (self.next_key is None or key < self.next_key)
         for bucket in buckets:
             bucket.changes.append(change)
             if not moves_key:
                 continue
             if bucket.value not in old:
-                insort(bucket.keys, key)
+                self.add_key(bucket, key)
             elif bucket.value not in new:
-                position = bisect_left(bucket.keys, key)
-                # The key may be elsewhere, if a client in this process has modified an object that it shares with the cache.
-                if position < len(bucket.keys) and bucket.keys[position] == key:
-                    del bucket.keys[position]
+                self.remove_key(bucket, key)
 
     def add_older_change(self, change: CacheEvent) -> None:
         """Records the change that precedes the covered ones."""
         values = self.indexer.peek_values(change.before) | self.indexer.peek_values(change.now)
         buckets = tuple([self.bucket(value) for value in values])
         self.recorded.appendleft(buckets)
+        self.change_bytes += RECORD_BYTES + CHANGE_BYTES * len(buckets)
         for bucket in buckets:
             bucket.changes.insert(0, change)
 
     def remove_oldest_change(self) -> None:
-        for bucket in self.recorded.popleft():
+        buckets = self.recorded.popleft()
+        self.change_bytes -= RECORD_BYTES + CHANGE_BYTES * len(buckets)
+        for bucket in buckets:
             del bucket.changes[0]
             if not bucket.changes and not bucket.keys:
                 del self.buckets[bucket.value]
+                self.change_bytes -= bucket.size_bytes
 
 
 class Indexes:
@@ -190,7 +240,7 @@ class Indexes:
         limit: The maximum number of indexes. The terms of further indexers are ignored.
     """
 
-    __slots__ = ("_objects", "_keys", "_ring", "_limit", "_indexes")
+    __slots__ = ("_objects", "_keys", "_ring", "_limit", "_indexes", "_oversized")
 
     def __init__(
         self, objects: Mapping[bytes, Stored], keys: SortedList[bytes], ring: deque[CacheEvent], limit: int
@@ -200,9 +250,33 @@ class Indexes:
         self._ring = ring
         self._limit = limit
         self._indexes: dict[Hashable, _Index] = {}
+        self._oversized: dict[Hashable, int] = {}
+        """For each index that was dropped for its size, the number of objects at that time."""
 
     def __len__(self) -> int:
         return len(self._indexes)
+
+    # ---- memory ----
+
+    def count_bytes(self) -> int:
+        """Returns the memory of the indexes that counts toward the budget of the cache."""
+        object_bytes = -FREE_BYTES_PER_OBJECT * len(self._objects)
+        change_bytes = 0
+        for index in self._indexes.values():
+            object_bytes += index.object_bytes
+            change_bytes += index.change_bytes
+        return change_bytes + object_bytes if object_bytes > 0 else change_bytes
+
+    def drop_oversized(self, max_bytes: int) -> None:
+        """Drops the largest indexes until their entries for the objects count at most `max_bytes`.
+
+        Reads then test all objects. A dropped index is built again only after half of the objects are gone.
+        """
+        max_bytes += FREE_BYTES_PER_OBJECT * len(self._objects)
+        while sum(map(_object_bytes, self._indexes.values())) > max_bytes:
+            name = max(self._indexes.values(), key=_object_bytes).indexer.name
+            del self._indexes[name]
+            self._oversized[name] = len(self._objects)
 
     # ---- changes of the cache ----
 
@@ -219,39 +293,48 @@ class Indexes:
 
     def clear(self) -> None:
         self._indexes.clear()
+        self._oversized.clear()
 
     # ---- building ----
 
     def _find_or_create(self, indexer: Indexer) -> _Index | None:
         index = self._indexes.get(indexer.name)
-        if index is None and len(self._indexes) < self._limit:
-            index = self._indexes[indexer.name] = _Index(indexer)
+        if index is not None or len(self._indexes) >= self._limit:
+            return index
+        if indexer.name in self._oversized and len(self._objects) > self._oversized[indexer.name] // 2:
+            return None
+        index = self._indexes[indexer.name] = _Index(indexer)
         return index
 
-    async def cover_objects(self, terms: Iterable[Term]) -> None:
-        """Extends the indexes of these terms to all objects."""
+    async def cover_objects(self, terms: Iterable[Term], on_growth: Callable[[], object]) -> None:
+        """Extends the indexes of these terms to all objects. `on_growth` is called after each step, and may drop them."""
         for term in terms:
             # The index is looked up in each step, because the cache may have been cleared meanwhile.
             while (index := self._find_or_create(term.indexer)) is not None and index.next_key is not None:
                 self._add_objects(index)
+                on_growth()
                 if index.next_key is not None:
                     await unpatched.sleep(0)
 
     def _add_objects(self, index: _Index) -> None:
-        """Adds the next STEP_BYTES of objects to an index."""
+        """Adds objects to an index, until they have STEP_BYTES or the index has grown by that much."""
         left_bytes = STEP_BYTES
+        max_object_bytes = index.object_bytes + STEP_BYTES
         for key in self._keys.irange(index.next_key):
-            if left_bytes <= 0:
+            if left_bytes <= 0 or index.object_bytes >= max_object_bytes:
                 index.next_key = key
                 return
             stored = self._objects[key]
             for value in index.indexer.peek_values(stored):
-                index.bucket(value).keys.append(key)
+                index.add_key(index.bucket(value), key)
             left_bytes -= stored.size_bytes
         index.next_key = None
 
-    async def cover_changes(self, terms: Iterable[Term], after: int) -> None:
-        """Extends the indexes of these terms back to the first change after a revision."""
+    async def cover_changes(self, terms: Iterable[Term], after: int, on_growth: Callable[[CacheEvent], object]) -> None:
+        """Extends the indexes of these terms back to the first change after a revision.
+
+        `on_growth` is called with each added change, and may evict changes.
+        """
         for term in terms:
             left_bytes = STEP_BYTES
             while (index := self._find_or_create(term.indexer)) is not None:
@@ -259,6 +342,7 @@ class Indexes:
                 if change is None:
                     break
                 index.add_older_change(change)
+                on_growth(change)
                 left_bytes -= change.read_bytes
                 if left_bytes <= 0:
                     left_bytes = STEP_BYTES
@@ -325,3 +409,4 @@ class Indexes:
 
 
 _revision = attrgetter("revision")
+_object_bytes = attrgetter("object_bytes")

@@ -82,6 +82,8 @@ MAX_ENCODED, MAX_ENCODED_BYTES = 5_000, 8 * 1024 * 1024
 """The same limits for objects whose `encoded` bytes are cached. Recomputing them takes a microsecond."""
 LARGE_BYTES = 16 * 1024
 """A smaller object is decoded as a whole even for its metadata, which takes less than 0.1 ms, and serves later readers."""
+LABEL_BYTES = 130
+"""The memory of a decoded label besides its characters: two strings and the entry of a dict, in CPython 3.11."""
 _NO_LABELS: dict[str, str] = {}
 
 
@@ -278,6 +280,14 @@ class Stored:
         if labels is None:
             labels = self._labels = self.content["metadata"].get("labels") or _NO_LABELS
         return labels
+
+    @property
+    def label_bytes(self) -> int:
+        """An estimate of the memory that `labels` keeps. It is 0 until a selector or an index has read them."""
+        labels = self._labels
+        if not labels or type(labels) is not dict:  # another writer may have stored anything
+            return 0
+        return LABEL_BYTES * len(labels) + len(orjson.dumps(labels))
 
     def peek(self, read: Callable[[Stored], dict[Hashable, None]]) -> dict[Hashable, None]:
         """Returns `read(self)`, and drops the decoded object and the views again if only `read` has needed them."""

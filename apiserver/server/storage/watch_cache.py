@@ -291,7 +291,7 @@ class WatchCache:
         if namespace:  # the keys of a namespace are adjacent, so they need no index
             terms = [term for term in terms if term.indexer is not BY_NAMESPACE]
         if terms:
-            await self.indexes.cover_objects(terms)
+            await self.indexes.cover_objects(terms, self._keep_to_budget)
         if await self._wait_until_fresh(revision):
             # The cache has only the newest state, which equals an older one if this resource has not changed since.
             if not is_exact or self.changed_revision <= at:
@@ -303,7 +303,9 @@ class WatchCache:
             if accepts is not None and terms:
                 is_compacted = await self.store.is_compacted(at)
                 if not is_compacted and self.is_listed and at >= self._oldest:
-                    return await self._select(namespace, accepts, terms, at, limit, position)
+                    page = await self._select(namespace, accepts, terms, at, limit, position)
+                    self._count_labels(*self.indexes.find_changes((), at))
+                    return page
         return await self.store.list(
             namespace, revision=at, limit=limit, position=position, accepts=accepts, known=self.known
         )
@@ -485,7 +487,7 @@ class WatchCache:
         """
         self._check_history(after)
         if after < self.changed_revision:
-            await self.indexes.cover_changes(terms, after)
+            await self.indexes.cover_changes(terms, after, self._count_labels)
 
         # Select the changes that the watch has missed. More may arrive while that yields to the event loop, so it is
         # repeated until there are none.
@@ -504,6 +506,8 @@ class WatchCache:
                 if left_bytes <= 0:
                     left_bytes = indexes.STEP_BYTES
                     await unpatched.sleep(0)
+            if accepts is not None:
+                self._count_labels(*changes)
             self._check_history(position)
 
         group = self.watches.join(key, accepts, render, terms)
@@ -586,20 +590,39 @@ class WatchCache:
         self._append_to_ring(change)
 
     def _append_to_ring(self, change: CacheEvent) -> None:
-        ring, limits = self._ring, self.limits
-        ring.append(change)
+        self._ring.append(change)
         if change.before is not None:
+            change.label_bytes = change.before.label_bytes
             change.before.drop_decoded()
             self.store_watch.replaced.add(change.before)
-        self._ring_bytes += change.size_bytes
-        while len(ring) > limits.ring or self._ring_bytes > limits.ring_bytes:
+        self._ring_bytes += change.size_bytes + change.label_bytes
+        self._keep_to_budget()
+
+    def _count_labels(self, *changes: CacheEvent) -> None:
+        """Counts the labels that a read has decoded for earlier changes, except for those that were evicted meanwhile."""
+        for change in changes:
+            if change.before is not None and not change.label_bytes and change.revision > self._oldest:
+                change.label_bytes = change.before.label_bytes
+                self._ring_bytes += change.label_bytes
+        self._keep_to_budget()
+
+    def _keep_to_budget(self) -> None:
+        """Evicts the oldest changes until the ring and the indexes are within their limits."""
+        ring, limits = self._ring, self.limits
+        while len(ring) > limits.ring:
+            self._evict_oldest()
+        if self._ring_bytes + self.indexes.count_bytes() <= limits.ring_bytes:
+            return
+        # Evictions do not free the entries of the current objects. These must leave room for watches to resume.
+        self.indexes.drop_oversized(limits.ring_bytes // 2)
+        while ring and self._ring_bytes + self.indexes.count_bytes() > limits.ring_bytes:
             self._evict_oldest()
 
     def _evict_oldest(self) -> None:
         oldest = self._ring.popleft()
         self.indexes.evict_oldest()
         oldest.drop_decoded()
-        self._ring_bytes -= oldest.size_bytes
+        self._ring_bytes -= oldest.size_bytes + oldest.label_bytes
         self._oldest = oldest.revision
 
     def evict_changes(self, revision: int) -> None:

@@ -100,7 +100,8 @@ class WatchCacheLimits(NamedTuple):
 
     Attributes:
         ring: The number of recent changes in the ring buffer. A watch that starts before them gets 410.
-        ring_bytes: The size of the ring buffer.
+        ring_bytes: The memory budget of the ring buffer and the indexes together. Beyond it, the oldest changes are
+            evicted, and an index whose entries for the current objects take more than half of it is dropped.
         queue: The number of new lines that wait for a client while it reads older ones. Beyond it, the watch is terminated.
         queue_bytes: The size of that queue.
         indexes: The number of indexes, each of which makes every write slightly slower. The default is more than the

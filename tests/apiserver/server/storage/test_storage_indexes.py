@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import random
+import sys
 import weakref
 from collections.abc import Callable
 from typing import Any
@@ -298,4 +300,72 @@ async def test_building_an_index_leaves_no_object_decoded(store, store_watch, mo
     versions = [change.now for change in cache.changes_after(start)]
     assert [stored.obj["spec"]["nodeName"] for stored in versions] == ["n1", "n2"]
     assert decoded == versions
+    await cache.stop()
+
+
+# ---- the memory budget
+
+BUDGET_BYTES = 400_000
+
+
+def unique_labels(number: int, count: int = 20) -> dict[str, str]:
+    return {f"k{key}": f"v{number}" for key in range(count)}
+
+
+def measure_bytes(cache: WatchCache) -> int:
+    """Returns the real memory of the indexes, and of the ring with the replaced objects."""
+    seen = {id(cache._objects), id(cache._keys), *map(id, cache._objects.values())}
+    pending: list[object] = [cache.indexes]
+    size_bytes = 0
+    while pending:
+        each = pending.pop()
+        if id(each) not in seen and not callable(each):
+            seen.add(id(each))
+            size_bytes += sys.getsizeof(each)
+            pending += gc.get_referents(each)
+    return size_bytes
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize(("label_count", "is_read_first"), [(20, True), (20, False), (100, True)])
+async def test_indexes_and_labels_of_recent_changes_stay_within_the_budget(
+    store, store_watch, label_count: int, is_read_first: bool
+):
+    cache = WatchCache(store, store_watch, WatchCacheLimits(ring_bytes=BUDGET_BYTES))
+    await cache.start()
+    start = cache.revision
+    selection = select(labels="k0=v199")
+    if is_read_first:
+        await read(cache, selection)
+    for number in range(200):
+        await store.kv.put(store.key("a", "p"), pod("a", "p", unique_labels(number, label_count)))
+    await store_watch.catch_up()
+    with pytest.raises(StatusError, match="too old resource version"):
+        await watch(cache, selection, start)
+    assert BUDGET_BYTES / 3 < measure_bytes(cache) < BUDGET_BYTES
+    assert len((await watch(cache, selection, cache.revision - 5)).lines) == 1
+    await cache.stop()
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize("is_read_first", [True, False])
+async def test_an_index_that_is_too_large_for_its_objects_is_dropped(store, store_watch, is_read_first: bool):
+    cache = WatchCache(store, store_watch, WatchCacheLimits(ring_bytes=BUDGET_BYTES))
+    await cache.start()
+    start = cache.revision
+    selection = select(labels="k0=v7")
+    if is_read_first:
+        await read(cache, selection)
+    for number in range(100):
+        await store.kv.put(store.key("a", f"p{number}"), pod("a", f"p{number}", unique_labels(number)))
+    await store_watch.catch_up()
+    assert len(await read(cache, selection)) == 1
+    assert len(cache.indexes) == 0
+    assert len((await watch(cache, selection, start)).lines) == 1
+
+    for number in range(10, 100):
+        await store.kv.delete(store.key("a", f"p{number}"))
+    await store_watch.catch_up()
+    assert len(await read(cache, selection)) == 1
+    assert len(cache.indexes) == 1
     await cache.stop()

@@ -16,6 +16,7 @@ import pytest
 import yaml
 
 from apiserver import LocalCluster
+from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.pod import operator_pod
 from apiserver.testing.operator.pod.container import find_arguments
 from tests.apiserver.testing.operator_pods import CERTIFICATE, MANIFESTS, PAIR, create_site, install
@@ -81,6 +82,21 @@ def test_mount_points_exist_only_in_the_pod_and_other_files_are_the_hosts(
         assert (tmp_path / "result").read_text() == "first, read-only\n"
         for path in (own, "/no-such-operator.yaml", "/etc/no-such-operator", "/var/lib/no-such-operator"):
             assert not os.path.lexists(path)
+
+
+def test_a_symlink_at_a_sub_path_does_not_mount_the_hosts_files_after_a_restart(
+    kube: LocalCluster, namespaces: None, manager: list[str], tmp_path: Path
+):
+    install(kube, has_webhook=False)
+    mount = {"name": "node", "mountPath": "/no-such-data", "subPath": "data"}
+    patch = {"spec": {"template": {"spec": {"containers": [{"name": "manager", "volumeMounts": [mount]}]}}}}
+    kube.patch("deployment/operator", patch, namespace="system", patch_type="strategic")
+    script = f"cd /var/lib/no-such-operator; mv data old; ln -s {tmp_path} data; exec {manager[0]}"
+    with (
+        kube.run_operator(["sh", "-c", script]) as operator,
+        pytest.raises(OperatorStartError, match="escapes its volume"),
+    ):
+        operator.restart()
 
 
 def test_an_operator_cannot_delete_the_hosts_temporary_files(

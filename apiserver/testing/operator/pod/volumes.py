@@ -15,6 +15,7 @@ from typing import NamedTuple
 from apiserver.client import Client, Object, TimerClock
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.nodes.pods import (
+    CONFIG_ERROR,
     FILE_KINDS,
     DownwardApiSource,
     Sources,
@@ -24,6 +25,8 @@ from apiserver.nodes.pods import (
     mount_failure,
 )
 from apiserver.nodes.pods.atomic_writer import write_files
+from apiserver.nodes.runtime import RuntimeFailure
+from apiserver.sandbox.safe_open import resolve_beneath
 from apiserver.server.auth import EXTENDED_SECONDS
 from apiserver.testing.operator.pod.token_secrets import TokenSecrets
 from kvcluster.support.process.tasks import cancel_tasks
@@ -83,7 +86,14 @@ class PodVolumes:
         return [self._locate(mount, variables) for mount in self._mounts]
 
     def _locate(self, mount: Object, variables: Mapping[str, str]) -> Mount:
-        source = self._directory / mount["name"] / expand_sub_path(mount, variables)
+        source = self._directory / mount["name"]
+        sub_path = expand_sub_path(mount, variables)
+        try:
+            resolve_beneath(str(source), sub_path)  # an earlier process may have left a symlink to the user's files
+        except OSError as error:
+            message = f'failed to prepare subPath for volumeMount "{mount["name"]}" of container: {error.strerror}'
+            raise RuntimeFailure(CONFIG_ERROR, message) from error
+        source /= sub_path
         if not source.exists():
             source.mkdir(parents=True)
         is_read_only = bool(mount.get("readOnly")) or _has_files(self._volumes[mount["name"]])

@@ -409,3 +409,26 @@ def _split_switches(switches: Switches) -> tuple[str, ...]:
     if isinstance(switches, str):
         return split_list(switches)
     return tuple(f"{name}={str(value).lower()}" for name, value in switches.items())
+
+
+class ExtraMount(NamedTuple):
+    """A file or directory of the host, and its path on real nodes, like an entry of kind's `extraMounts`.
+
+    A hostPath volume is a path of the node, and reaches the host's files only through such a mount.
+
+    Attributes:
+        host_path: An absolute path without symlinks.
+        node_path: A normalized absolute path, as hostPath volumes name it.
+        read_only: Whether pods may only read the files, whatever their volumeMounts say.
+        node: The name of the only node that has the mount; "" stands for all nodes.
+    """
+
+    host_path: str
+    node_path: str
+    read_only: bool = False
+    node: str = ""
+
+    @property
+    def argument(self) -> str:
+        """The value of --extra-mount that gives the nodes of another process this mount."""
+        return f"{self.host_path}:{self.node_path}:{'ro' if self.read_only else 'rw'}"

@@ -714,6 +714,7 @@ def nodes(
             devices,
             control_socket,
             log_level,
+            extra_mounts=runtime.extra_mounts,
             feature_gates=feature_gates,
             delays=delays,
         )

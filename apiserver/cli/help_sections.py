@@ -44,7 +44,7 @@ _API_SERVER = {
 
 UP = {
     "Common options": "nodes apply detach kubernetes-version runtime kubeconfig port log-level help",
-    "Nodes, scheduler and controllers": "devices runtime-socket scheduler-plugin scheduler-config controllers cloud",
+    "Nodes, scheduler and controllers": "devices runtime-socket extra-mount scheduler-plugin scheduler-config controllers cloud",
     "Data and processes": "data-dir from-snapshot members processes state-dir",
     "Tests and scripts": "test-api time delays seed json ready-file exit-with-stdin",
     "Addresses": "host store-port",
@@ -70,7 +70,7 @@ SERVE = {
 NODES = {
     "Common options": "kubeconfig count first runtime log-level help",
     "Simulated nodes": "rules devices delays",
-    "Real nodes": "runtime-socket host",
+    "Real nodes": "runtime-socket extra-mount host",
     "The cluster": "feature-gates control-socket",
 }
 

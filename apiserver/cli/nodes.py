@@ -14,6 +14,7 @@ from apiserver.cli.clients import read_server_features, run_client
 from apiserver.cli.running import fail, lock_names
 from apiserver.client import Client, is_ready, wait_for
 from apiserver.cluster import NodeControl, check_runtime, find_free_nodes, serve_control
+from apiserver.cluster.runtimes import parse_extra_mounts
 from apiserver.errors import ignoring
 from apiserver.features.delays import Delays
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
@@ -38,6 +39,7 @@ def run_nodes(
     kubeconfig: Path, count: int, number: int | None, runtime: str, host: str | None, rules: Path | None,
     devices: Sequence[str], control_socket: Path | None, log_level: str,
     *,
+    extra_mounts: Sequence[str] = (),
     feature_gates: str = "",
     delays: Delays = "fast",
 ) -> int:  # fmt: skip
@@ -47,6 +49,7 @@ def run_nodes(
         number: The number of the first node; None selects the lowest free one.
         host: The kubelets' address (see RealNodes); None means 127.0.0.1.
         control_socket: Where to serve the control API for the nodes; None disables it.
+        extra_mounts: The values of --extra-mount.
     """
     for flag, value in (("--rules", rules), ("--devices", devices)):
         if value and runtime != "simulated":
@@ -58,6 +61,7 @@ def run_nodes(
         try:
             source = DeviceSource(devices)
             is_simulated = check_runtime(runtime) == "simulated"
+            mounts = parse_extra_mounts(extra_mounts, runtime)
         except ValueError as cause:
             raise UsageError(str(cause)) from cause
         features = await read_server_features(client, feature_gates)
@@ -99,6 +103,7 @@ def run_nodes(
                     features=features,
                     first=first,
                     host=LOOPBACK if host is None else host,
+                    extra_mounts=mounts,
                 )
                 control = NodeControl(nodes)
                 running = nodes.run()

@@ -9,7 +9,7 @@ from typing import Annotated, NamedTuple
 import click
 
 from apiserver.cli.serve_flags import CONTROLLERS
-from apiserver.config import ApiServerConfig, Cloud, Runtime
+from apiserver.config import ApiServerConfig, Cloud, ExtraMount, Runtime
 from kvcluster.support.configuration.settings import Flag
 
 RUNTIMES = (
@@ -30,6 +30,15 @@ class RuntimeOptions(NamedTuple):
             name="runtime-socket",
         ),
     ] = None
+    extra_mounts: Annotated[
+        tuple[str, ...],
+        Flag(
+            "File or directory of the host that the hostPath volumes of real nodes can use, at NODE_PATH or at the same "
+            "path; ro: read-only. All other paths of a node start empty. Can be repeated.",
+            name="extra-mount",
+            metavar="HOST_PATH[:NODE_PATH][:ro]",
+        ),
+    ] = ()
 
     @property
     def name(self) -> str:
@@ -148,6 +157,8 @@ class UpOptions(NamedTuple):
     server: ApiServerConfig = ApiServerConfig()
     node_names: tuple[str, ...] = ()
     """The names of the nodes of a single-process cluster, if they are not node-0, node-1, and so on."""
+    node_mounts: tuple[ExtraMount, ...] = ()
+    """The extra mounts of single nodes of a single-process cluster, besides those that all nodes have."""
 
     @property
     def has_processes(self) -> bool:

@@ -45,7 +45,7 @@ from apiserver.nodes.simulated import DeviceSource
 from apiserver.objects.kinds import Catalog, catalog_of
 from apiserver.scheduler import PluginError
 from apiserver.server.registry import find_unreadable
-from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.aio import AsyncLocalCluster, add_extra_mounts
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.cli.running import STOP_S, UsageError
 from kvcluster.client import TlsConfig
@@ -134,10 +134,13 @@ def _build_cluster(
             store_port=options.store_port, socket_dir=directory, scheduler=None if options.is_api_server_only else config,
             access=access, controllers=options.controllers or None, cloud=options.cloud, time=clock or "real",
             seed=options.seed, server=server,
-            snapshot=options.from_snapshot, tune_gc=True,
+            extra_mounts=options.runtime.extra_mounts, snapshot=options.from_snapshot, tune_gc=True,
         )  # fmt: skip
         cluster.name_nodes(options.node_names)
+        add_extra_mounts(cluster, options.node_mounts)
         return cluster
+    if options.runtime.extra_mounts:
+        raise UsageError("--extra-mount needs a single-process cluster; omit --processes and --data-dir")
     return SupervisedCluster(
         nodes=options.node_count,
         devices=options.devices,

@@ -28,6 +28,7 @@ from apiserver.cluster.triggers import (
     SERVICE_ACCOUNTS,
     TRIGGERS,
 )
+from apiserver.config import ExtraMount
 from apiserver.controllers import Controller, ControllerContext, choose_controllers
 from apiserver.controllers.catalog import CLOUD_AGENT, Factory, as_restarted
 from apiserver.controllers.controller import Resumption
@@ -70,6 +71,7 @@ class ComponentSettings(NamedTuple):
     """Whether components may be dormant. This needs the request hook, and a store without objects of unknown origin."""
     node_names: Sequence[str] = ()
     """The names of the nodes, if they are not node-0, node-1, and so on."""
+    extra_mounts: Sequence[ExtraMount] = ()
 
     def build_node_specs(self) -> list[NodeSpec]:
         """Returns the configuration of each simulated node of a new cluster."""
@@ -351,6 +353,7 @@ class BuiltinComponents:
             runtime=self.settings.runtime,
             features=self.server.registry.features,
             names=self.settings.node_names,
+            extra_mounts=self.settings.extra_mounts,
             is_restored=self._is_restored,
         )
         return self.real_nodes

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from apiserver.client import Client, TimerClock
+from apiserver.config import ExtraMount
 from apiserver.features import FeatureSet
 
 
@@ -66,6 +67,7 @@ class CreateRealNodes(Protocol):
         runtime: str,
         features: FeatureSet,
         names: Sequence[str],
+        extra_mounts: Sequence[ExtraMount],
         is_restored: bool,
     ) -> RealNodes:
         """Returns `count` nodes that do not run yet.

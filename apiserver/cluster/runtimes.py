@@ -1,13 +1,14 @@
-"""Validates the pod runtime (simulated, process or cri), and derives the settings that depend on it."""
+"""Validates the pod runtime (simulated, process or cri) and its extra mounts, and derives the settings that depend on it."""
 
+import os
 import sys
 from collections.abc import Iterable
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import TypeVar, get_args
 
 from apiserver.applications import load_hook
 from apiserver.cluster.hooks import CheckHost
-from apiserver.config import AccessConfig, Cloud, Runtime
+from apiserver.config import AccessConfig, Cloud, ExtraMount, Runtime
 
 T = TypeVar("T")
 
@@ -73,3 +74,47 @@ def access_control_for(access: AccessConfig, runtime: str) -> AccessConfig:
     if runtime == "simulated" or access.is_exposed or not access.is_open:
         return access
     return access._replace(tls=True, authorization_modes=("RBAC",))
+
+
+def build_extra_mount(host_path: str, node_path: str, *, read_only: bool = False, node: str = "") -> ExtraMount:
+    """Returns a mount whose host path is resolved now, before a pod can replace a part of it with a symlink.
+
+    Raises:
+        ValueError: The host path does not exist, or the node path is not an absolute path below the root directory.
+    """
+    if not os.path.exists(host_path):
+        raise ValueError(f'the host has no file or directory "{host_path}"')
+    names = PurePosixPath(node_path).parts[1:]
+    if not node_path.startswith("/") or not names or ".." in names:
+        raise ValueError(f'the path on the node must be absolute, below "/" and without "..", but is "{node_path}"')
+    return ExtraMount(os.path.realpath(host_path), "/" + "/".join(names), read_only, node)
+
+
+def parse_extra_mounts(arguments: Iterable[str], runtime: str) -> tuple[ExtraMount, ...]:
+    """Parses the values of --extra-mount, such as "./src:/src:ro". Without a node path, the node has the host's path.
+
+    Raises:
+        ValueError: A value is invalid, two have the same node path, or `runtime` is "simulated".
+    """
+    mounts: dict[str, ExtraMount] = {}
+    for argument in arguments:
+        try:
+            if runtime == "simulated":
+                raise ValueError("simulated nodes have no files; use the runtime process or cri")
+            mount = _parse_extra_mount(argument)
+            if mount.node_path in mounts:
+                raise ValueError(f"{mount.node_path} has another mount")
+        except ValueError as error:
+            raise ValueError(f'extra mount "{argument}": {error}') from None
+        mounts[mount.node_path] = mount
+    return tuple(mounts.values())
+
+
+def _parse_extra_mount(argument: str) -> ExtraMount:
+    paths, _, mode = argument.rpartition(":")
+    if mode not in ("ro", "rw") or not paths:
+        paths, mode = argument, "rw"
+    host_path, separator, node_path = paths.rpartition(":")
+    if not separator:
+        host_path, node_path = paths, os.path.abspath(paths)
+    return build_extra_mount(host_path, node_path, read_only=mode == "ro")

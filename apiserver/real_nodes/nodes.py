@@ -18,12 +18,14 @@ from functools import partial
 from pathlib import Path
 
 from apiserver.client import Client, LoopClock, TimerClock
+from apiserver.config import ExtraMount
 from apiserver.controllers import ControllerManager, LocalVolumeController
 from apiserver.controllers.catalog import as_restarted
 from apiserver.controllers.clouds import UNINITIALIZED, LocalCloud, LocalInstanceController, cloud_controllers
 from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.pods.hosts import ClusterDns
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
+from apiserver.real_nodes.node_files import PROVISIONED_VOLUMES
 from apiserver.real_nodes.node_host import NodeHost, open_node_host
 from apiserver.real_nodes.proxy import ServiceNetwork, ServiceProxy
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace
@@ -50,6 +52,7 @@ class RealNodes:
         first: The number of the first node.
         names: The names of the nodes, instead of numbered ones.
         host: The address at which the kubelets listen for API servers that cannot use Unix sockets; "" disables it.
+        extra_mounts: The paths of the host that hostPath volumes can reach.
         is_restored: Whether the cluster has had nodes before. Its default StorageClass is then not created again.
         open_node_host: Opens the nodes' network and runtimes. Tests can inject fakes.
     """
@@ -65,6 +68,7 @@ class RealNodes:
         first: int = 0,
         names: Sequence[str] = (),
         host: str = "",
+        extra_mounts: Sequence[ExtraMount] = (),
         is_restored: bool = False,
         open_node_host: Callable[[str, TimerClock], AbstractAsyncContextManager[NodeHost]] = open_node_host,
     ) -> None:
@@ -73,6 +77,7 @@ class RealNodes:
         self._features = features
         self._client = client
         self._host = host
+        self._extra_mounts = extra_mounts
         self._names = names or [f"node-{index}" for index in range(first, first + count)]
         self._is_restored = is_restored
         self._clock: TimerClock = clock or LoopClock()
@@ -105,16 +110,23 @@ class RealNodes:
             running = self._run_node(name, node_host, directory / name)
             self._tasks[name] = group.create_task(running, context=context.copy())
 
+        async def remove(name: str) -> None:
+            """Stops a node whose Node object was deleted. A later node may reuse the name, and starts without files."""
+            if name in self._tasks:
+                await self._stop(name)
+            self._lost.discard(name)
+            await network.remove_dir(str(directory / name))
+
         self._start = start
         datagrams = network.connect_datagrams if isinstance(network, NodeNamespace) else None
         cloud = LocalCloud(self._lost, network.connect, datagrams)
         others = cloud_controllers(cloud)
         others |= {
             "local-volume-controller": partial(
-                LocalVolumeController, directory=directory / "volumes", remove_dir=network.remove_dir
+                LocalVolumeController, directory=directory / PROVISIONED_VOLUMES, remove_dir=network.remove_dir
             ),
             "local-instance-controller": partial(
-                LocalInstanceController, instances=self._tasks, start=start, stop=self._remove
+                LocalInstanceController, instances=self._tasks, start=start, stop=remove
             ),
         }
         if self._is_restored:
@@ -153,7 +165,7 @@ class RealNodes:
             identity = NodeIdentity(name, address, self._host, taints=(taint,))
             while True:
                 self.kubelets[name] = kubelet = Kubelet(
-                    self._client, runtime, identity, directory, self._clock, dns=dns
+                    self._client, runtime, identity, directory, self._clock, dns=dns, extra_mounts=self._extra_mounts
                 )
                 self._kubelet_tasks[name] = running = asyncio.create_task(kubelet.run())
                 try:
@@ -200,12 +212,6 @@ class RealNodes:
         self._lost.discard(name)
         assert self._start is not None
         self._start(name)
-
-    async def _remove(self, name: str) -> None:
-        """Stops a node whose Node object was deleted. A later node may reuse the name."""
-        if name in self._tasks:
-            await self._stop(name)
-        self._lost.discard(name)
 
     async def _stop(self, name: str) -> None:
         task = self._tasks.pop(name)

@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Literal
 
-_ESCAPES_VOLUME = "escapes its volume"
-_MAX_LINKS = 40
+ESCAPES_VOLUME = "escapes its volume"
+MAX_LINKS = 40
 """The maximum number of symlinks to follow, as in the kernel."""
 
 
@@ -34,7 +34,7 @@ def resolve_beneath(directory: str, path: str) -> str:
     while names:
         name = names.pop()
         if name == ".." and not resolved:
-            raise PermissionError(errno.EPERM, _ESCAPES_VOLUME, path)
+            raise PermissionError(errno.EPERM, ESCAPES_VOLUME, path)
         if name == "..":
             resolved.pop()
         elif name not in ("", "."):
@@ -44,7 +44,7 @@ def resolve_beneath(directory: str, path: str) -> str:
             except OSError:  # It is not a symlink, or is missing.
                 continue
             links += 1
-            if links > _MAX_LINKS:
+            if links > MAX_LINKS:
                 raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
             resolved.pop()
             if os.path.isabs(target):
@@ -64,7 +64,7 @@ def open_beneath(
     """
     names = [name for name in path.split("/") if name not in ("", ".")]
     if ".." in names:
-        raise PermissionError(errno.EPERM, _ESCAPES_VOLUME, path)
+        raise PermissionError(errno.EPERM, ESCAPES_VOLUME, path)
     opened = os.open(directory, os.O_PATH)
     try:
         for position, name in enumerate(names):

@@ -36,6 +36,7 @@ from apiserver.cluster.runtimes import (
     add_implied_controllers,
     check_cloud,
     check_runtime,
+    parse_extra_mounts,
     runtime_name,
 )
 from apiserver.cluster.snapshots import ClusterSnapshot
@@ -45,6 +46,7 @@ from apiserver.config import (
     ApiServerConfig,
     AuthorizationMode,
     Cloud,
+    ExtraMount,
     Runtime,
     Switches,
     add_features,
@@ -153,6 +155,7 @@ class AsyncLocalCluster:
         devices: Devices = (),
         runtime: Runtime = "simulated",
         runtime_socket: str | Path | None = None,
+        extra_mounts: Sequence[str] = (),
         members: int = 1,
         host: str = "127.0.0.1",
         port: int = 0,
@@ -193,6 +196,8 @@ class AsyncLocalCluster:
                 runs containers (docs/nodes.md).
             runtime_socket: The Unix socket of a running container runtime, for "cri". With None, the cluster starts
                 containerd.
+            extra_mounts: The files and directories of the host that real nodes have, each as "HOST_PATH[:NODE_PATH][:ro]",
+                such as `["./src:/src:ro"]`. All other paths of hostPath volumes belong to the node, and start empty.
             members: The number of store members, 1 or 3.
             host: The address that the API server listens on.
             port: The port of the API server; 0 picks a free port.
@@ -254,6 +259,7 @@ class AsyncLocalCluster:
             nodes=nodes,
             devices=DeviceSource(devices),
             runtime=check_runtime(runtime_name(runtime, runtime_socket)),
+            extra_mounts=parse_extra_mounts(extra_mounts, runtime),
             seed=seed,
             has_cloud=check_cloud(cloud, nodes, runtime),
             signs_certificates=not access.tls_cert_file,
@@ -941,3 +947,8 @@ class AsyncLocalCluster:
                 "the cluster has no baseline to restore: it uses an external store, or `set_baseline` was not called"
             )
         await self.restore(self.baseline)
+
+
+def add_extra_mounts(cluster: AsyncLocalCluster, mounts: Sequence[ExtraMount]) -> None:
+    """Adds mounts to a cluster that has not started. Unlike those of `extra_mounts`, they can be for a single node."""
+    cluster._settings = cluster._settings._replace(extra_mounts=(*cluster._settings.extra_mounts, *mounts))

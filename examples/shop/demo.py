@@ -13,7 +13,7 @@ import asyncio
 import re
 import sys
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
@@ -44,15 +44,15 @@ def make_image() -> bool:
     return False
 
 
-def load_shop(directories: Mapping[str, Path]) -> list[dict]:
-    """Returns the objects of shop.yaml. `directories` maps mount paths to host directories, for all containers."""
+def load_shop(directories: Collection[str]) -> list[dict]:
+    """Returns the objects of shop.yaml. All containers get these `directories` of their node."""
     objects = load_manifests(HERE / "shop.yaml")
     for obj in objects:
         if obj["kind"] in ("Deployment", "StatefulSet"):
             pod = obj["spec"]["template"]["spec"]
-            for path, directory in directories.items():
+            for path in directories:
                 name = path.strip("/")
-                pod.setdefault("volumes", []).append({"name": name, "hostPath": {"path": str(directory)}})
+                pod.setdefault("volumes", []).append({"name": name, "hostPath": {"path": path}})
                 for container in pod["containers"]:
                     mount = {"name": name, "mountPath": path, "readOnly": True}
                     container.setdefault("volumeMounts", []).append(mount)
@@ -107,7 +107,7 @@ async def visitors(session: aiohttp.ClientSession, url: str):
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def run_demo(cluster: AsyncLocalCluster, directories: Mapping[str, Path]) -> None:
+async def run_demo(cluster: AsyncLocalCluster, directories: Collection[str]) -> None:
     async with cluster, aiohttp.ClientSession(connector=aiohttp.TCPConnector(force_close=True)) as session:
         await cluster.wait_ready()
         if cluster.limitations:
@@ -164,13 +164,15 @@ async def find_url(service: dict) -> str:
 
 
 def main(runtime: str = "process") -> None:
+    directories = ["/shop"]
+    # A hostPath volume reaches the host only where the node has an extra mount, as with `apiserver up --extra-mount`.
+    extra_mounts = [f"{HERE / 'services'}:/shop:ro", "/usr:/usr:ro"]
     try:
-        cluster = AsyncLocalCluster(nodes=3, runtime=runtime)
+        cluster = AsyncLocalCluster(nodes=3, runtime=runtime, extra_mounts=extra_mounts)
     except ValueError as error:  # such as missing packages
         raise SystemExit(f"The demo cannot run here: {error}") from None
-    directories = {"/shop": HERE / "services"}
     if runtime == "cri":
-        directories = {} if make_image() else {**directories, "/usr": Path("/usr")}
+        directories = [] if make_image() else [*directories, "/usr"]
     asyncio.run(run_demo(cluster, directories))
 
 

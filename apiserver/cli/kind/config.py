@@ -8,9 +8,10 @@ Upstream: pkg/apis/config/v1alpha4 and pkg/internal/apis/config in kind.
 
 from __future__ import annotations
 
+import os
 import re
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import yaml
@@ -34,6 +35,7 @@ FIELDS: Mapping[str, Mapping[str, type]] = {
         "role": str, "image": str, "labels": dict, "extraMounts": list, "extraPortMappings": list,
         "kubeadmConfigPatches": list, "kubeadmConfigPatchesJSON6902": list,
     },
+    "Mount": {"hostPath": str, "containerPath": str, "readOnly": str, "selinuxRelabel": str, "propagation": str},
     "Networking": {
         "ipFamily": str, "apiServerPort": str, "apiServerAddress": str, "podSubnet": str, "serviceSubnet": str,
         "disableDefaultCNI": str, "kubeProxyMode": str, "dnsSearch": list,
@@ -41,6 +43,8 @@ FIELDS: Mapping[str, Mapping[str, type]] = {
 }  # fmt: skip
 """The fields of each type of the config file. All scalars are read as strings, so that a label keeps the value 1.10."""
 YAML_TYPES: Mapping[type, str] = {str: "a single value", list: "a list", dict: "a mapping"}
+_BOOLEANS = dict.fromkeys(("true", "yes", "y", "on"), True) | dict.fromkeys(("false", "no", "n", "off"), False)
+"""The words that Go's YAML decoder accepts for a boolean field."""
 
 
 class Unsupported(NamedTuple):
@@ -57,7 +61,8 @@ UNSUPPORTED = {
     "kubeadmConfigPatchesJSON6902": _NO_KUBEADM,
     "containerdConfigPatches": _NO_CONTAINERD,
     "containerdConfigPatchesJSON6902": _NO_CONTAINERD,
-    "extraMounts": Unsupported("the nodes are no containers"),
+    "extraMounts": Unsupported("simulated nodes have no files, unlike those of --runtime process or cri"),
+    "propagation": Unsupported("what pods mount never reaches the host", ("None", "HostToContainer")),
     "extraPortMappings": Unsupported("the nodes are no containers"),
     "ipFamily": Unsupported("nodes and pods have only IPv4 addresses", ("ipv4",)),
     "podSubnet": Unsupported("the nodes choose the addresses of pods", ("10.244.0.0/16",)),
@@ -71,6 +76,14 @@ class KindError(KvClusterError):
     """A command of the stand-in has failed. It prints the message after "ERROR: ", and exits with 1."""
 
 
+class Mount(NamedTuple):
+    """An entry of a node's `extraMounts`. `host_path` is absolute."""
+
+    host_path: str
+    container_path: str
+    read_only: bool
+
+
 class Node(NamedTuple):
     """A node of the config file, with the name that kind gives its container."""
 
@@ -78,6 +91,7 @@ class Node(NamedTuple):
     role: str
     image: str
     labels: Mapping[str, str]
+    mounts: Sequence[Mount]
 
 
 class ClusterConfig(NamedTuple):
@@ -85,7 +99,7 @@ class ClusterConfig(NamedTuple):
 
     Attributes:
         flags: The flags of `apiserver up` that its fields stand for.
-        unsupported: The names of its fields that the stand-in cannot honour.
+        unsupported: The names of its fields that the stand-in cannot honour, at least with simulated nodes.
     """
 
     name: str
@@ -107,6 +121,7 @@ def read_config(content: bytes | None, name: str, image: str) -> ClusterConfig:
     check_name(name)
 
     nodes = []
+    all_mounts = []
     counts: Counter[str] = Counter()
     for index, entry in enumerate(entries):
         role = entry.get("role", CONTROL_PLANE)
@@ -115,12 +130,15 @@ def read_config(content: bytes | None, name: str, image: str) -> ClusterConfig:
         counts[role] += 1
         number = str(counts[role]) if counts[role] > 1 else ""
         labels = _check_strings(entry, "labels")
-        nodes.append(Node(f"{name}-{role}{number}", role, image or entry.get("image", ""), labels))
+        mount_entries = [_check_fields(mount, "Mount") for mount in entry.get("extraMounts", ())]
+        all_mounts += mount_entries
+        mounts = [_read_mount(mount) for mount in mount_entries]
+        nodes.append(Node(f"{name}-{role}{number}", role, image or entry.get("image", ""), labels, mounts))
     if not counts[CONTROL_PLANE]:
         raise KindError(f"must have at least one {CONTROL_PLANE} node")
 
     unsupported = []
-    for fields in (cluster, networking, *entries):
+    for fields in (cluster, networking, *entries, *all_mounts):
         for field, value in fields.items():
             if field in UNSUPPORTED and value not in UNSUPPORTED[field].harmless and field not in unsupported:
                 unsupported.append(field)
@@ -176,6 +194,16 @@ def _check_strings(fields: Mapping[str, Any], field: str) -> dict[str, str]:
             raise KindError(f"unable to decode config: {field}.{key} must be {YAML_TYPES[str]}")
         strings[key] = value or ""
     return strings
+
+
+def _read_mount(fields: Mapping[str, str]) -> Mount:
+    """As in kind, a relative hostPath starts at the working directory. selinuxRelabel has no effect: pods have no labels."""
+    if "hostPath" not in fields or "containerPath" not in fields:
+        raise KindError("each entry of extraMounts needs a hostPath and a containerPath")
+    read_only = _BOOLEANS.get(fields.get("readOnly", "false").lower())
+    if read_only is None:
+        raise KindError("unable to decode config: field readOnly must be true or false")
+    return Mount(os.path.abspath(fields["hostPath"]), fields["containerPath"], read_only)
 
 
 def _build_flags(cluster: Mapping[str, Any], networking: Mapping[str, Any]) -> list[str]:

@@ -39,6 +39,8 @@ from apiserver.cli.kind.state import ClusterInfo, Order
 from apiserver.cli.options import UpOptions
 from apiserver.cli.up import RunningCluster, run_cluster
 from apiserver.cluster import build_kubeconfig
+from apiserver.cluster.runtimes import build_extra_mount
+from apiserver.config import ExtraMount
 from apiserver.features import RELEASES
 from kvcluster.cli.click_flags import option, with_flags
 from kvcluster.support.process.fast_exit import fast_exit
@@ -67,6 +69,9 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
     """Runs the cluster until SIGTERM. Its flags are those for the config file, followed by the user's own options."""
     order: Order = context.obj
     config = order.config
+    has_mounts = options.runtime.kind != "simulated" and "extraMounts" not in ignored
+    if has_mounts:
+        config = config._replace(unsupported=[field for field in config.unsupported if field != "extraMounts"])
     check_supported(config, ignored)
     for field in config.unsupported:
         echo(f" • Ignoring {field}: {UNSUPPORTED[field].reason}", file=sys.stderr)
@@ -76,6 +81,8 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
     names = tuple(node.name for node in config.nodes)
     options = options._replace(nodes=len(names), node_names=names, json=True, server=server)
     objects.check_nodes(config)
+    if has_mounts:
+        options = options._replace(node_mounts=_prepare_mounts(config))
 
     async def report(running: RunningCluster) -> int:
         gc.freeze()
@@ -94,6 +101,20 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
 
     prepare = partial(objects.imitate_kind, config=config, options=options)
     return run_cluster(options, log_level, report, is_version_given=True, prepare=prepare)
+
+
+def _prepare_mounts(config: ClusterConfig) -> tuple[ExtraMount, ...]:
+    """Returns the extraMounts of all nodes. A missing hostPath is created as a directory, as Docker does for kind."""
+    mounts = []
+    for node in config.nodes:
+        for host_path, container_path, read_only in node.mounts:
+            try:
+                if not os.path.lexists(host_path):
+                    os.makedirs(host_path)
+                mounts.append(build_extra_mount(host_path, container_path, read_only=read_only, node=node.name))
+            except (OSError, ValueError) as error:
+                raise KindError(f"extraMounts of {node.name}: {error}") from None
+    return tuple(mounts)
 
 
 def _main() -> int:

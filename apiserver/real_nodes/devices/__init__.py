@@ -12,11 +12,9 @@ health         the device health that DRA drivers report
 pod_resources  the PodResources API for monitoring agents
 cdi            reads Container Device Interface (CDI) specs
 sockets        gRPC over unix sockets
-paths          maps the kubelet's standard directories to host paths
 
 Upstream: pkg/kubelet/cm.
 """
 
 from apiserver.real_nodes.devices.manager import ContainerDevices, DeviceManager
-from apiserver.real_nodes.devices.paths import DIR_ANNOTATION, DRIVERS, locate
 from apiserver.real_nodes.devices.plugins import PluginAllocationError

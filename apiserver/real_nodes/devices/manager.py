@@ -12,27 +12,26 @@ from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
-from apiserver.nodes.reports import claim_statuses
+from apiserver.nodes.reports import claim_statuses, format_os_error
 from apiserver.nodes.runtime import DeviceNode, Mount, RuntimeFailure
 from apiserver.real_nodes.devices.cdi import CdiError, find_edits
 from apiserver.real_nodes.devices.claims import Claims
 from apiserver.real_nodes.devices.drivers import Drivers
 from apiserver.real_nodes.devices.health import DeviceHealth
-from apiserver.real_nodes.devices.paths import CDI, locate
 from apiserver.real_nodes.devices.plugins import SOCKET, DevicePlugins
 from apiserver.real_nodes.devices.pod_resources import PodResources
 from apiserver.real_nodes.devices.registry import DriverRegistry
 from apiserver.real_nodes.devices.sockets import DriverError, serve
+from apiserver.real_nodes.node_files import CDI, NodeFiles
 from kvcluster import pb
 
 log = logging.getLogger(__name__)
 
-_HostPathT = TypeVar("_HostPathT", Mount, DeviceNode)
 REGISTRY = "plugins_registry"
 CLEAN_S = 60.0
 """The interval for releasing the devices of pods that terminated without the kubelet noticing.
@@ -73,16 +72,17 @@ class DeviceManager:
         client: A client of the API server.
         clock: The clock for delays and timeouts.
         node: The name of the node.
-        root: The node's driver directory.
+        files: The node's file system, which has the directory for drivers.
         pods: Returns the pods whose containers need their devices.
     """
 
     def __init__(
-        self, client: Client, clock: TimerClock, node: str, root: Path, pods: Callable[[], Iterable[Object]]
+        self, client: Client, clock: TimerClock, node: str, files: NodeFiles, pods: Callable[[], Iterable[Object]]
     ) -> None:
         self.on_change: Callable[[set[str]], object] = lambda uids: None
         self._clock = clock
-        self._root = root
+        self._files = files
+        self._root = root = files.drivers
         self._pods = pods
         self._health = DeviceHealth(clock, lambda driver: self.on_change(self.claims.pods_using(driver)))
         self.drivers = Drivers(client, clock, node, self._health)
@@ -91,7 +91,7 @@ class DeviceManager:
         )
         self.claims = Claims(client, self.drivers, root)
         handlers = {"DRAPlugin": self.drivers.register, "DevicePlugin": self.plugins.register}
-        self._registry = DriverRegistry(root / REGISTRY, clock, handlers, partial(locate, root))
+        self._registry = DriverRegistry(root / REGISTRY, clock, handlers, self._locate_endpoint)
 
     async def run(self) -> None:
         """Registers drivers until cancelled."""
@@ -157,19 +157,28 @@ class DeviceManager:
             raise RuntimeFailure("CreateContainerConfigError", str(error)) from error
         mounts = [*(_mount(mount) for allocation in allocated for mount in allocation.mounts), *cdi.mounts]
         nodes = [*(_node(node) for allocation in allocated for node in allocation.devices), *cdi.devices]
+        try:
+            mounts, nodes = self._files.locate_driver_mounts(mounts, nodes)
+        except OSError as error:
+            message = f"failed to mount what a device driver has requested: {format_os_error(error)}"
+            raise RuntimeFailure("CreateContainerConfigError", message) from error
         return ContainerDevices(
             {name: value for allocation in allocated for name, value in allocation.envs.items()},
-            [self._locate(mount) for mount in mounts],
-            [self._locate(node) for node in nodes],
+            mounts,
+            nodes,
             {name: value for allocation in allocated for name, value in allocation.annotations.items()},
             dict(cdi.env),
             cdi.groups,
             cdi.hooks,
         )
 
-    def _locate(self, entry: _HostPathT) -> _HostPathT:
-        """Maps the path to a host path: a driver may share files from its own directory under /var/lib/kubelet."""
-        return entry._replace(host_path=str(locate(self._root, entry.host_path)))
+    def _locate_endpoint(self, endpoint: str) -> Path:
+        """Returns the host path of a socket that a driver has named by its path on the node. Raises DriverError."""
+        try:
+            location = self._files.locate(self._files.resolve(endpoint))
+        except OSError as error:
+            raise DriverError(format_os_error(error)) from error
+        return Path(location.base, location.relative)
 
     def with_health(self, pod: Object, containers: list[Object]) -> list[Object]:
         """Returns the pod's containerStatuses with the current health of their devices."""

@@ -23,7 +23,7 @@ from typing import TypeVar
 from apiserver.client import Object, TimerClock
 from apiserver.objects.meta import check_qualified_name, int_value
 from apiserver.objects.placement import is_native
-from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket, PluginRequest, serve
+from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket, PluginRequest, open_socket_dir, serve
 from apiserver.sandbox.safe_open import read_beneath
 from kvcluster import pb
 from kvcluster.support.process.private_dir import write_private_file
@@ -94,6 +94,9 @@ class DevicePlugins:
     def __init__(self, clock: TimerClock, directory: Path, on_change: Callable[[str], object]) -> None:
         self._clock = clock
         self._directory = directory
+        self._checkpoint = (
+            directory.parent / STATE
+        )  # A pod could replace `directory` with a symlink, but not its parent.
         self._on_change = on_change
         self._resources: dict[str, ExtendedResource] = {}
         self._pods: dict[str, Allocated] = {}
@@ -105,10 +108,10 @@ class DevicePlugins:
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[None]:
         """Accepts plugins at kubelet.sock. Raises OSError."""
-        self._directory.mkdir(parents=True, exist_ok=True)
-        for path in self._directory.iterdir():  # Plugins register again when their socket is removed.
-            if path.is_socket():
-                path.unlink(missing_ok=True)
+        with open_socket_dir(self._directory) as directory:
+            for path in directory.iterdir():  # Plugins register again when their socket is removed.
+                if path.is_socket():
+                    path.unlink(missing_ok=True)
         methods = {f"/{VERSION}.Registration/Register".encode(): RpcMethod(UNARY, self._on_register)}
         try:
             async with serve(self._directory / SOCKET, methods):
@@ -326,15 +329,15 @@ class DevicePlugins:
         }
         state = {"version": 1, "resources": [*self._resources], "pods": pods}
         try:
-            write_private_file(self._directory / STATE, json.dumps(state))
+            write_private_file(self._checkpoint, json.dumps(state))
         except OSError as error:
             log.warning("failed to write the device plugin checkpoint: %s", error)
 
     def _read_state(self) -> None:
         """Restores the checkpoint. Resources have no devices until their plugins register again."""
-        file = self._directory / STATE
+        file = self._checkpoint
         try:
-            checkpoint = json.loads(read_beneath(str(self._directory), STATE, MAX_STATE_BYTES))
+            checkpoint = json.loads(read_beneath(str(file.parent), STATE, MAX_STATE_BYTES))
             self._resources = {
                 name: ExtendedResource(name, stopped_s=self._clock.monotonic_s()) for name in checkpoint["resources"]
             }

@@ -212,20 +212,19 @@ def _open_socket(path: Path) -> Iterator[str]:
 
 
 @contextmanager
-def _short_path(path: Path) -> Iterator[str]:
-    """Yields a short alias for a new socket's path, because unix socket paths are limited to 103 bytes."""
-    if not os.path.exists("/proc/self/fd"):
-        yield str(path)
+def open_socket_dir(directory: Path) -> Iterator[Path]:
+    """Creates a directory for sockets, and yields a path that leads to it even if it is replaced. Raises OSError.
+
+    A pod that has the parent directory as a volume may have put a symlink to the user's files there, which is not
+    followed. The yielded path is short, as that of a unix socket must be (103 bytes).
+    """
+    directory.parent.mkdir(parents=True, exist_ok=True)
+    if not os.path.exists("/proc/self/fd"):  # No pods run on such a system.
+        directory.mkdir(exist_ok=True)
+        yield directory
         return
-    try:
-        directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    except OSError:
-        yield str(path)  # Using this path fails with the appropriate error.
-        return
-    try:
-        yield f"/proc/self/fd/{directory}/{path.name}"
-    finally:
-        os.close(directory)
+    with open_beneath(str(directory.parent), directory.name, make="directory") as descriptor:
+        yield Path(path_of(descriptor))
 
 
 # Services -------------------------------------------------------------------------------------------------------------
@@ -235,25 +234,24 @@ def _short_path(path: Path) -> Iterator[str]:
 async def serve(path: Path, methods: Methods) -> AsyncIterator[None]:
     """Serves the methods at a new socket, which replaces an old one. Raises OSError."""
     connections: set[_Connection] = set()
-    server = await asyncio.get_running_loop().create_unix_server(
-        lambda: _Connection(methods, connections), sock=_bind(path), backlog=BACKLOG
-    )
-    try:
-        yield
-    finally:
-        server.close()
-        for connection in [*connections]:
-            connection.abort()
-        with suppress(OSError):
-            os.unlink(path)
+    with open_socket_dir(path.parent) as directory:
+        server = await asyncio.get_running_loop().create_unix_server(
+            lambda: _Connection(methods, connections), sock=_bind(directory / path.name), backlog=BACKLOG
+        )
+        try:
+            yield
+        finally:
+            server.close()
+            for connection in [*connections]:
+                connection.abort()
+            with suppress(OSError):
+                os.unlink(directory / path.name)
 
 
 def _bind(path: Path) -> socket.socket:
-    path.parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX)
-    with _short_path(path) as short:
-        listener.bind(short)
+    listener.bind(str(path))
     return listener
 
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -31,6 +31,7 @@ from apiserver.client import (
     is_mirror,
     key_of,
 )
+from apiserver.config import ExtraMount
 from apiserver.nodes.pods import MIN_GRACE_S, ActionFailure, HostInfo, Sources
 from apiserver.nodes.pods.hosts import ClusterDns
 from apiserver.nodes.reports import find_rejection, find_resize_rejection, resize_rank
@@ -38,7 +39,7 @@ from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement import allocated_spec
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket, socket_annotations
-from apiserver.real_nodes.devices import DIR_ANNOTATION, DRIVERS, DeviceManager
+from apiserver.real_nodes.devices import DeviceManager
 from apiserver.real_nodes.kubelet.configs import find_unsupported
 from apiserver.real_nodes.kubelet.host_facts import MAX_PODS, read_capacity
 from apiserver.real_nodes.kubelet.log_files import MAX_FILE_BYTES, rotate
@@ -46,6 +47,7 @@ from apiserver.real_nodes.kubelet.node_agent import NodeAgent, NodeIdentity
 from apiserver.real_nodes.kubelet.pod_worker import PodWorker, PodWorkerContext
 from apiserver.real_nodes.kubelet.runtime_view import PodContents, RuntimeView
 from apiserver.real_nodes.kubelet.secure_port import Check, SecurePort
+from apiserver.real_nodes.node_files import DIR_ANNOTATION, NodeFiles
 
 log = logging.getLogger(__name__)
 
@@ -63,6 +65,7 @@ class Kubelet:
         root: The directory for volumes and logs. A restarted kubelet needs the same one.
         clock: Supplies delays and timestamps.
         dns: The cluster DNS. With None, pods use the host's resolver.
+        extra_mounts: The paths of the host that hostPath volumes can reach.
         capacity: Resource quantities that override those of the host.
         max_log_bytes: The size at which a log file is rotated (containerLogMaxSize).
     """
@@ -76,6 +79,7 @@ class Kubelet:
         clock: TimerClock | None = None,
         *,
         dns: ClusterDns | None = None,
+        extra_mounts: Sequence[ExtraMount] = (),
         capacity: Mapping[str, str] | None = None,
         max_log_bytes: int = MAX_FILE_BYTES,
     ) -> None:
@@ -85,6 +89,7 @@ class Kubelet:
         self.runtime = runtime
         self._identity = identity
         self._root = root
+        self._files = NodeFiles(root, identity.name, extra_mounts)
         self._clock: TimerClock = clock if clock is not None else LoopClock()
         self._dns = dns or ClusterDns()
         self._capacity = capacity or {}
@@ -123,15 +128,16 @@ class Kubelet:
 
     async def _run(self, socket: str, port: SecurePort | None) -> None:
         self._root.mkdir(mode=0o700, parents=True, exist_ok=True)  # it will contain Secrets
+        self._files.make_dirs()
         capacity = {**read_capacity(self._root), **self._capacity}
         recorder = EventRecorder(self._client, component="kubelet", clock=self._clock)
         if port is not None and not port.is_local:
             socket = ""  # the API server runs on another host
-        annotations = {**socket_annotations(socket), DIR_ANNOTATION: str(self._root / DRIVERS)}
+        annotations = {**socket_annotations(socket), DIR_ANNOTATION: str(self._files.drivers)}
         identity = self._identity._replace(
             annotations={**self._identity.annotations, **annotations}, port=port.number if port else 0
         )
-        devices = DeviceManager(self._client, self._clock, identity.name, self._root / DRIVERS, self._active_pods)
+        devices = DeviceManager(self._client, self._clock, identity.name, self._files, self._active_pods)
         agent = NodeAgent(self._client, self.runtime, self._clock, recorder, identity, capacity, devices.capacity)
 
         def report_devices(uids: set[str]) -> None:
@@ -149,7 +155,7 @@ class Kubelet:
         runtime_name, _ = await self.runtime.version()
         async with Sources(self._client, self._clock) as sources, informers, asyncio.TaskGroup() as group:
             self._context = PodWorkerContext(
-                self._client, self.runtime, self._clock, recorder, sources, services, view, self._root,
+                self._client, self.runtime, self._clock, recorder, sources, services, view, self._root, self._files,
                 HostInfo(self._identity.address, runtime_name), self._dns, devices, capacity,
             )  # fmt: skip
             self._group = group

@@ -47,7 +47,7 @@ from apiserver.nodes.pods import (
 from apiserver.nodes.pods.hosts import ClusterDns, hosts_file
 from apiserver.nodes.reports import format_os_error, preserve_timestamps
 from apiserver.nodes.runtime import Container, Limits, Mount, Runtime, RuntimeFailure
-from apiserver.real_nodes.devices import DRIVERS, DeviceManager, PluginAllocationError
+from apiserver.real_nodes.devices import DeviceManager, PluginAllocationError
 from apiserver.real_nodes.kubelet.configs import (
     DEFAULT_TERMINATION_PATH,
     container_config,
@@ -59,6 +59,7 @@ from apiserver.real_nodes.kubelet.images import get_image
 from apiserver.real_nodes.kubelet.log_files import read_termination_message
 from apiserver.real_nodes.kubelet.runtime_view import PodContents, RuntimeView
 from apiserver.real_nodes.kubelet.volumes import Volumes
+from apiserver.real_nodes.node_files import NodeFiles
 from apiserver.real_nodes.runtimes.host import read_resolver
 from kvcluster.support.process.tasks import Tasks
 
@@ -81,6 +82,7 @@ class PodWorkerContext(NamedTuple):
     view: RuntimeView
     # The directory for volumes and logs.
     root: Path
+    files: NodeFiles
     host: HostInfo
     dns: ClusterDns
     devices: DeviceManager
@@ -107,7 +109,7 @@ class PodWorker:
         self._on_end = on_end
         self._volumes = Volumes(
             self.directory / "volumes", context.client, context.sources, context.clock,
-            lambda: self._background.start(self._refresh()), context.runtime, context.root / DRIVERS,
+            lambda: self._background.start(self._refresh()), context.runtime, context.files,
         )  # fmt: skip
         self.tasks: dict[PodAction, asyncio.Task[None]] = {}
         self._background = Tasks()
@@ -346,17 +348,13 @@ class PodWorker:
         message_file.parent.mkdir(parents=True, exist_ok=True)
         mounts = []
         for wanted in spec.get("volumeMounts") or ():
-            if wanted["name"] not in self._volumes.paths:
+            if wanted["name"] not in self._volumes:
                 message = f'cannot find volume "{wanted["name"]}" to mount into container "{spec["name"]}"'
                 raise RuntimeFailure(CONFIG_ERROR, message)
             if wanted.get("recursiveReadOnly") == "Enabled":
                 message = f'volume "{wanted["name"]}" requested recursive read-only mode, but it is not supported by the runtime'
                 raise RuntimeFailure(CONFIG_ERROR, message)
-            path, sub_path = await self._volumes.find(wanted["name"], expand_sub_path(wanted, env))
-            propagation = wanted.get("mountPropagation") or "None"
-            is_managed = wanted["name"] in self._volumes.updated | self._volumes.images.keys()
-            read_only = bool(wanted.get("readOnly")) or is_managed
-            mounts.append(Mount(path, wanted["mountPath"], read_only, propagation, sub_path))
+            mounts += await self._volumes.build_mounts(wanted, expand_sub_path(wanted, env))
         has_hosts = any(mount.container_path == "/etc/hosts" for mount in mounts)
         if not self.state_machine.pod["spec"].get("hostNetwork") and not has_hosts:
             hosts = self.directory / "etc-hosts"

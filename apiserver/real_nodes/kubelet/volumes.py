@@ -3,7 +3,8 @@
     ROOT/pods/UID/volumes/NAME      emptyDir, and volumes whose files come from objects (volume_files.py)
 
 When an object changes, the files are updated. Tokens are renewed after 80 % of their lifetime, as in Kubernetes. PVCs
-resolve to their PersistentVolumes, of which the types hostPath and local are supported.
+resolve to their PersistentVolumes, of which the types hostPath and local are supported. These, and hostPath
+volumes, name paths of the node and not of the host (node_files.py). Only provisioned volumes are shared between nodes.
 
 Upstream: pkg/kubelet/volumemanager and pkg/volume.
 """
@@ -12,8 +13,9 @@ from __future__ import annotations
 
 import logging
 import os
+import stat
 from collections.abc import Callable
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from apiserver.client import Client, Object, TimerClock, TimerHandle
 from apiserver.errors import ServerUnreachableError, StatusError
@@ -29,9 +31,9 @@ from apiserver.nodes.pods import (
 )
 from apiserver.nodes.pods.atomic_writer import write_files
 from apiserver.nodes.reports import format_os_error
-from apiserver.nodes.runtime import Runtime, RuntimeFailure
+from apiserver.nodes.runtime import Mount, Runtime, RuntimeFailure
 from apiserver.objects.meta import int_value, parse_time
-from apiserver.real_nodes.devices import locate
+from apiserver.real_nodes.node_files import NodeFiles
 from apiserver.sandbox.safe_open import make_dir
 
 log = logging.getLogger(__name__)
@@ -45,12 +47,12 @@ RETRY_S = 30.0
 
 The shortest token (10 minutes) has 2 minutes left by then, which allows for three retries.
 """
-_CHECKS: dict[str, tuple[Callable[[Path], bool], str]] = {
-    "Directory": (Path.is_dir, "directory"),
-    "File": (Path.is_file, "file"),
-    "Socket": (Path.is_socket, "socket file"),
-    "CharDevice": (Path.is_char_device, "character device"),
-    "BlockDevice": (Path.is_block_device, "block device"),
+_CHECKS: dict[str, tuple[Callable[[int], bool], str]] = {
+    "Directory": (stat.S_ISDIR, "directory"),
+    "File": (stat.S_ISREG, "file"),
+    "Socket": (stat.S_ISSOCK, "socket file"),
+    "CharDevice": (stat.S_ISCHR, "character device"),
+    "BlockDevice": (stat.S_ISBLK, "block device"),
 }
 
 
@@ -63,10 +65,10 @@ class Volumes:
         sources: The objects whose content becomes files.
         on_change: Called when `refresh` must rewrite files.
         runtime: Mounts tmpfs volumes.
-        root: The node's directory for device drivers, to which hostPath volumes under /var/lib/kubelet map.
+        files: The node's file system, which has the hostPath and local volumes.
 
     Attributes:
-        paths: The directory or file of each volume.
+        paths: The host directory of each volume, except those that are paths of the node.
         updated: The names of the volumes whose files the kubelet writes. Containers may only read them, because a
             symlink created by a container could redirect the kubelet to other host files.
         images: The image ID of each image volume, by volume name. The caller pulls the images.
@@ -80,7 +82,7 @@ class Volumes:
         clock: TimerClock,
         on_change: Callable[[], object],
         runtime: Runtime,
-        root: Path,
+        files: NodeFiles,
     ) -> None:
         self.paths: dict[str, Path] = {}
         self.updated: set[str] = set()
@@ -91,22 +93,45 @@ class Volumes:
         self._clock = clock
         self._on_change = on_change
         self._runtime = runtime
-        self._root = root
+        self._files = files
+        self._node_paths: dict[str, PurePosixPath] = {}  # of the hostPath and local volumes, by name
         self._memory_options: dict[str, str] = {}
         self._tokens: dict[tuple[str, int], tuple[str, float]] = {}
         self._renewal: TimerHandle | None = None
         self._uid = ""
 
+    def __contains__(self, name: str) -> bool:
+        return name in self.paths or name in self._node_paths
+
     async def mount(self, downward: DownwardApiSource) -> None:
         """Creates all volumes. Raises RuntimeFailure with the message for the kubelet's event."""
         for volume in downward.pod["spec"].get("volumes") or ():
             try:
-                self.paths[volume["name"]] = await self._set_up(downward, volume)
+                await self._set_up(downward, volume)
             except (VolumeError, StatusError, ServerUnreachableError, RuntimeFailure, OSError) as error:
                 raise mount_failure(volume, error) from error
 
-    async def find(self, name: str, sub_path: str) -> tuple[str, str]:
-        """Returns the `host_path` and `sub_path` of a Mount. A missing subPath is created as a directory.
+    async def build_mounts(self, volume_mount: Object, sub_path: str) -> list[Mount]:
+        """Returns the mounts for a container's volumeMount. A missing subPath is created as a directory.
+
+        Raises RuntimeFailure or OSError.
+        """
+        name = volume_mount["name"]
+        read_only = bool(volume_mount.get("readOnly")) or name in self.updated or name in self.images
+        mount = Mount("", volume_mount["mountPath"], read_only, volume_mount.get("mountPropagation") or "None")
+        if name not in self._node_paths:
+            host_path, relative = await self._find_on_host(name, sub_path)
+            return [mount._replace(host_path=host_path, sub_path=relative)]
+        path = self._files.resolve(self._node_paths[name])
+        if sub_path:
+            try:
+                path = self._files.resolve_sub_path(path, sub_path)
+            except OSError as error:
+                raise _sub_path_failure(name, format_os_error(error)) from error
+        return self._files.build_mounts(path, mount)
+
+    async def _find_on_host(self, name: str, sub_path: str) -> tuple[str, str]:
+        """Returns the `host_path` and `sub_path` of a Mount.
 
         Symlinks are resolved now, so that a subPath of a ConfigMap is not updated. Raises RuntimeFailure.
         """
@@ -122,8 +147,7 @@ class Volumes:
                 relative = make_dir(path, sub_path)
         except (OSError, RuntimeFailure) as error:
             cause = format_os_error(error) if isinstance(error, OSError) else error.message
-            message = f'failed to prepare subPath for volumeMount "{name}" of container: {cause}'
-            raise RuntimeFailure("CreateContainerConfigError", message) from error
+            raise _sub_path_failure(name, cause) from error
         return (f"{path}/{relative}", "") if name in self.updated else (path, relative)
 
     async def refresh(self, downward: DownwardApiSource) -> None:
@@ -147,7 +171,15 @@ class Volumes:
             self._renewal.cancel()
             self._renewal = None
 
-    async def _set_up(self, downward: DownwardApiSource, volume: Object) -> Path:
+    async def _set_up(self, downward: DownwardApiSource, volume: Object) -> None:
+        if "hostPath" in volume:
+            self._set_up_on_node(volume["name"], volume["hostPath"])
+        elif "persistentVolumeClaim" in volume or "ephemeral" in volume:
+            await self._set_up_pvc(downward.pod, volume)
+        else:
+            self.paths[volume["name"]] = await self._set_up_in_pod_dir(downward, volume)
+
+    async def _set_up_in_pod_dir(self, downward: DownwardApiSource, volume: Object) -> Path:
         path = self._directory / volume["name"]
         group = (downward.pod["spec"].get("securityContext") or {}).get("fsGroup")
         own_group = group if group is not None and os.getuid() == 0 else -1
@@ -165,10 +197,6 @@ class Volumes:
             if group is not None:
                 files = _make_group_readable(files, world_readable=own_group < 0)
             write_files(path, files, own_group)
-        elif "hostPath" in volume:
-            path = _host_path(volume["hostPath"], self._root)
-        elif "persistentVolumeClaim" in volume or "ephemeral" in volume:
-            path = await self._pvc_path(downward.pod, volume)
         elif "image" in volume:
             path.mkdir(parents=True, exist_ok=True)
         elif "emptyDir" in volume:
@@ -203,15 +231,34 @@ class Volumes:
             self._renewal.cancel()
         self._renewal = self._clock.routine.call_later(delay_s, self._on_change)
 
-    async def _pvc_path(self, pod: Object, volume: Object) -> Path:
-        """Returns the directory of the PersistentVolume that is bound to the PVC."""
+    async def _set_up_pvc(self, pod: Object, volume: Object) -> None:
+        """Finds the directory of the PersistentVolume that is bound to the PVC."""
         persistent_volume = await find_bound_volume(pod, volume, self._sources.find)
         source = persistent_volume["spec"].get("hostPath") or persistent_volume["spec"].get("local")
         if source is None:
             raise VolumeError(
                 f'persistentvolume "{persistent_volume["metadata"]["name"]}" is neither of type hostPath nor local'
             )
-        return _host_path(source, self._root)
+        claim_uid = persistent_volume["spec"]["claimRef"].get("uid") or ""
+        provisioned = self._files.find_provisioned_dir(persistent_volume["metadata"]["name"], source["path"], claim_uid)
+        if provisioned is not None:
+            self.paths[volume["name"]] = provisioned
+        else:
+            self._set_up_on_node(volume["name"], source)
+
+    def _set_up_on_node(self, name: str, source: Object) -> None:
+        """Creates or checks the path of a hostPath or local volume, as its type says. Upstream: pkg/volume/hostpath."""
+        path, kind = self._files.resolve(source["path"]), source.get("type") or ""
+        if self._files.read_mode(path) is None:
+            if kind == "FileOrCreate":
+                self._files.create(path, "file")
+            elif kind in ("", "DirectoryOrCreate"):  # Without a type, it is the container runtime that creates it.
+                self._files.create(path, "directory", 0o755)
+        if kind:
+            has_type, description = _CHECKS[kind.removesuffix("OrCreate")]
+            if not has_type(self._files.read_mode(path) or 0):
+                raise VolumeError(f"hostPath type check failed: {source['path']} is not a {description}")
+        self._node_paths[name] = path
 
 
 def _make_group_readable(files: Files, *, world_readable: bool) -> Files:
@@ -236,14 +283,6 @@ def _has_files(volume: Object) -> bool:
     return any(kind in volume for kind in FILE_KINDS)
 
 
-def _host_path(source: Object, root: Path) -> Path:
-    path, kind = locate(root, source["path"]), source.get("type") or ""
-    if kind.endswith("OrCreate"):
-        kind = kind.removesuffix("OrCreate")
-        if not path.exists() and kind == "Directory":
-            path.mkdir(parents=True, mode=0o755)
-        elif not path.exists():
-            path.touch(0o644)
-    if kind in _CHECKS and not _CHECKS[kind][0](path):
-        raise VolumeError(f"hostPath type check failed: {path} is not a {_CHECKS[kind][1]}")
-    return path
+def _sub_path_failure(name: str, cause: str) -> RuntimeFailure:
+    message = f'failed to prepare subPath for volumeMount "{name}" of container: {cause}'
+    return RuntimeFailure("CreateContainerConfigError", message)

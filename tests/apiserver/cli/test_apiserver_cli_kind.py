@@ -6,6 +6,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -21,6 +22,7 @@ from apiserver.cli.kind.commands import main
 from apiserver.cli.kind.config import KindError, check_supported, find_version, read_config
 from apiserver.cli.kind.launcher import Launcher
 from apiserver.cluster import build_kubeconfig
+from tests import builders
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
@@ -118,6 +120,23 @@ def list_contexts(path: Path) -> list[str]:
 
 
 @pytest.mark.integration
+@pytest.mark.skipif(sys.platform != "linux", reason="real nodes need Linux")
+def test_only_the_node_with_an_extra_mount_reaches_the_host(kind: Kind) -> None:
+    config = HEADER + "nodes: [{}, {role: worker, extraMounts: [{hostPath: ./out, containerPath: /data}]}]"
+    created = kind("create cluster --config -", config, KVCLUSTER_KIND_OPTIONS="--runtime process --delays fast")
+    assert created.returncode == 0, created.stderr
+    for node in ("kind-control-plane", "kind-worker"):
+        command = ["sh", "-c", f"touch $POD_ROOT/data/{node}"]
+        container = builders.container(command=command, volumeMounts=[{"name": "data", "mountPath": "/data"}])
+        volume = {"name": "data", "hostPath": {"path": "/data"}}
+        pod = builders.pod(node, nodeName=node, restartPolicy="Never", containers=[container], volumes=[volume])
+        kind.kubectl("create --filename=-", json.dumps(pod))
+    kind.kubectl(f"wait pods --all --for=jsonpath={{.status.phase}}=Succeeded --timeout={WAIT_S}s")
+    assert kind("delete cluster").returncode == 0
+    assert os.listdir(kind.home / "out") == ["kind-worker"]
+
+
+@pytest.mark.integration
 def test_a_cluster_looks_like_one_of_kind(kind: Kind) -> None:
     created = kind("create cluster --config - --image kindest/node:v1.34.0@sha256:0123 --wait 1m", THREE_NODES)
     assert (created.returncode, created.stdout) == (0, ""), created.stderr
@@ -196,7 +215,7 @@ def test_a_cluster_that_has_died_is_replaced(kind: Kind) -> None:
         ("--name ..", "", "", "no valid node name"),
         ("", "featureGates: {Teleport: true}", "", "Teleport"),
         ("", "nodes: [{labels: {a: 'no spaces'}}]", "", "Invalid value"),
-        ("", "nodes: [{extraMounts: [{hostPath: /}]}]", "", "--ignore-field extraMounts"),
+        ("", "nodes: [{extraMounts: [{hostPath: /, containerPath: /host}]}]", "", "--ignore-field extraMounts"),
     ],
 )
 def test_a_failed_start_leaves_nothing(kind: Kind, arguments: str, config: str, options: str, message: str) -> None:
@@ -277,6 +296,12 @@ networking: {apiServerPort: 6444, serviceSubnet: 10.97.0.0/16, ipFamily: ipv4, d
         (HEADER + "nodes: [{image: 'localhost:5000/node'}]", "names no Kubernetes version"),
         (HEADER + "nodes: [{image: 'kindest/node:v1.28.15'}]", "but not 1.28"),
         (HEADER + "nodes: [{image: 'a:v1.34.0'}, {image: 'a:v1.35.0'}]", "not 1.34 and 1.35"),
+        (HEADER + "nodes: [{extraMounts: [{hostPath: /a}]}]", "needs a hostPath and a containerPath"),
+        (HEADER + "nodes: [{extraMounts: [{hostPath: a, containerPath: /a, readOnly: 2}]}]", "must be true or false"),
+        (
+            HEADER + "nodes: [{extraMounts: [{hostPath: a, containerPath: /a, propagation: Bidirectional}]}]",
+            "propagation",
+        ),
         (HEADER + "networking: {disableDefaultCNI: true}", "--ignore-field disableDefaultCNI"),
     ],
 )

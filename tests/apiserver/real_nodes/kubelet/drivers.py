@@ -60,6 +60,7 @@ class ClaimDriver:
         self._stack = AsyncExitStack()
 
     async def start(self) -> None:
+        (self._node / "plugins/gpu").mkdir(parents=True, exist_ok=True)
         package = f"k8s.io.kubelet.pkg.apis.dra.{self._version.partition('.')[0]}.DRAPlugin"
         driver = {
             f"/{package}/NodePrepareResources".encode(): RpcMethod(UNARY, self._prepare),
@@ -176,6 +177,7 @@ class DevicePlugin:
         self.error = ""
         self.hangs = False
         self._directory = node / "device-plugins"
+        (node / "plugins/disk").mkdir(parents=True, exist_ok=True)
         self._healths = healths
         self._watchers: list[ServiceCall] = []
         self._stack = AsyncExitStack()

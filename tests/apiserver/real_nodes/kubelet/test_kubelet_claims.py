@@ -42,7 +42,8 @@ async def test_a_container_that_names_a_claim_gets_its_device(
     await eventually(lambda: runtime.running() == ["log", "web"], step_s=1)
     assert (driver.statuses, driver.calls) == (["registered"], ["prepare train"])
     assert env_of(runtime)["GPU_OF_TRAIN"] == "gpu-0"
-    assert Mount(str(tmp_path / "node/drivers/plugins/gpu"), "/gpu") in runtime.configs[runtime.find("web").id].mounts
+    mount = Mount(str(tmp_path / "node/drivers"), "/gpu", sub_path="plugins/gpu")
+    assert mount in runtime.configs[runtime.find("web").id].mounts
     assert "GPU_OF_TRAIN" not in env_of(runtime, "log")
 
 

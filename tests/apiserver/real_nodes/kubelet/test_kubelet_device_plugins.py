@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
+import stat
 from collections.abc import AsyncIterator
 from pathlib import Path
 from random import Random
@@ -51,7 +53,7 @@ async def test_a_container_gets_devices_with_everything_that_it_needs(
     await eventually(lambda: "running" in state_of(api))
     config = runtime.configs[runtime.find("web").id]
     assert {"DISKS": "b", "OWN": "pod"}.items() <= dict(config.env).items()  # the plugin prefers the last device
-    assert Mount(str(tmp_path / "node/drivers/plugins/disk"), "/disk", read_only=True) in config.mounts
+    assert Mount(str(tmp_path / "node/drivers"), "/disk", read_only=True, sub_path="plugins/disk") in config.mounts
     assert (config.devices, config.annotations["disk"]) == ([DeviceNode("/dev/null", "/dev/disk", "rw")], "yes")
     assert plugin.calls == ["allocate b", "start b"]
 
@@ -234,6 +236,20 @@ async def test_invalid_registrations_are_rejected(plugin, tmp_path, start_kubele
     await eventually(registration.done, step_s=1)
     with pytest.raises(DriverError, match=why):
         await registration
+
+
+async def test_a_symlink_of_a_pod_does_not_lead_the_kubelet_to_files_of_the_user(tmp_path, start_kubelet, settle):
+    """A pod that has /var/lib/kubelet as a volume can replace the directories in it."""
+    for directory in ("user", "node/drivers"):
+        (tmp_path / directory).mkdir(parents=True)
+    (tmp_path / "user/kubelet.sock").write_text("mine")
+    os.mknod(tmp_path / "user/agent.sock", stat.S_IFSOCK)
+    for name in ("device-plugins", "pod-resources"):
+        (tmp_path / "node/drivers" / name).symlink_to(tmp_path / "user")
+    await start_kubelet()
+    await settle()
+    await start_kubelet.end()
+    assert sorted(os.listdir(tmp_path / "user")) == ["agent.sock", "kubelet.sock"]
 
 
 async def test_a_plugin_may_register_before_it_listens(plugin, tmp_path, start_kubelet, eventually, settle):

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import stat
 from pathlib import Path
 
 import pytest
 
 from apiserver.client import Object
+from apiserver.config import ExtraMount
 from apiserver.errors import service_unavailable
 from apiserver.nodes.pods.atomic_writer import File, write_files
 from apiserver.nodes.pods.volume_files import Sources
@@ -60,8 +62,9 @@ def test_a_sub_path_cannot_leave_its_volume(tmp_path: Path):
 
 
 def mounted(runtime, name: str = "web") -> dict[str, Path]:
-    """Maps the paths of the container's mounts to paths on the node."""
-    return {each.container_path: Path(each.host_path) for each in runtime.configs[runtime.find(name).id].mounts}
+    """Maps the paths of the container's mounts to paths on the host."""
+    mounts = runtime.configs[runtime.find(name).id].mounts
+    return {each.container_path: Path(each.host_path, each.sub_path) for each in mounts}
 
 
 def contents(directory: Path) -> dict[str, str]:
@@ -205,7 +208,7 @@ async def test_the_group_of_a_pod_can_read_its_files(api, client, runtime, start
 
 async def test_directories_of_the_node_can_be_mounted(api, client, runtime, start_kubelet, eventually, tmp_path):
     (tmp_path / "data").mkdir()
-    await start_kubelet()
+    await start_kubelet(extra_mounts=[ExtraMount(str(tmp_path), str(tmp_path))])
     host_path = {"name": "data", "hostPath": {"path": str(tmp_path / "data"), "type": "Directory"}}
     await client.create("pods", bound_pod(**volumes({"name": "scratch", "emptyDir": {}}, host_path)))
     await eventually(lambda: "running" in state_of(api))
@@ -221,6 +224,33 @@ async def test_directories_of_the_node_can_be_mounted(api, client, runtime, star
         'MountVolume.SetUp failed for volume "data" : hostPath type check failed: /no/such/directory is not a directory'
     )
     await eventually(lambda: f"FailedMount: {text}" in event_messages(api))
+
+
+@pytest.mark.parametrize(
+    ("kind", "file_type"),
+    [
+        ("Directory", stat.S_IFDIR),
+        ("File", stat.S_IFREG),
+        ("Socket", stat.S_IFSOCK),
+        ("", stat.S_IFDIR),
+        ("DirectoryOrCreate", stat.S_IFDIR),
+        ("FileOrCreate", stat.S_IFREG),
+    ],
+)
+async def test_the_type_of_a_host_path_is_checked_on_the_node(
+    api, client, runtime, start_kubelet, eventually, tmp_path, kind, file_type
+):
+    """The host has a file of the right type at this path, but the node has none."""
+    path = tmp_path / "mine"
+    path.mkdir() if file_type == stat.S_IFDIR else os.mknod(path, file_type | 0o600)
+    await start_kubelet()
+    await client.create("pods", bound_pod(**volumes({"name": "data", "hostPath": {"path": str(path), "type": kind}})))
+    if kind in ("Directory", "File", "Socket"):
+        await eventually(lambda: any("hostPath type check failed" in message for message in event_messages(api)))
+        return
+    await eventually(lambda: "running" in state_of(api))
+    created = mounted(runtime)["/data"]
+    assert (created, stat.S_IFMT(created.stat().st_mode)) == (Path(f"{tmp_path}/node/files{path}"), file_type)
 
 
 async def test_drivers_do_not_see_the_secrets_of_pods(api, client, runtime, start_kubelet, eventually):
@@ -254,7 +284,7 @@ async def test_a_pvc_mounts_the_directory_of_its_persistent_volume(
     common = {"accessModes": ["ReadWriteOnce"], "storageClassName": ""}
     claim_spec = {**common, "resources": {"requests": size}, "volumeName": "disk"}
     others = {"namespace": "other", "name": "mine", "uid": "u"}
-    volume_spec = {**common, "capacity": size, "hostPath": {"path": str(tmp_path)}, "claimRef": others}
+    volume_spec = {**common, "capacity": size, "hostPath": {"path": "/disk"}, "claimRef": others}
     await client.create("persistentvolumes", {"metadata": {"name": "disk"}, "spec": volume_spec})
     await client.create("pods", bound_pod(**volumes({"name": "data", "persistentVolumeClaim": {"claimName": "mine"}})))
     await eventually(lambda: any('persistentvolumeclaim "mine" not found' in text for text in event_messages(api)))
@@ -267,4 +297,4 @@ async def test_a_pvc_mounts_the_directory_of_its_persistent_volume(
     own = {field: claim["metadata"][field] for field in ("namespace", "name", "uid")}
     await client.patch("persistentvolumes", "disk", {"spec": {"claimRef": own}})
     await eventually(lambda: "running" in state_of(api), step_s=0.1)
-    assert mounted(runtime)["/data"] == tmp_path
+    assert mounted(runtime)["/data"] == tmp_path / "node/files/disk"

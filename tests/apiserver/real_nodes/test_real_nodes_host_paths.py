@@ -1,0 +1,194 @@
+"""hostPath and local volumes on every kind of real node: they reach the host's files only through extra mounts."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from apiserver import LocalCluster
+from apiserver.client import Object
+from apiserver.objects.placement import LOCAL_PROVISIONER, PROVISIONED_BY
+from apiserver.real_nodes import node_host
+from apiserver.real_nodes.node_files import DIR_ANNOTATION
+from apiserver.real_nodes.runtimes.cri import ImageArchives
+from apiserver.real_nodes.runtimes.node_network import BareNode
+from apiserver.real_nodes.runtimes.requirements import missing_packages
+from tests import builders
+from tests.apiserver.real_nodes.runtimes.containers import write_busybox
+from tests.apiserver.real_nodes.test_real_nodes_end_to_end import allows_user_namespaces
+from tests.processes import kubectl_command
+from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.integration
+
+WITHOUT_NAMESPACES = "process without namespaces"
+
+
+async def open_bare_node() -> BareNode:
+    node = BareNode()
+    await node.start()
+    return node
+
+
+@pytest.fixture(scope="module", params=["process", WITHOUT_NAMESPACES, "cri"])
+def runtime(request: pytest.FixtureRequest) -> str:
+    if sys.platform != "linux":
+        pytest.skip("real nodes need Linux")
+    if request.param != WITHOUT_NAMESPACES and not allows_user_namespaces():
+        pytest.skip("needs Linux with user namespaces")
+    if request.param == "cri" and missing_packages("cri"):
+        pytest.skip(f"not installed: {' '.join(missing_packages('cri'))}")
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def home(runtime: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The user's directories, each with one file. The nodes have `shared` and `sources`, but not `private`."""
+    home = tmp_path_factory.mktemp("home")
+    for name in ("private", "shared", "sources"):
+        (home / name).mkdir()
+        (home / name / "file").write_text(name)
+    return home
+
+
+@pytest.fixture(scope="module")
+def cluster(runtime: str, home: Path) -> Iterator[LocalCluster]:
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        if runtime == WITHOUT_NAMESPACES:
+            monkeypatch.setattr(node_host, "open_node", open_bare_node)
+        if runtime == "cri":
+            monkeypatch.setenv("XDG_DATA_HOME", str(home / "data"))
+            write_busybox(home / "busybox.tar", "busybox:1")
+            ImageArchives().add(home / "busybox.tar")
+        mounts = [f"{home}/shared:/mnt/shared", f"{home}/sources:/mnt/sources:ro", f"{home}/sources/file:/etc/note:ro"]
+        with LocalCluster(nodes=2, runtime="cri" if runtime == "cri" else "process", extra_mounts=mounts) as cluster:
+            yield cluster
+    assert {path.name: path.read_text() for path in (home / "private").iterdir()} == {"file": "private"}
+    assert (home / "shared/file").exists()  # the nodes' directories have been removed, but nothing that they led to
+
+
+def host_path(path: str | Path, kind: str = "") -> Object:
+    return {"hostPath": {"path": str(path), "type": kind}}
+
+
+def run(cluster: LocalCluster, script: str, source: Object, node: str = "node-0", **mount: object) -> str:
+    """Runs a script in a pod that has the volume at $V, and returns its output."""
+    container = builders.container(
+        image="busybox:1",
+        command=["sh", "-c", f"V=$POD_ROOT/volume; {script}"],
+        volumeMounts=[{"name": "volume", "mountPath": "/volume", **mount}],
+    )
+    pod = builders.pod(
+        f"pod-{len(cluster.list('pods'))}",
+        containers=[container],
+        volumes=[{"name": "volume", **source}],
+        nodeSelector={"kubernetes.io/hostname": node},
+        restartPolicy="Never",
+    )
+    name = pod["metadata"]["name"]
+    cluster.apply(pod)
+    ended = cluster.wait(f"pod/{name}", lambda pod: pod["status"]["phase"] in ("Succeeded", "Failed"), timeout_s=WAIT_S)
+    command = [*kubectl_command(cluster.kubeconfig_path), "logs", name]
+    output = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S).stdout
+    return output.strip() or ended["status"]["containerStatuses"][0]["state"]["terminated"].get("message", "")
+
+
+def bind(cluster: LocalCluster, volume: Object) -> Object:
+    """Creates a PersistentVolume and a PVC for it. Returns the source of a pod's volume."""
+    name = volume["metadata"]["name"]
+    cluster.apply([volume, builders.pvc(name, storageClassName="", volumeName=name)])
+    return {"persistentVolumeClaim": {"claimName": name}}
+
+
+def test_a_host_path_is_a_directory_of_the_node_that_starts_empty(cluster: LocalCluster, home: Path):
+    volume = host_path(home / "private", "DirectoryOrCreate")
+    append = "echo x >> $V/file; cat $V/file"
+    assert run(cluster, append, volume) == "x"
+    assert run(cluster, append, volume) == "x\nx"
+    assert run(cluster, append, volume, "node-1") == "x"
+    assert (home / "private/file").read_text() == "private"
+
+
+def test_a_persistent_volume_of_a_user_is_a_directory_of_the_node(cluster: LocalCluster, home: Path):
+    on_linux = {"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}
+    affinity = {"required": {"nodeSelectorTerms": [on_linux]}}
+    local = builders.pv("local", local={"path": f"{home}/shared"}, nodeAffinity=affinity)
+    imitation = builders.pv("sources", **host_path(home / "sources"))
+    imitation["metadata"]["annotations"] = {PROVISIONED_BY: LOCAL_PROVISIONER}
+    for volume in (local, imitation):
+        assert run(cluster, "echo x >> $V/file; cat $V/file", bind(cluster, volume)) == "x"
+
+
+def test_a_provisioned_volume_is_shared_but_only_through_its_own_pvc(cluster: LocalCluster):
+    cluster.apply(builders.pvc("data"))
+    volume = {"persistentVolumeClaim": {"claimName": "data"}}
+    append = "echo x >> $V/file; cat $V/file"
+    assert run(cluster, append, volume) == "x"
+    assert run(cluster, append, volume, "node-1") == "x\nx"
+    path = cluster.get(f"pv/{cluster.get('pvc/data')['spec']['volumeName']}")["spec"]["hostPath"]["path"]
+    assert run(cluster, append, bind(cluster, builders.pv("copy", **host_path(path)))) == "x"
+
+
+def test_an_extra_mount_reaches_the_host(cluster: LocalCluster, home: Path):
+    assert run(cluster, "echo x > $V/new; cat $V/new", host_path("/mnt/shared"), subPath="a/b") == "x"
+    assert (home / "shared/a/b/new").read_text() == "x\n"
+    for volume, file in ((host_path("/mnt/sources"), "$V/file"), (host_path("/etc/note", "File"), "$V")):
+        assert run(cluster, f"(echo x > {file}) 2> /dev/null; cat {file}", volume) == "sources"
+
+
+def test_a_volume_contains_the_extra_mounts_below_it(cluster: LocalCluster, runtime: str):
+    script = "(echo x > $V/sources/file) 2> /dev/null; cat $V/sources/file"
+    for read_only in (True, False):
+        output = run(cluster, script, host_path("/mnt"), readOnly=read_only)
+        if runtime == WITHOUT_NAMESPACES:
+            assert "without namespaces, a volume cannot hide a directory of another one" in output
+        else:
+            assert output == "sources"
+
+
+def test_a_symlink_in_an_extra_mount_leads_to_the_node(cluster: LocalCluster, home: Path):
+    (home / "shared/out").symlink_to("../private")
+    assert run(cluster, "echo x >> $V/file; cat $V/file", host_path("/mnt/shared/out")) == "x"
+    (home / "shared/out").unlink()
+
+
+def test_a_node_has_the_devices_that_every_user_may_use(cluster: LocalCluster):
+    assert run(cluster, "echo x > $V && test -c $V && echo device", host_path("/dev/null", "CharDevice")) == "device"
+
+
+def test_the_files_of_a_node_are_deleted_with_it(cluster: LocalCluster):
+    def add_node() -> Path:
+        cluster.apply(builders.node("more", providerID="local://more"))
+        node = cluster.wait("node/more", "Ready", timeout_s=WAIT_S)
+        return Path(node["metadata"]["annotations"][DIR_ANNOTATION]).parent
+
+    old_file = add_node() / "files/data/file"
+    assert run(cluster, "echo x > $V/file; cat $V/file", host_path("/data"), "more") == "x"
+    assert os.path.exists(old_file)
+    pods = len(cluster.list("pods"))
+    cluster.delete("node/more", timeout_s=WAIT_S)
+    cluster.wait(f"pod/pod-{pods - 1}", "deleted", timeout_s=WAIT_S)
+    assert not os.path.exists(old_file)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="real nodes need Linux")
+def test_the_flag_gives_the_nodes_an_extra_mount(tmp_path: Path):
+    (tmp_path / "out").mkdir()
+    container = builders.container(
+        command=["sh", "-c", "touch $POD_ROOT/data/new"], volumeMounts=[{"name": "data", "mountPath": "/data"}]
+    )
+    pod = builders.pod(containers=[container], volumes=[{"name": "data", **host_path("/data")}], restartPolicy="Never")
+    (tmp_path / "pod.json").write_text(json.dumps(pod))
+    kubectl = kubectl_command(tmp_path / "kubeconfig")
+    wait = [*kubectl, "wait", "pod/p", "--for=jsonpath={.status.phase}=Succeeded", f"--timeout={WAIT_S}s"]
+    flags = ["--nodes=1", "--runtime=process", "--extra-mount=out:/data", "--apply=pod.json", "--kubeconfig=kubeconfig"]
+    command = [sys.executable, "-m", "apiserver", "run", *flags, "--", *wait]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_S)
+    assert result.returncode == 0, result.stderr
+    assert os.listdir(tmp_path / "out") == ["new"]

@@ -7,7 +7,8 @@
 While the socket's buffer is full, nothing is written. Messages wait in the queues of their streams, so the watch
 service sees the backlog and stops sending. All other frames wait in the output buffer of kvcluster.wire, which is
 limited too (WireLimits). Reads wait while too many responses are unsent (wire/backlog.py). If all connections
-together stay at the server's limit, it drops the connections and streams whose clients read nothing.
+together stay at the server's limit, it drops the connections and streams whose clients read nothing. Requests that are
+still being received have limits too (wire/intake.py).
 
 To close a connection, the server half-closes it and waits until the client closes its side. If it closed the socket
 while bytes from the client are unread, the kernel would discard responses that the client has not read yet.
@@ -29,7 +30,7 @@ from kvcluster.server.http1 import Http1
 from kvcluster.server.keepalive import Keepalive, KeepaliveAction, KeepalivePolicy, RunningClock
 from kvcluster.support.process.free_memory import MemoryTrimmer
 from kvcluster.support.security.tls import extract_common_name
-from kvcluster.wire import PREFACE, CallCounts, Methods, ServerBacklog, ServerConnection, WireLimits
+from kvcluster.wire import PREFACE, CallCounts, Methods, ServerBacklog, ServerConnection, ServerIntake, WireLimits
 
 log = logging.getLogger(__name__)
 
@@ -46,7 +47,7 @@ STALLED_S = 5.0
 Less would drop clients that only pause. With more, the large reads of all other clients would wait for longer.
 """
 CHECK_S = 1.0
-"""Interval between checks of the backlog. With 10,000 connections a check takes 6 ms."""
+"""Interval between checks of the backlog and of the unfinished requests. With 10,000 connections a check takes 6 ms."""
 SNIFF_S = 30.0
 """Timeout for the first bytes, which identify the protocol.
 
@@ -70,6 +71,7 @@ class ClientPort:
         limits: WireLimits,
         keepalive: KeepalivePolicy,
         backlog: ServerBacklog,
+        intake: ServerIntake,
         calls: CallCounts,
     ) -> None:
         self.driver = driver
@@ -84,6 +86,7 @@ class ClientPort:
         self.calls = calls
         self.is_empty = asyncio.Event()
         self.backlog = backlog
+        self.intake = intake
         self.sniff_s = SNIFF_S
         self._read_bytes: dict[ClientProtocol | asyncio.Transport, int] = {}
         """The bytes that each client had read at `_read_at_s`. It is empty below the backlog's limit."""
@@ -102,8 +105,10 @@ class ClientPort:
         if now_s < self._checked_s + CHECK_S:
             return
         self._checked_s = now_s
+        self._check_unfinished_requests()
         unread_bytes = sum(unread_bytes for _, unread_bytes, _ in self.clients())
-        self._trimmer.observe(unread_bytes)  # the heap would otherwise stay as large as the largest backlog
+        # The heap would otherwise stay as large as the largest backlog.
+        self._trimmer.observe(unread_bytes + self.intake.size_bytes)
         # No client could read while the server was paused, so the observation starts again.
         if unread_bytes < self.backlog.limit_bytes or self.clock.is_catching_up():
             self._read_bytes.clear()
@@ -116,6 +121,12 @@ class ClientPort:
         elif now_s >= self._read_at_s + STALLED_S:
             # Down to half of the limit, or the next response would fill the backlog again.
             self._close_stalled(unread_bytes - self.backlog.limit_bytes // 2)
+
+    def _check_unfinished_requests(self) -> None:
+        self.intake.check()
+        for connection in self.connections:
+            if connection.wire is not None and connection.wire.http2.is_throttled:
+                connection.wire.check_throttling()
 
     def clients(self) -> Iterator[tuple[ClientProtocol | asyncio.Transport, int, int]]:
         """Yields (connection, buffered bytes, a count that changes while the client reads), including HTTP/1.1."""
@@ -231,6 +242,7 @@ class ClientProtocol(asyncio.Protocol):
                 counts=self._port.calls,
                 clock=perf_counter,
                 server_backlog=self._port.backlog,
+                server_intake=self._port.intake,
                 allow_ping=self._keepalive.allow_ping if limits_pings else None,
             )
             self.data_received(first)

@@ -32,6 +32,7 @@ from kvcluster.server.gateway_json import (
     parse_request,
 )
 from kvcluster.server.gateway_pieces import encode_pieces
+from kvcluster.server.metering import JSON_FACTOR, RequestMeter
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.support.timing import unpatched
 from kvcluster.wire import Backlog, CallCounts, Metadata, Methods, ServerBacklog, ServerStreamHandler, parse_timeout
@@ -190,15 +191,17 @@ class Gateway:
     def handles(self, path: str) -> bool:
         return path.startswith(PREFIXES)
 
-    async def handle(self, request: web.BaseRequest, headers: Mapping[str, str]) -> web.StreamResponse:
-        """Handles a gateway request. `headers` are added to every response."""
+    async def handle(
+        self, request: web.BaseRequest, headers: Mapping[str, str], meter: RequestMeter
+    ) -> web.StreamResponse:
+        """Handles a gateway request. `headers` are added to every response. `meter` is that of the request's connection."""
         route = self._routes.get(request.path.split("/", 2)[2])
         if route is None:
             return _error(grpc_codes.NOT_FOUND, "Not Found")
         is_upgrade = request.method == "GET" and request.headers.get("Upgrade", "").lower() == "websocket"
         if is_upgrade and route.server_streams:
             with self._open_call(request) as call:
-                return await self._websocket(request, route, call)
+                return await self._websocket(request, meter, route, call)
         if request.method != "POST":
             return _error(grpc_codes.UNIMPLEMENTED, "Method Not Allowed")
         try:
@@ -209,8 +212,8 @@ class Gateway:
         try:
             with self._open_call(request) as call:
                 if route.server_streams:
-                    return await self._stream(request, route, call, headers, timeout_s)
-                return await self._unary(request, route, call, headers, timeout_s)
+                    return await self._stream(request, meter, route, call, headers, timeout_s)
+                return await self._unary(request, meter, route, call, headers, timeout_s)
         except BadRequest as error:
             return _error(error.code, str(error))
         except TimeoutError:
@@ -244,6 +247,7 @@ class Gateway:
     async def _unary(
         self,
         request: web.BaseRequest,
+        meter: RequestMeter,
         route: GatewayRoute,
         call: QueuedCall,
         headers: Mapping[str, str],
@@ -252,7 +256,7 @@ class Gateway:
         # A connection has one call at a time, so only the limit of the server matters.
         backlog = call.backlog = Backlog(self._backlog, self._backlog.limit_bytes)
         async with asyncio.timeout(timeout_s):
-            payload = await self._read_request(request, route)
+            payload = await self._read_request(request, meter, route)
             count = self._counts.find(route.path, "unknown")
             count.started += 1
             started_s = perf_counter()
@@ -279,9 +283,9 @@ class Gateway:
             self._driver.wake()  # reads may have waited for the room
         return response
 
-    async def _read_request(self, request: web.BaseRequest, route: GatewayRoute) -> bytes:
+    async def _read_request(self, request: web.BaseRequest, meter: RequestMeter, route: GatewayRoute) -> bytes:
         """Returns the only request of a call as protobuf bytes. Raises BadRequest or TimeoutError."""
-        async with asyncio.timeout(self._body_s):
+        async with meter.receiving_body(request.content_length, self._body_s):
             body = await self._read_body(request)
         payload = parse_request(route.request_class, first_document(body))
         self._check_size(payload)
@@ -292,7 +296,7 @@ class Gateway:
         size = 0
         async for chunk in request.content.iter_any():
             size += len(chunk)
-            if size > 4 * self._max_message_bytes:
+            if size > JSON_FACTOR * self._max_message_bytes:
                 raise BadRequest(
                     f"grpc: received message larger than max ({size} vs. {self._max_message_bytes})",
                     grpc_codes.RESOURCE_EXHAUSTED,
@@ -312,17 +316,22 @@ class Gateway:
     async def _stream(
         self,
         request: web.BaseRequest,
+        meter: RequestMeter,
         route: GatewayRoute,
         call: QueuedCall,
         headers: Mapping[str, str],
         timeout_s: float | None,
     ) -> web.StreamResponse:
         """Sends the headers with the first message; an error before it determines the HTTP status."""
-        payload = None if route.client_streams else await self._read_request(request, route)
+        payload = None if route.client_streams else await self._read_request(request, meter, route)
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
         pending: list[asyncio.Future[None] | asyncio.TimerHandle] = []
         if payload is None:
-            pending.append(asyncio.ensure_future(self._feed(request.content.iter_any(), route, handler, call)))
+            pending.append(
+                asyncio.ensure_future(
+                    self._feed(request.content.iter_any(), meter.finish_request, route, handler, call)
+                )
+            )
         elif call.is_active:
             handler.on_message(payload)
             self._half_close(call, handler)
@@ -375,14 +384,23 @@ class Gateway:
                 self._driver.wake()
 
     async def _feed(
-        self, body_chunks: AsyncIterator[bytes], route: GatewayRoute, handler: ServerStreamHandler, call: QueuedCall
+        self,
+        body_chunks: AsyncIterator[bytes],
+        on_document: Callable[[], object],
+        route: GatewayRoute,
+        handler: ServerStreamHandler,
+        call: QueuedCall,
     ) -> None:
-        """Passes the client's documents to the service; only the first if the RPC takes a single request."""
+        """Passes the client's documents to the service; only the first if the RPC takes a single request.
+
+        `on_document` is called whenever a document is complete.
+        """
         splitter = JsonStreamSplitter()
         count = 0
         try:
             async for chunk in body_chunks:
                 for document in splitter.feed(chunk):
+                    on_document()
                     payload = parse_request(route.request_class, document)
                     self._check_size(payload)
                     if call.buffered_bytes > MAX_UNREAD_BYTES:
@@ -422,12 +440,15 @@ class Gateway:
 
     # ---- websockets ----
 
-    async def _websocket(self, request: web.BaseRequest, route: GatewayRoute, call: QueuedCall) -> web.StreamResponse:
+    async def _websocket(
+        self, request: web.BaseRequest, meter: RequestMeter, route: GatewayRoute, call: QueuedCall
+    ) -> web.StreamResponse:
         """Serves a stream over a websocket, for browsers: one document per message, in both directions."""
-        socket = web.WebSocketResponse(max_msg_size=MAX_STREAM_DOCUMENT_BYTES)
+        # Without compression, an unfinished document takes no more memory than the meter has counted.
+        socket = web.WebSocketResponse(max_msg_size=MAX_STREAM_DOCUMENT_BYTES, compress=False)
         await socket.prepare(request)
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
-        reading = asyncio.ensure_future(self._feed_socket(socket, route, handler, call))
+        reading = asyncio.ensure_future(self._feed_socket(socket, meter, route, handler, call))
         pieces: list[str] = []
 
         async def write(piece: str) -> None:
@@ -451,14 +472,19 @@ class Gateway:
         return socket
 
     async def _feed_socket(
-        self, socket: web.WebSocketResponse, route: GatewayRoute, handler: ServerStreamHandler, call: QueuedCall
+        self,
+        socket: web.WebSocketResponse,
+        meter: RequestMeter,
+        route: GatewayRoute,
+        handler: ServerStreamHandler,
+        call: QueuedCall,
     ) -> None:
         async def body_chunks() -> AsyncIterator[bytes]:
             async for message in socket:
                 if message.type in (WSMsgType.TEXT, WSMsgType.BINARY):
                     yield message.data.encode() if isinstance(message.data, str) else message.data
 
-        await self._feed(body_chunks(), route, handler, call)
+        await self._feed(body_chunks(), meter.finish_request, route, handler, call)
         if call.is_active:  # the client has disconnected
             call.finish()
             handler.on_cancel()

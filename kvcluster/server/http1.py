@@ -8,7 +8,7 @@ aiohttp and the handlers are imported when the first HTTP/1.1 connection arrives
 them. The import takes up to a second; it runs on a thread while the connection waits. --listen-metrics-urls serves the same
 without the gateway: `Http1(…, serves_gateway=False)`.
 
-origin_check.py rejects cross-origin browser requests.
+origin_check.py rejects cross-origin browser requests. metering.py limits the requests that are still being received.
 
 Upstream: server/etcdserver/api/etcdhttp.
 """
@@ -26,9 +26,10 @@ from typing import Any, cast
 
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
+from kvcluster.server.metering import RequestMeter
 from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.support.process.listening import open_files_limit
-from kvcluster.wire import CallCounts, Methods, ServerBacklog
+from kvcluster.wire import CallCounts, Methods, ServerBacklog, ServerIntake
 
 FIRST_REQUEST_S = 30.0
 """Timeout for the headers of a connection's first request.
@@ -49,6 +50,7 @@ class Http1:
 
     Args:
         backlog: The unsent responses of the server.
+        intake: The unfinished requests of the server.
         counts: The call counters of the server.
         serves_gateway: etcd's --enable-grpc-gateway.
         max_message_bytes: The maximum size of a gateway request as protobuf.
@@ -62,6 +64,7 @@ class Http1:
         origin_policy: OriginPolicy = OriginPolicy(),  # noqa: B008 - an immutable value
         *,
         backlog: ServerBacklog,
+        intake: ServerIntake,
         counts: CallCounts,
         serves_gateway: bool = True,
         max_message_bytes: int = 2 * 1024 * 1024,
@@ -70,6 +73,9 @@ class Http1:
         self._methods = methods
         self._metrics = metrics
         self._backlog = backlog
+        self._intake = intake
+        self._meters: dict[Any, RequestMeter] = {}
+        """The meter of each connection, by aiohttp's protocol."""
         self._counts = counts
         self._origin_policy = origin_policy
         self._serves_gateway = serves_gateway
@@ -86,11 +92,12 @@ class Http1:
         return _PendingConnection(self) if self._server is None else self.build_protocol()
 
     def build_protocol(self) -> asyncio.Protocol:
-        """Returns aiohttp's protocol, once it is loaded."""
+        """Returns the protocol for a connection, once aiohttp is loaded."""
         protocol: asyncio.Protocol = self._server()
         timer = asyncio.get_running_loop().call_later(self.first_request_s, self._close_idle, protocol)
         self.first_request_timers[protocol] = timer
-        return protocol
+        meter = self._meters[protocol] = RequestMeter(protocol, self._intake, self._max_message_bytes)
+        return meter
 
     def _close_idle(self, protocol: Any) -> None:
         del self.first_request_timers[protocol]
@@ -137,11 +144,12 @@ class Http1:
             self._gateway = Gateway(
                 self._driver, self._methods, self._max_message_bytes, self._backlog, self._counts, body_s=self.body_s
             )
-        stop_timer = self._stop_timer
+        stop_timer, meters = self._stop_timer, self._meters
 
         class Server(web.Server):
             def connection_lost(self, handler: web.RequestHandler, exc: BaseException | None = None) -> None:
                 stop_timer(handler)
+                meters.pop(handler, None)
                 super().connection_lost(handler, exc)
 
         self._server = Server(
@@ -156,11 +164,20 @@ class Http1:
             await self._server.shutdown(0.5)
 
     async def _handle(self, request: Any) -> Any:
+        self._stop_timer(request.protocol)
+        meter = self._meters.get(request.protocol)
+        if meter is None:  # the client has disconnected
+            raise asyncio.CancelledError
+        try:
+            return await self._route(request, meter)
+        finally:
+            meter.finish_request()
+
+    async def _route(self, request: Any, meter: RequestMeter) -> Any:
         from aiohttp import web
 
         from kvcluster.server.gateway import text_response
 
-        self._stop_timer(request.protocol)
         rejection = self._origin_policy.reject(request)
         if rejection is not None:
             return text_response(*rejection)
@@ -169,7 +186,7 @@ class Http1:
             return web.Response(headers=cors)
         path = request.path
         if self._gateway is not None and self._gateway.handles(path):
-            response = await self._gateway.handle(request, cors)
+            response = await self._gateway.handle(request, cors, meter)
         elif path != "/version" and path not in ("/metrics", "/debug/vars") and not self._health.handles(path):
             response = text_response(404, "404 page not found")
         elif request.method != "GET" and (request.method, path) != ("HEAD", "/metrics"):

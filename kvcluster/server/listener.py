@@ -35,7 +35,7 @@ from kvcluster.support.process.paced_tls import PacedTls
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.security.tls import ReloadingTls
 from kvcluster.support.timing import unpatched
-from kvcluster.wire import CallCounts, ServerBacklog, WireLimits
+from kvcluster.wire import CallCounts, ServerBacklog, ServerIntake, WireLimits
 
 log = logging.getLogger(__name__)
 
@@ -43,6 +43,11 @@ MAX_SOCKET_PATH_BYTES = 107
 """Maximum length of a Unix socket's path on Linux; 103 on macOS."""
 TURN_REQUESTS = 1000
 """Limit on a connection's frames and messages per event loop iteration: some tens of milliseconds of work."""
+CONNECTION_WINDOW_BYTES = 1024 * 1024
+"""The receive window of a client's connection. It is that of Go's HTTP server, with which etcd serves gRPC over TLS.
+
+A window cannot be taken back, so each connection can send this much beyond the limits on unfinished requests (wire/intake.py).
+"""
 TLS_HANDSHAKE = b"\x16"
 """The first byte of every TLS connection (RFC 8446, 5.1)."""
 ACCEPT_BACKOFF_S = 1.0
@@ -204,6 +209,7 @@ class ClientListener:
             driver.on_tick.append(services.tick)
         self._services = services
         backlog = ServerBacklog()
+        intake = ServerIntake()
         calls = CallCounts()
         build = partial(
             Http1,
@@ -212,16 +218,21 @@ class ClientListener:
             self._metrics,
             origin_policy,
             backlog=backlog,
+            intake=intake,
             counts=calls,
             max_message_bytes=max_message_bytes(driver),
         )
         self._http1 = build(serves_gateway=serves_gateway)
         self._http1_without_gateway = build(serves_gateway=False)
-        limits = WireLimits(max_message_bytes=max_message_bytes(driver), max_frames_per_receive=TURN_REQUESTS)
+        limits = WireLimits(
+            max_message_bytes=max_message_bytes(driver),
+            connection_window_bytes=CONNECTION_WINDOW_BYTES,
+            max_frames_per_receive=TURN_REQUESTS,
+        )
         if max_concurrent_streams:
             limits = replace(limits, max_concurrent_streams=max_concurrent_streams)
         self._tls = tls
-        self.port = ClientPort(driver, services.methods, self._http1, limits, keepalive, backlog, calls)
+        self.port = ClientPort(driver, services.methods, self._http1, limits, keepalive, backlog, intake, calls)
         self._servers: list[asyncio.Server | MixedServer] = []
         self._socket_paths: list[str] = []
         driver.on_tick.append(self._tick)

@@ -7,6 +7,8 @@ pipeline       cheap unary calls, for a load generator
 http2          parses received frames, for clients and servers (RFC 9113)
 outbox         sends frames, with flow control
 backlog        backpressure for unary calls
+intake         the limits on unfinished requests, for all protocols
+unfinished     flow control for unfinished gRPC requests
 stream         the state of one stream
 frames         frame constants and encoding
 blocks         HPACK header blocks
@@ -26,6 +28,7 @@ from kvcluster.wire import codes
 from kvcluster.wire.backlog import Backlog, ServerBacklog
 from kvcluster.wire.call_counts import CallCounts
 from kvcluster.wire.frames import PREFACE
+from kvcluster.wire.intake import SMALL_BYTES, Grants, ServerIntake
 from kvcluster.wire.metadata import Metadata, parse_timeout
 from kvcluster.wire.method import (
     BIDI,

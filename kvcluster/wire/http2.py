@@ -7,7 +7,8 @@ It is independent of gRPC, sockets and time. The owner writes `take_output()` to
 `on_output` was called, and closes the socket once `is_closed` is set.
 
 Flow control: our windows limit what the peer may send, and are replenished when half is used. After `hold`, the window of a
-stream is not replenished, so the peer has to wait.
+stream is not replenished, so the peer has to wait. After `set_throttled`, all streams have small windows, which only
+`ensure_window` enlarges.
 
 Errors of the peer (§5.4): a stream error resets the stream; a connection error sends GOAWAY and closes. `receive` never raises,
 whatever the bytes. Frames for closed streams are ignored, because they may have been in flight when the stream closed (§5.1).
@@ -43,6 +44,12 @@ from kvcluster.wire.stream import Http2Stream
 
 _LAST_DATA: Final = bytes((DATA, END_STREAM))
 """Type and flags of a DATA frame that ends its stream."""
+
+THROTTLED_WINDOW_BYTES: Final = 1024
+"""The window of a new stream on a throttled connection.
+
+Most requests fit into it, and need no further round trip. It is not much more than the stream itself costs.
+"""
 
 OVERHEAD_DECAY: Final = 5
 """The amount by which each `decay_overhead` lowers the count of overhead frames.
@@ -82,6 +89,12 @@ class Http2Handler:
     def on_queue_closed(self, stream: Any) -> None:
         """Handles the end of a stream that had a queue, whose data is now sent or dropped. It must not send."""
 
+    def on_received(self, streams: list[Any]) -> None:
+        """Handles, at the end of `receive`, the streams whose request may be unfinished or was. Only called on servers."""
+
+    def on_unfinished_closed(self, stream: Any) -> None:
+        """Handles the end of a stream with `is_unfinished`."""
+
     def on_ping(self, has_sent: bool) -> None:
         """Handles a PING, which is already acknowledged. `has_sent`: we sent HEADERS or DATA since the previous one."""
 
@@ -94,7 +107,13 @@ class Http2:
     __deletable__ = ("take_output", "_handler")  # required by mypyc
 
     def __init__(
-        self, handler: Http2Handler, *, is_client: bool, limits: WireLimits, on_output: Callable[[], object]
+        self,
+        handler: Http2Handler,
+        *,
+        is_client: bool,
+        limits: WireLimits,
+        on_output: Callable[[], object],
+        is_throttled: bool = False,
     ) -> None:
         self.streams: dict[int, Any] = {}
         self.is_closed = False
@@ -112,11 +131,17 @@ class Http2:
         self._buffer = b""
         self._is_between_blocks = False
         """Whether any frame type may follow: the peer's SETTINGS have arrived, and no header block is incomplete."""
-        self._receive_window = limits.connection_window_bytes
+        self.is_throttled = is_throttled
+        self._receive_window = DEFAULT_WINDOW if is_throttled else limits.connection_window_bytes
         self._is_held = False
         """Whether the peer has to wait when the connection's window is used up (`set_held`)."""
-        self.initial_receive_window = max(limits.stream_window_bytes, DEFAULT_WINDOW)
-        """Receive window of new streams. The peer uses the default until it has acknowledged our SETTINGS (§6.9.2)."""
+        self._announced_window = THROTTLED_WINDOW_BYTES if is_throttled else limits.stream_window_bytes
+        """The INITIAL_WINDOW_SIZE of our latest SETTINGS."""
+        self._unacknowledged_settings = 1
+        self.initial_receive_window = max(self._announced_window, DEFAULT_WINDOW)
+        """Receive window of new streams. The peer may use a former one until it has acknowledged our SETTINGS (§6.9.2)."""
+        self._received: dict[Http2Stream, None] = {}
+        """The streams for `on_received`."""
         self._partial_headers: tuple[int, bytearray, int] | None = None
         """The incomplete header block: stream id, bytes received so far, flags of the HEADERS frame."""
         self._highest_id = 0
@@ -130,7 +155,7 @@ class Http2:
         self._sent_at_ping = -1
         settings = {
             frames.MAX_CONCURRENT_STREAMS: limits.max_concurrent_streams,
-            frames.INITIAL_WINDOW_SIZE: limits.stream_window_bytes,
+            frames.INITIAL_WINDOW_SIZE: self._announced_window,
             frames.MAX_HEADER_LIST_SIZE: limits.max_header_list_bytes,
         }
         if is_client:
@@ -138,8 +163,8 @@ class Http2:
             del settings[frames.MAX_CONCURRENT_STREAMS]
             outbox.output.append(frames.PREFACE)
         outbox.output.append(frames.settings_frame(settings))
-        if limits.connection_window_bytes > DEFAULT_WINDOW:
-            outbox.output.append(frames.window_update(0, limits.connection_window_bytes - DEFAULT_WINDOW))
+        if self._receive_window > DEFAULT_WINDOW:
+            outbox.output.append(frames.window_update(0, self._receive_window - DEFAULT_WINDOW))
 
     # ---- received frames ----
 
@@ -182,13 +207,24 @@ class Http2:
                     id_end = at - length
                     if opened is not None and data[at + 3 : at + 9] == _LAST_DATA + data[id_end - 4 : id_end]:
                         at = self._receive_final_data(opened, data, at)
+                    if opened is not None and not opened.remote_ended:
+                        self._received[opened] = None
                 elif kind in _CONTROL:
                     _CONTROL[kind](self, stream_id, flags, payload)
                 else:  # unknown frames are ignored (§5.5)
                     self.count_overhead()
             self._buffer = data[at:]
+            if self._received:
+                self._report_received()
         except Http2ConnectionError as error:
             self._fail_connection(error)
+
+    def _report_received(self) -> None:
+        # Most requests that were split over frames are complete by now.
+        streams = [stream for stream in self._received if stream.is_unfinished or not stream.remote_ended]
+        self._received.clear()
+        if streams:
+            self._handler.on_received(streams)
 
     def _check_order(self, kind: int, flags: int) -> None:
         """Checks that the first frame is SETTINGS (§3.4), and that no frame interrupts a header block (§6.10)."""
@@ -243,9 +279,11 @@ class Http2:
             return
         end_stream = flags & END_STREAM != 0
         stream.receive_window -= length
-        if stream.remote_ended or stream.receive_window < 0:
+        if stream.remote_ended or (stream.receive_window < 0 and length):  # SETTINGS can make a window negative
             self.fail_stream(stream, frames.STREAM_CLOSED if stream.remote_ended else FLOW_CONTROL_ERROR)
             return
+        if not self._is_client:
+            self._received[stream] = None
         if end_stream:
             stream.remote_ended = True
         elif not stream.is_paused:
@@ -256,13 +294,15 @@ class Http2:
 
     def _replenish_connection_window(self) -> None:
         window = self._limits.connection_window_bytes
+        if self.is_throttled and self._unacknowledged_settings:
+            return  # until then, the peer could use the large windows of its streams, and of new ones
         if not self._is_held and self._receive_window < window // 2:
             self.outbox.put(frames.window_update(0, window - self._receive_window))
             self._receive_window = window
 
     def _replenish_window(self, stream: Http2Stream) -> None:
         window = self._limits.stream_window_bytes
-        if stream.receive_window < window // 2:
+        if stream.receive_window < window // 2 and not self.is_throttled:
             self.outbox.put(frames.window_update(stream.id, window - stream.receive_window))
             stream.receive_window = window
 
@@ -289,6 +329,8 @@ class Http2:
             self.fail_stream(stream, frames.STREAM_CLOSED)
         else:
             stream.remote_ended = end_stream = flags & END_STREAM != 0
+            if stream.is_unfinished:
+                self._received[stream] = None
             self._handler.on_headers(stream, headers, end_stream)
         return None
 
@@ -304,7 +346,9 @@ class Http2:
         if flags & END_HEADERS:
             self._partial_headers = None
             self._is_between_blocks = True
-            self._receive_headers(stream_id, END_HEADERS | first_flags & END_STREAM, bytes(block))
+            opened = self._receive_headers(stream_id, END_HEADERS | first_flags & END_STREAM, bytes(block))
+            if opened is not None:
+                self._received[opened] = None
 
     def _decode(self, block: bytes) -> Any:
         try:
@@ -338,8 +382,15 @@ class Http2:
 
     def _receive_settings_ack(self) -> None:
         """Handles the acknowledgement of our SETTINGS, after which the peer respects our windows."""
-        change = self._limits.stream_window_bytes - self.initial_receive_window
-        self.initial_receive_window = self._limits.stream_window_bytes
+        if self._unacknowledged_settings:
+            self._unacknowledged_settings -= 1
+        if not self._unacknowledged_settings:
+            self._apply_announced_window()
+            self._replenish_connection_window()
+
+    def _apply_announced_window(self) -> None:
+        change = self._announced_window - self.initial_receive_window
+        self.initial_receive_window = self._announced_window
         if change:
             for stream in self.streams.values():
                 stream.receive_window += change
@@ -492,7 +543,11 @@ class Http2:
 
     def forget(self, stream: Http2Stream) -> None:
         """Removes a closed stream and drops its queued data."""
-        if self.streams.pop(stream.id, None) is not None and stream.queue is not None:
+        if self.streams.pop(stream.id, None) is None:
+            return
+        if stream.is_unfinished:
+            self._handler.on_unfinished_closed(stream)
+        if stream.queue is not None:
             self.outbox.forget(stream)
             self._handler.on_queue_closed(stream)
 
@@ -509,6 +564,26 @@ class Http2:
         """Does for the connection's window what `hold` and `release` do for the window of a stream."""
         self._is_held = is_held
         self._replenish_connection_window()
+
+    def set_throttled(self, is_throttled: bool) -> None:
+        """Shrinks the windows of all streams, also of future ones, to at most THROTTLED_WINDOW_BYTES, or restores them."""
+        if is_throttled == self.is_throttled:
+            return
+        self.is_throttled = is_throttled
+        self._announced_window = THROTTLED_WINDOW_BYTES if is_throttled else self._limits.stream_window_bytes
+        self._unacknowledged_settings += 1
+        self.outbox.put(frames.settings_frame({frames.INITIAL_WINDOW_SIZE: self._announced_window}))
+        if (
+            self._announced_window > self.initial_receive_window
+        ):  # the peer may use it before its acknowledgement arrives
+            self._apply_announced_window()
+
+    def ensure_window(self, stream: Http2Stream, size_bytes: int) -> None:
+        """Enlarges the window of a stream to `size_bytes`, as the peer sees it once it has our latest SETTINGS."""
+        window = stream.receive_window + self._announced_window - self.initial_receive_window
+        if window < size_bytes:
+            self.outbox.put(frames.window_update(stream.id, size_bytes - window))
+            stream.receive_window += size_bytes - window
 
     @property
     def sent_data_bytes(self) -> int:

@@ -20,6 +20,8 @@ class WireLimits:
         max_concurrent_streams: The number of open streams. Further streams are rejected, and the client may retry them.
         max_queued_bytes: The total size of the responses that flow control blocks. Above it, large reads wait
             (backlog.py), and a stream with many unread responses gets no window for further requests.
+        max_unfinished_bytes: The total size of the requests that a server is still receiving. Above it, further requests
+            wait until earlier ones are complete (intake.py). It also limits the complete requests that are deferred.
         max_bulk_streams: The number of bulk streams, such as RangeStream, that run at a time. Further ones wait.
         max_header_list_bytes: The size of the largest header block. A larger one closes the connection.
         max_overhead_frames: The number of frames that cost work but transfer no data: SETTINGS, PRIORITY, a frame of
@@ -42,6 +44,8 @@ class WireLimits:
     max_concurrent_streams: int = 1_000_000
     # 32 responses of the largest request size.
     max_queued_bytes: int = 64 * 1024 * 1024
+    # Eight requests of the largest size, so that large writes still share a round of Raft.
+    max_unfinished_bytes: int = 16 * 1024 * 1024
     # Each holds up to 1 MiB while it is not read, so together they cost as much as the unary responses.
     max_bulk_streams: int = 128
     # Far above real headers, whose largest part is a token.

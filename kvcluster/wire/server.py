@@ -12,6 +12,7 @@ with INTERNAL and `on_bug` is called; other calls of the connection are not affe
 
 Backpressure: a complete request is *deferred* while too many responses are unsent (backlog.py) or too many bulk streams run.
 `take_output` starts it when there is room. If the deferred requests grow large, the client gets no window for more.
+Requests that are not complete yet have limits of their own (unfinished.py).
 
 Upstream: grpc-go's internal/transport/http2_server.go and server.go.
 """
@@ -30,11 +31,13 @@ from kvcluster.wire.blocks import encode_block
 from kvcluster.wire.call_counts import CallCount, CallCounts
 from kvcluster.wire.compression import decompress_message
 from kvcluster.wire.http2 import Http2, Http2ConnectionError, Http2Handler
+from kvcluster.wire.intake import ServerIntake
 from kvcluster.wire.limits import WireLimits
 from kvcluster.wire.metadata import Metadata, decode_metadata, parse_timeout
 from kvcluster.wire.method import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler
 from kvcluster.wire.outbox import ResponseFrames
 from kvcluster.wire.stream import Http2Stream, InvalidMessage
+from kvcluster.wire.unfinished import UnfinishedCalls
 
 _RESPONSE_HEADER_FIELDS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
 _RESPONSE_HEADERS: Final = encode_block(_RESPONSE_HEADER_FIELDS)
@@ -112,6 +115,7 @@ class ServerCall(Http2Stream):
         self.local_ended = False
         self.remote_ended = False
         self.is_paused = False
+        self.is_unfinished = False
         self.partial = None
         self.frame = None
         self.metadata = headers.metadata
@@ -143,6 +147,23 @@ class ServerCall(Http2Stream):
     @property
     def buffered_bytes(self) -> int:
         return self.queued_bytes
+
+    @property
+    def is_receiving(self) -> bool:
+        """Whether a request is unfinished. A bidirectional stream has none between two messages."""
+        if self._connection is None or self._method is None or self.remote_ended:
+            return False
+        return self._method.kind != BIDI or self.partial is not None
+
+    @property
+    def has_request(self) -> bool:
+        """Whether the only message of the call has arrived, but the end of its stream has not."""
+        return self._payload is not None
+
+    @property
+    def received_bytes(self) -> int:
+        """The size of the unfinished request so far."""
+        return len(self.partial or b"") + len(self._payload or b"")
 
     def has_room(self, is_large: bool) -> bool:
         if self._connection is None or self._method is None or self._method.kind != UNARY:
@@ -203,6 +224,7 @@ class ServerCall(Http2Stream):
         self.record_completion(code)
         self._connection = None
         self._handler = None
+        self.partial = self._payload = None  # the stream may stay open until the client has read the status
         connection.clear_deadline(self)
         status = [(b"grpc-status", b"%d" % code)]
         if details:
@@ -243,7 +265,7 @@ class _UnaryCancelHandler:
 class ServerConnection(Http2Handler):
     """A gRPC server connection. Pass received bytes to `receive`, and write what `take_output` returns."""
 
-    __deletable__ = ("receive", "_on_output")  # required by mypyc
+    __deletable__ = ("receive", "_on_output", "_unfinished")  # required by mypyc
 
     def __init__(
         self,
@@ -263,6 +285,8 @@ class ServerConnection(Http2Handler):
         clock: Callable[[], float] = lambda: 0.0,
         # The unsent responses of all connections of the server.
         server_backlog: ServerBacklog | None = None,
+        # The unfinished requests of all connections of the server.
+        server_intake: ServerIntake | None = None,
         # Called for each ping with: whether anything was sent since the last one, and whether calls are open. If it returns
         # False, the connection is closed with "too_many_pings".
         allow_ping: Callable[[bool, bool], bool] | None = None,
@@ -279,7 +303,9 @@ class ServerConnection(Http2Handler):
         self._counts = CallCounts() if counts is None else counts
         self._is_draining = False
         self._timed: dict[int, ServerCall] = {}
-        self.http2 = Http2(self, is_client=False, limits=limits, on_output=on_output)
+        intake = server_intake or ServerIntake()
+        self.http2 = Http2(self, is_client=False, limits=limits, on_output=on_output, is_throttled=intake.is_full)
+        self._unfinished = UnfinishedCalls(self.http2, intake, limits.max_unfinished_bytes, self._fail_unfinished)
         self.receive = self.http2.receive
         self._on_output = on_output
         self.backlog = Backlog(server_backlog or ServerBacklog(), limits.max_queued_bytes)
@@ -339,6 +365,7 @@ class ServerConnection(Http2Handler):
     def connection_lost(self) -> None:
         """Handles a closed socket: cancels every open call."""
         self.http2.is_closed = True
+        self._unfinished.release_grants()
         for call in list(self.http2.streams.values()):
             self.http2.forget(call)
             self._cancel(call)
@@ -346,7 +373,24 @@ class ServerConnection(Http2Handler):
     def break_cycles(self) -> None:
         """Breaks the reference cycles of a lost connection, so that its memory is freed at once."""
         self.http2.break_cycles()
-        del self.receive, self._on_output
+        self._unfinished.break_cycles()
+        del self.receive, self._on_output, self._unfinished
+
+    # ---- unfinished requests ----
+
+    def check_throttling(self) -> None:
+        """Ends the throttling of the connection if there is room again. Call it every second while `http2.is_throttled`."""
+        self._unfinished.check()
+
+    def on_received(self, streams: list[ServerCall]) -> None:
+        self._unfinished.update(streams)
+
+    def on_unfinished_closed(self, stream: ServerCall) -> None:
+        self._unfinished.remove(stream)
+
+    def _fail_unfinished(self, call: ServerCall, details: str) -> None:
+        self._reject(call, codes.RESOURCE_EXHAUSTED, details)
+        self.http2.reset(call, frames.ENHANCE_YOUR_CALM)  # if the status waits behind responses that are not read
 
     # ---- backpressure ----
 
@@ -393,7 +437,7 @@ class ServerConnection(Http2Handler):
 
     def _count_deferred(self, change_bytes: int) -> None:
         self._deferred_bytes += change_bytes
-        self.http2.set_held(self._deferred_bytes > self._limits.connection_window_bytes)
+        self.http2.set_held(self._deferred_bytes > self._limits.max_unfinished_bytes)
 
     def _start_deferred(self) -> None:
         """Starts the deferred calls for which there is room, oldest first."""
@@ -540,6 +584,8 @@ class ServerConnection(Http2Handler):
                 return
             if messages and stream.is_slow and self.http2.outbox.queued_bytes > self._limits.max_queued_bytes:
                 self.http2.hold(stream)  # each request may add a response; `on_drain` releases the stream
+            if messages and stream.is_unfinished:
+                self._unfinished.remove(stream)  # the next message needs a grant of its own
             self.http2.handled_count += len(messages)
             for message in messages:
                 if stream._handler is not None:
@@ -570,7 +616,9 @@ class ServerConnection(Http2Handler):
                 call.fail(codes.INTERNAL, "the request has more than one message")
                 return
             call._payload = messages[0]
-        if end_stream:
+        if not end_stream and call._payload is not None and call.partial is not None:
+            call.fail(codes.INTERNAL, "the request has more than one message")
+        elif end_stream:
             payload, call._payload = call._payload, None
             if payload is None or call.partial is not None:
                 call.fail(codes.INTERNAL, "the request has a missing or incomplete message")
@@ -649,6 +697,8 @@ class ServerConnection(Http2Handler):
     def on_drain(self, stream: ServerCall) -> None:
         if stream.is_paused:
             self.http2.release(stream)
+            if self.http2.is_throttled:
+                self._unfinished.update([stream])
         if stream._handler is not None:
             try:
                 stream._handler.on_drain()

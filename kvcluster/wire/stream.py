@@ -43,6 +43,7 @@ class Http2Stream:
         "local_ended",
         "remote_ended",
         "is_paused",
+        "is_unfinished",
         "partial",
         "frame",
         "frame_bytes",
@@ -64,6 +65,8 @@ class Http2Stream:
         self.remote_ended = False
         self.is_paused = False
         """Whether the peer has to wait when its window is used up (Http2.hold)."""
+        self.is_unfinished = False
+        """Whether a server counts its request as unfinished (unfinished.py)."""
         self.partial: bytearray | None = None
         """The bytes of an incomplete message that have been received."""
         self.frame: list[bytes] | None = None
@@ -73,6 +76,15 @@ class Http2Stream:
         """
         self.frame_bytes = 0
         self.frame_at = 0
+
+    @property
+    def missing_bytes(self) -> int:
+        """The number of bytes that the incomplete message lacks. It is 0 if there is none, or its size is not known yet."""
+        partial = self.partial
+        if partial is None or len(partial) < 5:
+            return 0
+        size: int = _PREFIX(partial)[1]
+        return 5 + size - len(partial)
 
     def receive_data(self, data: bytes, max_bytes: int, is_encoded: bool = False) -> list[bytes]:
         """Adds received data and returns the complete messages. Raises InvalidMessage.

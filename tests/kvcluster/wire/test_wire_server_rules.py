@@ -263,7 +263,7 @@ def test_new_calls_wait_while_too_much_is_queued(new_client: NewClient, toy: Toy
 
 
 def test_client_gets_no_window_while_many_of_its_requests_wait(new_client: NewClient):
-    client = new_client(max_queued_bytes=1000, connection_window_bytes=100_000)
+    client = new_client(max_queued_bytes=1000, connection_window_bytes=100_000, max_unfinished_bytes=100_000)
     fill_backlog(client)
     window, number = 100_000 - 4 * 2005, 9
     while window >= 10_005:

@@ -125,8 +125,8 @@ class ClientPort:
     def _check_unfinished_requests(self) -> None:
         self.intake.check()
         for connection in self.connections:
-            if connection.wire is not None and connection.wire.http2.is_throttled:
-                connection.wire.check_throttling()
+            if connection.wire is not None:
+                connection.wire.check_unfinished()
 
     def clients(self) -> Iterator[tuple[ClientProtocol | asyncio.Transport, int, int]]:
         """Yields (connection, buffered bytes, a count that changes while the client reads), including HTTP/1.1."""

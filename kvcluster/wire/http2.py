@@ -51,6 +51,12 @@ THROTTLED_WINDOW_BYTES: Final = 1024
 Most requests fit into it, and need no further round trip. It is not much more than the stream itself costs.
 """
 
+HEADER_BLOCK_CHECKS: Final = 30
+"""A connection is closed if a header block stays incomplete for this many calls of `check_header_block`.
+
+With a check each second, it equals the timeout for the headers of HTTP/1.1 (server/http1.py).
+"""
+
 OVERHEAD_DECAY: Final = 5
 """The amount by which each `decay_overhead` lowers the count of overhead frames.
 
@@ -140,10 +146,11 @@ class Http2:
         self._unacknowledged_settings = 1
         self.initial_receive_window = max(self._announced_window, DEFAULT_WINDOW)
         """Receive window of new streams. The peer may use a former one until it has acknowledged our SETTINGS (§6.9.2)."""
-        self._received: dict[Http2Stream, None] = {}
-        """The streams for `on_received`."""
+        self.received: dict[Http2Stream, None] = {}
+        """The streams for `on_received`. The handler may remove those for which it needs no call."""
         self._partial_headers: tuple[int, bytearray, int] | None = None
         """The incomplete header block: stream id, bytes received so far, flags of the HEADERS frame."""
+        self._header_block_checks = 0
         self._highest_id = 0
         self.handled_count = 0
         """Number of frames and messages handled by the current `receive`."""
@@ -208,21 +215,21 @@ class Http2:
                     if opened is not None and data[at + 3 : at + 9] == _LAST_DATA + data[id_end - 4 : id_end]:
                         at = self._receive_final_data(opened, data, at)
                     if opened is not None and not opened.remote_ended:
-                        self._received[opened] = None
+                        self.received[opened] = None
                 elif kind in _CONTROL:
                     _CONTROL[kind](self, stream_id, flags, payload)
                 else:  # unknown frames are ignored (§5.5)
                     self.count_overhead()
             self._buffer = data[at:]
-            if self._received:
+            if self.received:
                 self._report_received()
         except Http2ConnectionError as error:
             self._fail_connection(error)
 
     def _report_received(self) -> None:
         # Most requests that were split over frames are complete by now.
-        streams = [stream for stream in self._received if stream.is_unfinished or not stream.remote_ended]
-        self._received.clear()
+        streams = [stream for stream in self.received if stream.is_unfinished or not stream.remote_ended]
+        self.received.clear()
         if streams:
             self._handler.on_received(streams)
 
@@ -283,7 +290,7 @@ class Http2:
             self.fail_stream(stream, frames.STREAM_CLOSED if stream.remote_ended else FLOW_CONTROL_ERROR)
             return
         if not self._is_client:
-            self._received[stream] = None
+            self.received[stream] = None
         if end_stream:
             stream.remote_ended = True
         elif not stream.is_paused:
@@ -312,6 +319,7 @@ class Http2:
             payload = _unwrap(flags, payload)
             if not flags & END_HEADERS:
                 self._partial_headers = (stream_id, bytearray(payload), flags)
+                self._header_block_checks = 0
                 self._is_between_blocks = False
                 return None
         headers = self._blocks.cache.get(payload)
@@ -330,7 +338,7 @@ class Http2:
         else:
             stream.remote_ended = end_stream = flags & END_STREAM != 0
             if stream.is_unfinished:
-                self._received[stream] = None
+                self.received[stream] = None
             self._handler.on_headers(stream, headers, end_stream)
         return None
 
@@ -348,7 +356,7 @@ class Http2:
             self._is_between_blocks = True
             opened = self._receive_headers(stream_id, END_HEADERS | first_flags & END_STREAM, bytes(block))
             if opened is not None:
-                self._received[opened] = None
+                self.received[opened] = None
 
     def _decode(self, block: bytes) -> Any:
         try:
@@ -499,6 +507,14 @@ class Http2:
         """Lowers the count of overhead frames. Call it several times a second, to keep normal clients below the limit."""
         if self._overhead_frames:
             self._overhead_frames -= min(self._overhead_frames, OVERHEAD_DECAY)
+
+    def check_header_block(self) -> None:
+        """Closes the connection if the peer does not complete a header block, which no other frame may interrupt."""
+        if self._partial_headers is None or self.is_closed:
+            return
+        self._header_block_checks += 1
+        if self._header_block_checks > HEADER_BLOCK_CHECKS:
+            self._fail_connection(Http2ConnectionError(frames.ENHANCE_YOUR_CALM, "a header block was not completed"))
 
     def _fail_connection(self, error: Http2ConnectionError) -> None:
         self.error = error

@@ -378,9 +378,11 @@ class ServerConnection(Http2Handler):
 
     # ---- unfinished requests ----
 
-    def check_throttling(self) -> None:
-        """Ends the throttling of the connection if there is room again. Call it every second while `http2.is_throttled`."""
-        self._unfinished.check()
+    def check_unfinished(self) -> None:
+        """Drops what has stalled, and ends the throttling of the connection if there is room again. Call it every second."""
+        self.http2.check_header_block()
+        if self.http2.is_throttled:
+            self._unfinished.check()
 
     def on_received(self, streams: list[ServerCall]) -> None:
         self._unfinished.update(streams)
@@ -586,6 +588,8 @@ class ServerConnection(Http2Handler):
                 self.http2.hold(stream)  # each request may add a response; `on_drain` releases the stream
             if messages and stream.is_unfinished:
                 self._unfinished.remove(stream)  # the next message needs a grant of its own
+            if stream.partial is None and not stream.is_unfinished and not self.http2.is_throttled:
+                self.http2.received.pop(stream, None)  # whole messages, as in nearly all cases, leave nothing to count
             self.http2.handled_count += len(messages)
             for message in messages:
                 if stream._handler is not None:

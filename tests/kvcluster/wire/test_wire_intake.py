@@ -18,8 +18,10 @@ from kvcluster.wire import (
     codes,
     frames,
 )
+from kvcluster.wire.http2 import HEADER_BLOCK_CHECKS
 from kvcluster.wire.intake import SILENT_CHECKS, SLOW_CHECKS
 from kvcluster.wire.unfinished import CALL_BYTES, CONNECTION_HEADER_FACTOR
+from tests.call_counter import CountedCalls
 
 from .conftest import NewClient, Toy, headers_frame, message, parse_frames
 
@@ -80,7 +82,7 @@ def pass_time(intake: ServerIntake, links: list[Link], checks: int) -> None:
     for _ in range(checks):
         intake.check()
         for link in links:
-            link.server.check_throttling()
+            link.server.check_unfinished()
         exchange(links)
 
 
@@ -123,7 +125,7 @@ def test_healthy_clients_only_wait(toy: Toy, intake: ServerIntake, seed: int):
             link.chat(*dice.choices(sizes, k=3))
             started += 1
         elif action < 0.3:
-            link.server.check_throttling()
+            link.server.check_unfinished()
         else:
             link.step(dice.choice((7, 1000, 20_000, 100_000)))
         if seed:
@@ -213,3 +215,22 @@ def test_calls_that_send_only_their_headers_are_limited(toy: Toy, intake: Server
     assert toy.seen == [("echo", 5)]
     server.connection_lost()
     assert_empty(intake)
+
+
+def test_whole_requests_and_messages_are_not_counted(new_client: NewClient):
+    client = new_client().start()
+    client.send(headers_frame(1, "/toy/Chat"))
+    with CountedCalls("kvcluster.wire.unfinished") as calls:
+        client.send(message(1, b"chat", flags=0), headers_frame(3), message(3, b"unary"))
+        client.send(headers_frame(5), headers_frame(7), message(5), message(7))
+    assert calls.names == []
+
+
+def test_header_block_that_stays_incomplete_closes_its_connection(new_client: NewClient):
+    client = new_client().start()
+    client.send(frames.frame(frames.HEADERS, 0, 1, b"\x83"))
+    for _ in range(HEADER_BLOCK_CHECKS):
+        client.server.check_unfinished()
+    assert client.error_code is None
+    client.server.check_unfinished()
+    assert client.error_code == frames.ENHANCE_YOUR_CALM

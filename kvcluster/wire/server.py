@@ -36,8 +36,8 @@ from kvcluster.wire.limits import WireLimits
 from kvcluster.wire.metadata import Metadata, decode_metadata, parse_timeout
 from kvcluster.wire.method import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler
 from kvcluster.wire.outbox import ResponseFrames
-from kvcluster.wire.stream import Http2Stream, InvalidMessage
-from kvcluster.wire.unfinished import UnfinishedCalls
+from kvcluster.wire.stream import InvalidMessage
+from kvcluster.wire.unfinished import IncomingCall, UnfinishedCalls
 
 _RESPONSE_HEADER_FIELDS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
 _RESPONSE_HEADERS: Final = encode_block(_RESPONSE_HEADER_FIELDS)
@@ -75,11 +75,10 @@ class RequestHeaders:
     is_gzip: bool = False
 
 
-class ServerCall(Http2Stream):
+class ServerCall(IncomingCall):
     """One call, as passed to a handler (wire.method.ServiceCall)."""
 
     __slots__ = (
-        "metadata",
         "timeout_s",
         "deadline_s",
         "code",
@@ -150,19 +149,16 @@ class ServerCall(Http2Stream):
 
     @property
     def is_receiving(self) -> bool:
-        """Whether a request is unfinished. A bidirectional stream has none between two messages."""
         if self._connection is None or self._method is None or self.remote_ended:
             return False
         return self._method.kind != BIDI or self.partial is not None
 
     @property
     def has_request(self) -> bool:
-        """Whether the only message of the call has arrived, but the end of its stream has not."""
         return self._payload is not None
 
     @property
     def received_bytes(self) -> int:
-        """The size of the unfinished request so far."""
         return len(self.partial or b"") + len(self._payload or b"")
 
     def has_room(self, is_large: bool) -> bool:

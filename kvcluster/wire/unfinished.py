@@ -13,14 +13,13 @@ A request that arrives within one packet is never counted, and costs no call of 
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Sequence
+from typing import Any, Final
 
 from kvcluster.wire.http2 import THROTTLED_WINDOW_BYTES, Http2
 from kvcluster.wire.intake import SMALL_BYTES, Grants, ServerIntake
-
-if TYPE_CHECKING:
-    from kvcluster.wire.server import ServerCall
+from kvcluster.wire.metadata import Metadata
+from kvcluster.wire.stream import Http2Stream
 
 CALL_BYTES: Final = 512
 """The memory of a call without its metadata and its request, in CPython 3.11."""
@@ -37,6 +36,32 @@ FREE_HEADER_BYTES: Final = 256 * 1024
 """The headers that a connection may have even if the server is at its limit: those of some hundred calls."""
 
 
+class IncomingCall(Http2Stream):
+    """What this module needs to know about a call. ServerCall implements it."""
+
+    __slots__ = ("metadata",)
+    metadata: Metadata
+
+    @property
+    def is_active(self) -> bool:
+        raise NotImplementedError
+
+    @property
+    def is_receiving(self) -> bool:
+        """Whether a request is unfinished. A bidirectional stream has none between two messages."""
+        raise NotImplementedError
+
+    @property
+    def has_request(self) -> bool:
+        """Whether the only message of the call has arrived, but the end of its stream has not."""
+        raise NotImplementedError
+
+    @property
+    def received_bytes(self) -> int:
+        """The size of the unfinished request so far."""
+        raise NotImplementedError
+
+
 class UnfinishedCalls:
     """The calls of one connection whose request has not arrived completely.
 
@@ -49,7 +74,7 @@ class UnfinishedCalls:
     __deletable__ = ("_fail", "_large", "_small")  # required by mypyc
 
     def __init__(
-        self, http2: Http2, server: ServerIntake, limit_bytes: int, fail: Callable[[ServerCall, str], object]
+        self, http2: Http2, server: ServerIntake, limit_bytes: int, fail: Callable[[Any, str], object]
     ) -> None:
         self.size_bytes = 0
         """The received bytes of the unfinished requests."""
@@ -57,14 +82,14 @@ class UnfinishedCalls:
         self._server = server
         self._limit_bytes = limit_bytes
         self._fail = fail
-        self._received_bytes: dict[ServerCall, int] = {}
+        self._received_bytes: dict[IncomingCall, int] = {}
         self._header_bytes = 0
         self._large = Grants(server, limit_bytes, self._open_window, self._fail_stalled)
         # Small requests have room of their own. Further grants may use half of an intake, hence the factor.
         self._small_intake = ServerIntake(2 * SMALL_BYTES)
         self._small = Grants(self._small_intake, SMALL_BYTES, self._open_window, self._fail_stalled)
 
-    def update(self, calls: list[ServerCall]) -> None:
+    def update(self, calls: Sequence[IncomingCall]) -> None:
         """Counts what these calls have received, and gives them windows if the connection is throttled."""
         http2 = self._http2
         for call in calls:
@@ -77,7 +102,7 @@ class UnfinishedCalls:
         for call in calls:
             self._give_window(call)
 
-    def _count(self, call: ServerCall) -> None:
+    def _count(self, call: IncomingCall) -> None:
         if call.id not in self._http2.streams:
             return
         if not call.is_receiving:
@@ -108,7 +133,7 @@ class UnfinishedCalls:
             return False
         return self._server.header_bytes + added_bytes <= SERVER_HEADER_FACTOR * self._server.limit_bytes
 
-    def _give_window(self, call: ServerCall) -> None:
+    def _give_window(self, call: IncomingCall) -> None:
         """Lets the client of a throttled call go on, or makes the call wait for a grant."""
         if call.remote_ended or call.is_paused or not call.is_active or call.id not in self._http2.streams:
             return
@@ -124,14 +149,14 @@ class UnfinishedCalls:
         else:
             self._large.ask(call, size_bytes)
 
-    def _open_window(self, call: ServerCall) -> None:
+    def _open_window(self, call: IncomingCall) -> None:
         # The window stays above zero after the request, so that no client hesitates to end its stream.
         self._http2.ensure_window(call, call.missing_bytes + THROTTLED_WINDOW_BYTES)
 
-    def _fail_stalled(self, call: ServerCall) -> None:
+    def _fail_stalled(self, call: IncomingCall) -> None:
         self._fail(call, "the request was sent too slowly while others waited")
 
-    def remove(self, call: ServerCall) -> None:
+    def remove(self, call: IncomingCall) -> None:
         """Stops counting a call, because its message is complete or its stream is closed. It is idempotent."""
         if not call.is_unfinished:
             return
@@ -167,7 +192,7 @@ class UnfinishedCalls:
         del self._fail, self._large, self._small
 
 
-def _estimate_header_bytes(call: ServerCall) -> int:
+def _estimate_header_bytes(call: IncomingCall) -> int:
     size_bytes = CALL_BYTES
     for name, value in call.metadata.items():
         size_bytes += METADATA_ENTRY_BYTES + len(name) + len(value)

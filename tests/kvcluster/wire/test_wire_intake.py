@@ -74,7 +74,7 @@ class Link:
 
 
 def exchange(links: list[Link]) -> None:
-    while any([link.step() for link in links]):
+    while sum(link.step() for link in links):
         pass
 
 

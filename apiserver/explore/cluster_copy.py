@@ -6,7 +6,7 @@ import inspect
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar, cast
@@ -133,7 +133,8 @@ class ClusterCopy:
     def play(self, scenario: Callable[[LocalCluster], object], intercept: Intercept) -> None:
         """Calls a scenario with a new view of the cluster, all of whose calls go to `intercept`."""
         # The view lacks only `explore` and `run_operator`, so scenarios can share helpers with ordinary tests.
-        result = scenario(cast(LocalCluster, _ScenarioView(self._kube, intercept)))
+        with ExitStack() as unentered_blocks:
+            result = scenario(cast(LocalCluster, _ScenarioView(self._kube, intercept, unentered_blocks)))
         if inspect.iscoroutine(result) or inspect.isgenerator(result):
             result.close()
             raise TypeError(f"the scenario has returned a {type(result).__name__}, so its steps have not run")
@@ -144,9 +145,10 @@ class _ScenarioView(FakeCluster):
 
     _environment_lock = threading.RLock()
 
-    def __init__(self, kube: FakeCluster, intercept: Intercept) -> None:
+    def __init__(self, kube: FakeCluster, intercept: Intercept, unentered_blocks: ExitStack) -> None:
         super().__init__(kube._thread, kube._inner)
         self._intercept = intercept
+        self._unentered_blocks = unentered_blocks
 
     def _call(self, function: Callable[..., object], /, *arguments: object, **options: object) -> object:
         call = Call(function.__name__, effect_of(function), partial(function, *arguments), arguments[1:], options)
@@ -156,7 +158,16 @@ class _ScenarioView(FakeCluster):
         """The step `restart: operator`."""
         self._thread.run(self._intercept, Call(RESTART, Effect.WRITES, lambda: None, ("operator",), {}))
 
-    @contextmanager
-    def env(self, *, service_account: str | None = None) -> Iterator[Path]:
-        with self._environment_lock, super().env(service_account=service_account) as path:  # all runs share os.environ
-            yield path
+    def env(self, *, service_account: str | None = None) -> AbstractContextManager[Path]:
+        """Takes effect at once, like `KubeCluster.env`. Without a `with` block, it lasts until the scenario returns."""
+        with ExitStack() as stack:
+            stack.enter_context(self._environment_lock)  # all runs share os.environ
+            path = stack.enter_context(super().env(service_account=service_account))
+            undo = self._unentered_blocks.enter_context(stack.pop_all())
+
+        @contextmanager
+        def block() -> Iterator[Path]:
+            with undo.pop_all():
+                yield path
+
+        return block()

@@ -8,6 +8,7 @@ real/             the real backend: a namespace of a real cluster
 access            what applications may use of a LocalCluster besides its public methods
 applied           the objects of the argument `apply`, which the clusters of a process share
 client_files      the kubeconfig and kubectl's cache of a fake cluster
+env_blocks        when `env` begins and ends
 client_defaults   redirects the defaults of client libraries inside `env`
 connection_guard  blocks connections to the user's own clusters inside `env`
 session           restores the cluster of `kube_session` after each test

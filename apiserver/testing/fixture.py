@@ -70,6 +70,7 @@ class KubeFixtures:
             self._real.check_marker(marked)
             with self._real.open_test(arguments) as namespace:
                 add_section(request, {"namespace": namespace.namespace}, partial(_describe_unready, namespace))
+                check_faults_of(request.node, namespace)
                 yield namespace
         elif FIXTURE in request.fixturenames:
             cluster: LocalCluster = request.getfixturevalue(FIXTURE)

@@ -17,9 +17,8 @@ A new command is a method of `ObjectCommands`, and one line here. The awaitable 
 from __future__ import annotations
 
 import os
-import threading
-from collections.abc import Callable, Coroutine, Iterator, MutableMapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Coroutine, Iterator, MutableMapping
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, overload
@@ -29,6 +28,7 @@ from apiserver.cluster.kubeconfig import build_client_variables
 from apiserver.testing.backend import AsyncKubeCluster, Backend
 from apiserver.testing.client_defaults import list_default_kubeconfigs, list_default_servers, redirecting_defaults
 from apiserver.testing.connection_guard import forbidding_connections, list_user_servers
+from apiserver.testing.env_blocks import EnvBlock, end_env_blocks, list_unentered_blocks
 from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.states import Until
 from kvcluster.support.faults.handles import check_faults_and_stop
@@ -78,39 +78,6 @@ def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> 
             names[name] = before
 
 
-class _EnvBlocks:
-    """The `env()` blocks of all clusters of this process, which are undone in the reverse order of their starts.
-
-    Blocks in two threads or tasks can overlap without being nested. If the older block were undone at its own end, it would
-    restore the user's KUBECONFIG while the newer block still runs. So it is undone when the newer block has ended too.
-    """
-
-    def __init__(self) -> None:
-        self._lock = threading.RLock()
-        self._started: list[ExitStack] = []
-        self._ended: set[ExitStack] = set()
-
-    @contextmanager
-    def open(self, redirect: Callable[[ExitStack], Path]) -> Iterator[Path]:
-        """Calls `redirect` with the stack that will undo its changes, and yields its result."""
-        with self._lock, ExitStack() as stack:
-            kubeconfig = redirect(stack)
-            undo = stack.pop_all()
-            self._started.append(undo)
-        try:
-            yield kubeconfig
-        finally:
-            with self._lock:
-                self._ended.add(undo)
-                while self._started and self._started[-1] in self._ended:
-                    newest = self._started.pop()
-                    self._ended.remove(newest)
-                    newest.close()
-
-
-_ENV_BLOCKS = _EnvBlocks()
-
-
 class KubeCluster(SyncFacade):
     """What a test can do with any cluster: the fake one, or a namespace of a real one (`pytest --kvcluster-kubeconfig=FILE`).
 
@@ -140,6 +107,17 @@ class KubeCluster(SyncFacade):
 
     def __exit__(self, *error: object) -> None:
         check_faults_and_stop(self, error[0])
+
+    def stop(self) -> None:
+        """Stops the cluster, and ends each `env()` that has no `with` block.
+
+        Does nothing if the cluster is not running, or in a process that was forked after its start.
+        """
+        try:
+            if self._thread.is_running:
+                end_env_blocks(list_unentered_blocks(self._thread))
+        finally:
+            super().stop()
 
     if not TYPE_CHECKING:  # a type checker would accept every name, and no longer reject the methods of LocalCluster
 
@@ -174,9 +152,10 @@ class KubeCluster(SyncFacade):
         self._check_started()
         return self._inner.kubeconfig_path
 
-    @contextmanager
-    def env(self, *, service_account: str | None = None) -> Iterator[Path]:
-        """Points KUBECONFIG at this cluster inside a `with` block.
+    def env(self, *, service_account: str | None = None) -> AbstractContextManager[Path]:
+        """Points KUBECONFIG at this cluster, from now until the end of a `with` block.
+
+        Without a block, it lasts until the cluster stops. If a test calls it on `kube_session`, it lasts until that test ends.
 
         Use it for subprocesses and client libraries that load their configuration from the environment. It sets the same
         variables as `apiserver run`: also those of Terraform and Ansible, and KUBECACHEDIR, so that kubectl keeps a separate
@@ -194,8 +173,9 @@ class KubeCluster(SyncFacade):
                 a nested `env()` also use the ServiceAccount inside the block, but commands such as `apply` still act as the
                 administrator. The default is the administrator.
 
-        Yields:
-            The path of the kubeconfig. It exists until `stop`, so a process may outlive the block.
+        Returns:
+            A context manager that yields the path of the kubeconfig. The file exists until `stop`, so a process may
+            outlive the block.
 
         Raises:
             RuntimeError: The cluster would not enforce the ServiceAccount's permissions. Pass `authorization="RBAC"`.
@@ -223,8 +203,7 @@ class KubeCluster(SyncFacade):
                 undo.enter_context(_override(os.environ, name, value))
             return file
 
-        with _ENV_BLOCKS.open(redirect) as kubeconfig:
-            yield kubeconfig
+        return EnvBlock(self._thread, redirect)
 
     def client(self, *, user_agent: str = "") -> Client:
         """Creates an asyncio client that connects over HTTP, for use in the caller's event loop.

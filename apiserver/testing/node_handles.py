@@ -8,10 +8,10 @@ from __future__ import annotations
 import sys
 
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
-from kvcluster.support.process.loop_thread import Handle, blocking
+from kvcluster.support.process.loop_thread import BlockHandle, Handle, blocking
 
 
-class Rule(Handle):
+class Rule(BlockHandle):
     """A behavior rule for simulated pods, as returned by the methods of `Pods`.
 
     Use it to make a failure temporary. The rule lasts until its `with` block exits, or until `end` is called.

@@ -22,6 +22,7 @@ import pytest
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.testing.access import arguments_of, backend_of, thread_of
 from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.env_blocks import EnvBlock, end_env_blocks, list_unentered_blocks
 from apiserver.testing.sync import LocalCluster
 from kvcluster.support.faults.handles import with_fault_rules
 from kvcluster.support.faults.rules import FaultRules
@@ -69,6 +70,8 @@ class SessionScopes:
         depend on the cluster too, so the names are kept here.
         """
         self._uid_series = count(1)
+        self._wider_env_blocks: set[EnvBlock] = set()
+        """The calls of `env()` without a block that wider fixtures have made. They outlast the running test."""
 
     def begin_test(self, test: pytest.Item, request: pytest.FixtureRequest | None) -> None:
         """Saves the state, before the first function fixture or the test runs.
@@ -89,6 +92,7 @@ class SessionScopes:
             # pytest runs finalizers in reverse order. This is the first one, so it runs after those of all fixtures.
             test.addfinalizer(partial(self._end_test, request))
             check_faults_of(test, self._facade)
+            self._wider_env_blocks = set(list_unentered_blocks(self._thread))
 
         # The faults that exist now are those of wider fixtures. A test does not fail if it never hits one of them.
         with_fault_rules(self._facade, FaultRules.waive)
@@ -109,6 +113,7 @@ class SessionScopes:
         self._before_test = None
         if not self._thread.is_running:
             return
+        end_env_blocks(set(list_unentered_blocks(self._thread)) - self._wider_env_blocks)
         if request is not None:
             # Unlike the test, the request also knows the fixtures that `getfixturevalue` has added.
             fixtures_with_cluster = {FIXTURE, *self.hidden_dependents}
@@ -141,7 +146,9 @@ class SessionScopes:
         before_setup = self._thread.run(self._cluster.save)
         rules = self._cluster.fault_injector.faults.rules
         rules_of_test = self._thread.run(set, rules.unchecked)
+        earlier_env_blocks = set(list_unentered_blocks(self._thread))
         yield
+        self._wider_env_blocks |= set(list_unentered_blocks(self._thread)) - earlier_env_blocks
         self._thread.run(rules.waive, except_for=rules_of_test)  # the test need not hit the fixture's faults
         after_setup = self._thread.run(self._cluster.save)
 

@@ -97,13 +97,16 @@ class FakeCluster(KubeCluster):
         self._check_started()
         backend = self._inner.backend
         backend.check_simulated("run_operator")
-        return OperatorRunner(
+        runner = OperatorRunner(
             cluster=backend,
             command=build_command(command, env or {}),
             deployment=deployment,
             timeout_s=timeout_s,
             interrupt=self._thread.interrupt,
         )
+        message = "run_operator(…) was never entered, so the operator has not run; use it in a `with` statement"
+        self._thread.unstarted_calls.add(runner, message)
+        return runner
 
     # -- simulated nodes -----------------------------------------------------------------------------------------------
 
@@ -194,7 +197,7 @@ class LocalCluster(FakeCluster):
         """Runs an operator as a process during a `with` block, in place of its pod if the cluster has its Deployment.
 
         The block begins when the operator has opened its watches and its webhooks respond. If the operator exits, the
-        test fails at once.
+        test fails at once. If the result is never entered or started, the test fails at its end.
 
         With a Deployment, the operator has the rights of its ServiceAccount, and the cluster enforces RBAC from then on.
 

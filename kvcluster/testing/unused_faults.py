@@ -1,4 +1,4 @@
-"""Fails a test that passes although one of its faults has had no effect.
+"""Fails a test that passes although one of its faults has had no effect, or one of its calls has never started.
 
 The check is part of the test's call, so pytest reports a failure, and not an error in a teardown. A test that fails or
 is skipped is not checked, not even when its fixtures end their faults.
@@ -14,7 +14,7 @@ from collections.abc import Generator
 import pytest
 
 from kvcluster.errors import UnusedFaultError
-from kvcluster.support.faults.handles import with_fault_rules
+from kvcluster.support.faults.handles import take_unstarted_calls, with_fault_rules
 from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.process.loop_thread import SyncFacade
 
@@ -34,10 +34,21 @@ def check_faults_of(test: pytest.Item, cluster: SyncFacade) -> None:
     test.stash.setdefault(CLUSTERS, []).append(cluster)
 
 
+def _list_clusters(test: pytest.Item) -> list[SyncFacade]:
+    """Returns the clusters of our fixtures, and those that the user's own fixtures provide."""
+    clusters = list(test.stash.get(CLUSTERS, ()))
+    for value in (getattr(test, "funcargs", None) or {}).values():
+        if isinstance(value, SyncFacade):
+            clusters.append(value)
+    return clusters
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
     yield
     messages = []
+    for cluster in _list_clusters(item):
+        messages += take_unstarted_calls(cluster)
     for cluster in item.stash.get(CLUSTERS, ()):
         try:
             with_fault_rules(cluster, FaultRules.check)
@@ -50,8 +61,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
     if call.excinfo is not None:
         # The user's own fixtures check their clusters when they leave the `with` block.
-        for cluster in (*item.stash.get(CLUSTERS, ()), *(getattr(item, "funcargs", None) or {}).values()):
-            if isinstance(cluster, SyncFacade):
-                with_fault_rules(cluster, FaultRules.waive)
+        for cluster in _list_clusters(item):
+            with_fault_rules(cluster, FaultRules.waive)
+            take_unstarted_calls(cluster)
     if call.when == "teardown" and CLUSTERS in item.stash:
         del item.stash[CLUSTERS]  # pytest keeps all items, which would keep their clusters in memory

@@ -318,6 +318,7 @@ class Operator(SyncFacade):
 
     def start(self) -> None:
         """Starts the operator, as the `with` statement does. `run_operator` lists the errors."""
+        self._thread.unstarted_calls.mark_started(self._inner)
         self._thread.run(self._inner.start)
 
     def stop(self) -> None:
@@ -331,6 +332,7 @@ class Operator(SyncFacade):
             self._warn_of_missing_rules()
 
     async def __aenter__(self) -> Self:
+        self._thread.unstarted_calls.mark_started(self._inner)
         await self._thread.run_from_loop(self._inner.start)
         return self
 

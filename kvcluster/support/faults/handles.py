@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterator
 from typing import Any, Generic, TypeVar
 
 from kvcluster.support.faults.rules import FaultRule, FaultRules
-from kvcluster.support.process.loop_thread import Handle, LoopThread, SyncFacade, blocking
+from kvcluster.support.process.loop_thread import BlockHandle, Handle, LoopThread, SyncFacade, blocking
 from kvcluster.support.reprs import format_repr
 
 Entry = TypeVar("Entry")
 
 
-class Fault(Handle):
+class Fault(BlockHandle):
     """An injected fault, as returned by `fail`, `delay`, `hang` and other methods of the fixtures `kube` and `etcd`.
 
     Use it to limit the fault to a `with` block, or to wait until the code under test has hit it. Without a block, the
@@ -86,15 +86,22 @@ def with_fault_rules(cluster: SyncFacade, function: Callable[[FaultRules], objec
         call()
 
 
+def take_unstarted_calls(cluster: SyncFacade) -> list[str]:
+    """Returns a message for each call whose result was never entered or awaited, and forgets these calls."""
+    return cluster._thread.unstarted_calls.take_messages()
+
+
 def check_faults_and_stop(cluster: SyncFacade, error: object) -> None:
     """Ends the `with` block of a cluster. `error` is the exception that leaves the block, or None.
 
     Raises:
         UnusedFaultError: The block has ended normally, but a fault has had no effect.
+        AssertionError: The block has ended normally, but the result of a call was never entered or awaited.
     """
     try:
         # After an exception, a fault is probably unused only because the block has ended early.
         if error is None:
+            cluster._thread.unstarted_calls.check()
             with_fault_rules(cluster, FaultRules.check)
     finally:
         cluster.stop()

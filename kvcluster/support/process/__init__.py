@@ -4,6 +4,7 @@ guard           child processes that exit with their parent, and an init process
 fast_exit       a fast exit for processes with a large heap
 tasks           background tasks that are cancelled together
 loop_thread     an event loop in a thread, with synchronous facades
+unstarted_calls the calls of those facades that a test has forgotten to enter or to await
 thread_pool     a thread pool without idle threads
 listening       listening sockets, and the open file limit
 local_socket    Unix sockets, or their substitute on systems without them

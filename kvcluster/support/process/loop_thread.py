@@ -26,6 +26,7 @@ from kvcluster.support.configuration.argument_types import check_types
 from kvcluster.support.configuration.arguments import check_call
 from kvcluster.support.process.fake_files import check_real_files
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.unstarted_calls import UnstartedCalls
 from kvcluster.support.timing import unpatched
 
 P = ParamSpec("P")
@@ -49,10 +50,14 @@ class LoopThread:
     Args:
         name: The name of the thread, which also appears in error messages.
         loop_factory: Creates the event loop.
+
+    Attributes:
+        unstarted_calls: The calls whose results are still to be entered or awaited, of all facades that use this thread.
     """
 
     def __init__(self, name: str, loop_factory: Callable[[], asyncio.AbstractEventLoop] = unpatched.EventLoop) -> None:
         self.name = name
+        self.unstarted_calls = UnstartedCalls()
         self._loop_factory = loop_factory
         self._thread: threading.Thread | None = None
         self._pid = 0
@@ -268,17 +273,36 @@ class AsyncFacade(SyncFacade):
     class AwaitableCluster(AsyncFacade, ClusterFacade): ...
     """
 
-    async def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-        self._check_started()
-        return self._convert(function, await self._thread.run_from_loop(function, *arguments, **options))
+    def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
+        unstarted_calls = self._thread.unstarted_calls
+
+        async def call() -> Any:
+            unstarted_calls.mark_started(coroutine)
+            self._check_started()
+            return self._convert(function, await self._thread.run_from_loop(function, *arguments, **options))
+
+        coroutine = call()
+        message = f"{function.__name__}(…) was never awaited, so it has done nothing; put `await` before it"
+        unstarted_calls.add(coroutine, message)
+        return coroutine
 
 
 class Handle(LoopCaller):
-    """A blocking facade for an object in the loop, such as a fault rule or a node. It also works with `with`."""
+    """A blocking facade for an object in the loop, such as a fault rule or a node."""
 
     def __init__(self, thread: LoopThread, inner: Any) -> None:
         self._thread = thread
         self._inner = inner
+
+    def __str__(self) -> str:
+        return str(self._call(str, self._inner))
+
+    def __repr__(self) -> str:
+        return repr(self._inner)
+
+
+class BlockHandle(Handle):
+    """A handle for something that is in effect already, such as a fault rule. The end of a `with` block ends it."""
 
     def __enter__(self) -> Self:
         self._call(self._inner.__enter__)
@@ -286,12 +310,6 @@ class Handle(LoopCaller):
 
     def __exit__(self, *error: object) -> None:
         self._call(self._inner.__exit__, *error)
-
-    def __str__(self) -> str:
-        return str(self._call(str, self._inner))
-
-    def __repr__(self) -> str:
-        return repr(self._inner)
 
 
 class BlockingMethod(Protocol[P, Result]):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -69,3 +70,17 @@ def test_roles_are_aggregated_in_each_run_and_not_beyond_it(kube: LocalCluster):
     with start_copy(kube) as copy:
         for number in range(2):
             copy.submit(partial(run, number)).result()
+
+
+def test_env_without_a_block_lasts_until_the_scenario_returns(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    def scenario(view: LocalCluster) -> None:
+        view.env()
+        assert os.environ["KUBECONFIG"] == str(view.kubeconfig_path)
+
+    async def intercept(call: object) -> None:
+        raise AssertionError("the scenario has no step")
+
+    monkeypatch.setenv("KUBECONFIG", "mine")
+    with start_copy(kube) as copy:
+        copy.play(scenario, intercept)
+        assert os.environ["KUBECONFIG"] == "mine"

@@ -37,6 +37,8 @@ def measure(rate: int, packages: Path, endpoint: str, directory: Path) -> float:
     file = directory / "result.json"
     command = [sys.executable, "-P", "-m", "kvcluster", "bench", "watch", "--endpoints", endpoint, "--rate", str(rate)]
     command += ["--conns", "4", "--streams", "4", "--watch-per-stream", "1", "--duration", "4", "--warm-up", "0.5"]
+    # An older commit does not mark its values, so this one would take them for another client's. Each has its own keys.
+    command += ["--prefix", "bench/" if packages == ROOT else "older/"]
     command += ["--no-progress", "--json", str(file)]
     subprocess.run(command, env={**os.environ, "PYTHONPATH": str(packages)}, check=True, capture_output=True)
     result = json.loads(file.read_text())

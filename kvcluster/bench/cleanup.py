@@ -1,25 +1,24 @@
-"""Tells the keys that load tests have written from other keys, and deletes them for `--delete`."""
+"""Deletes the keys that load tests have written, for `--delete`. ownership.py says which keys these are."""
 
 from __future__ import annotations
 
-import re
 import shlex
 from itertools import groupby
 
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
-from kvcluster.client import connect, prefix_end
-from kvcluster.errors import KvClusterError, PermissionDeniedError
+from kvcluster.bench.ownership import connect_client, is_marked, read_pages
+from kvcluster.bench.plan import Plan
+from kvcluster.client import Compare, DeleteOp, DeleteResult, RemoteClient, prefix_end
+from kvcluster.errors import KvClusterError
 
-PAGE_KEYS = 5000
-"""The maximum number of keys that one request lists or deletes.
-
-Larger pages need fewer requests, but each deletion stalls the server for longer.
-"""
+MAX_ATTEMPTS = 5
+"""How often the prefix is read and deleted. If another test keeps writing the same keys, no attempt can succeed."""
 
 
 async def delete_keys(plan: Plan) -> int:
-    """Deletes the keys that load tests with this plan's prefix and key size write. Other keys with the prefix are kept.
+    """Deletes the keys with the plan's prefix whose values show that a load test has written them.
+
+    Other keys are kept, even if another client writes them during the deletion.
 
     Args:
         plan: The settings of the load test.
@@ -28,72 +27,53 @@ async def delete_keys(plan: Plan) -> int:
         The number of deleted keys.
 
     Raises:
-        LoadError: The server is unreachable, or rejects a request.
+        LoadError: The server is unreachable or rejects a request, or another client keeps changing the keys.
     """
     if plan.workload in ("lease", "kube-watch"):  # they always delete what they have created
         return 0
-    is_test_key = _compile_key_pattern(plan).fullmatch
-    start, end = plan.prefix.encode(), prefix_end(plan.prefix.encode())
-    deleted = 0
+    problem = f'the keys with the prefix "{plan.prefix}" were not all deleted'
+    total = 0
     try:
-        async with await connect(
-            plan.endpoints, user=plan.user, password=plan.password, tls=plan.tls, timeout_s=plan.timeout_s
-        ) as client:
-            while page := (await client.range(start, end, limit=PAGE_KEYS, keys_only=True)).kvs:
-                for is_match, adjacent in groupby((kv.key for kv in page), lambda key: bool(is_test_key(key))):
-                    if is_match:
-                        keys = list(adjacent)
-                        deleted += (await client.delete(keys[0], keys[-1] + b"\0")).deleted
-                start = page[-1].key + b"\0"
+        async with await connect_client(plan) as client:
+            for _ in range(MAX_ATTEMPTS):
+                deleted, is_complete = await _delete_unchanged_keys(client, plan.prefix.encode())
+                total += deleted
+                if is_complete:
+                    return total
     except (KvClusterError, OSError) as error:
-        raise LoadError(f'the keys with the prefix "{plan.prefix}" were not all deleted: {error}') from error
-    return deleted
+        raise LoadError(f"{problem}: {error}") from error
+    raise LoadError(f"{problem}: another client keeps writing among them")
+
+
+async def _delete_unchanged_keys(client: RemoteClient, prefix: bytes) -> tuple[int, bool]:
+    """Deletes each range of adjacent marked keys. Returns the number of deleted keys, and whether no range was left out."""
+    deleted = 0
+    is_complete = True
+    async for page in read_pages(client, prefix, prefix_end(prefix)):
+        for are_marked, adjacent in groupby(page.kvs, lambda kv: is_marked(kv.value)):
+            if not are_marked:
+                continue
+            keys = [kv.key for kv in adjacent]
+            start, end = keys[0], keys[-1] + b"\0"
+            # Since the read, another client may have changed one of these keys, or created a key between them.
+            is_unchanged = Compare(start, "mod", "<", page.revision + 1, range_end=end)
+            result = await client.txn([is_unchanged], success=[DeleteOp(start, end)])
+            if result.succeeded:
+                (deletion,) = result.results
+                assert isinstance(deletion, DeleteResult)
+                deleted += deletion.deleted
+            else:
+                is_complete = False
+    return deleted, is_complete
 
 
 def describe_removal(plan: Plan) -> str | None:
     """Returns a sentence with the command that removes the keys of a load test, or None if the workload leaves none."""
     if plan.workload in ("lease", "kube-watch") or plan.range_key:
         return None
-    if plan.workload == "txn" and plan.mode == "create":
-        keys = ["--prefix", f"{plan.prefix}new/"]
-    else:
-        count = plan.build_model().data.keys if plan.workload in WATCH_WORKLOADS else plan.key_space_size
-        digits = max(plan.key_size - len(plan.prefix.encode()), len(str(count - 1)))
-        # The end of a range is exclusive, and the colon follows the digits in ASCII.
-        keys = [f"{plan.prefix}{0:0{digits}}", f"{plan.prefix}{count - 1:0{digits}}:"]
-    command = ["etcdctl", "--endpoints", ",".join(plan.endpoints), "del", *keys]
+    # `etcdctl del` would delete by name. This is the shortest run, of the one workload that can overwrite nothing.
+    command = ["kvcluster", "bench", "txn", f"--endpoints={','.join(plan.endpoints)}", f"--prefix={plan.prefix}"]
+    command += ["--total=1", "--warm-up=0", "--delete"]
     return (
-        "The keys of the test are still in the store. "
-        f"This command deletes them, and any other key in their range: {shlex.join(command)}"
+        f"The keys of the test are still in the store. This command deletes them, and no others: {shlex.join(command)}"
     )
-
-
-async def find_other_key(plan: Plan) -> str | None:
-    """Returns a clause that names a key of the store that no load test has written, or None if there is none.
-
-    Raises:
-        LoadError: The server is unreachable, or rejects a request.
-    """
-    is_test_key = _compile_key_pattern(plan).fullmatch
-    start = b"\0"
-    try:
-        async with await connect(
-            plan.endpoints, user=plan.user, password=plan.password, tls=plan.tls, timeout_s=plan.timeout_s
-        ) as client:
-            while page := (await client.range(start, b"\0", limit=PAGE_KEYS, keys_only=True)).kvs:
-                for kv in page:
-                    if not is_test_key(kv.key):
-                        return f"this store has others, such as {kv.key.decode(errors='backslashreplace')!r}"
-                start = page[-1].key + b"\0"
-    except PermissionDeniedError:
-        return "the user may not read whether this store has others"
-    except (KvClusterError, OSError) as error:
-        raise LoadError(f"the keys of the store could not be listed: {error}") from error
-    return None
-
-
-def _compile_key_pattern(plan: Plan) -> re.Pattern[bytes]:
-    """Matches the zero-padded numbers of all workloads, and the two kinds of keys of workloads/txn.py."""
-    prefix = plan.prefix.encode()
-    digits = max(plan.key_size - len(prefix), 1)
-    return re.compile(re.escape(prefix) + rb"(\d{%d,}(/\d+)?|new/\d{9}/\d{3,}/\d{12})" % digits)

@@ -135,8 +135,11 @@ class Driver(Protocol):
     async def revision(self) -> int:
         """Returns the current revision, from a consistent read."""
 
-    async def compact(self) -> int:
-        """Discards the history up to the current revision, and returns that revision."""
+    async def prepare_compaction(self) -> int:
+        """Returns the current revision. Raises LoadError if a compaction at it would harm other users of the server."""
+
+    async def compact(self, revision: int) -> None:
+        """Compacts the store at a revision."""
 
     async def change_leader(self) -> None:
         """Transfers the leadership to another member."""

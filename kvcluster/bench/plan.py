@@ -96,6 +96,7 @@ class Plan:
     # The prefix of all keys.
     prefix: str = "bench/"
     key_size: int = 16
+    # A value is never shorter than the mark that shows its origin: 8 bytes, or 24 in a watch test.
     val_size: int = 256
     # Number of different keys.
     key_space_size: int = 1000
@@ -160,7 +161,7 @@ class Plan:
 
     # For "watch" and "kube-watch": a model that replaces the settings of writers, watchers and scenarios above.
     model: Model | None = None
-    # Whether the test may do what can harm a server's other users, such as compact a store that has other keys.
+    # Whether the test may do what can harm a server's other users, such as overwrite their keys or compact the store.
     yes: bool = False
     # Marks the values and objects of one run of a watch test. The coordinator sets it.
     run_id: str = field(default="0" * 16, repr=False, compare=False)
@@ -348,6 +349,10 @@ class Plan:
         if self.model is not None:
             content["model"]["data"]["manifest"] = _summarize_manifest(self.model.data.manifest)
         return content
+
+    def count_key_digits(self, key_count: int) -> int:
+        """Returns the length of the zero-padded number that follows the prefix, if the run has `key_count` keys."""
+        return max(self.key_size - len(self.prefix.encode()), len(str(key_count - 1)))
 
     def worker_share(self, amount: int, index: int) -> int:
         """Returns worker `index`'s share of `amount`. The shares add up, and differ by at most one."""

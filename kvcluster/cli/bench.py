@@ -75,6 +75,11 @@ COMMON: dict[str, Flag] = {
     "workers": (int, 1, "Number of processes that send requests."),
     "seed": (int, 1, "Seed for choosing keys. The same seed gives the same keys."),
     "timeout_s": (float, 30.0, "Seconds without a response after which the run is aborted."),
+    "yes": (
+        bool,
+        False,
+        "Allow what can harm other users of the server: overwriting their keys, a compaction, or objects that create pods.",
+    ),
 }
 ETCD: dict[str, Flag] = {
     "target_leader": (bool, False, "Send all requests to the member that is the leader at the start."),
@@ -161,11 +166,6 @@ KUBE: dict[str, Flag] = {
 }
 MODEL: dict[str, Flag] = {
     "file": (Path | None, None, "YAML file that describes the data set, writers, readers, watchers and incidents."),
-    "yes": (
-        bool,
-        False,
-        "Allow what can harm other users of the server, such as a compaction, or objects that create pods.",
-    ),
 }
 _UNARY = {**COMMON, **ETCD, **TIMED}
 WORKLOADS: dict[str, tuple[str, dict[str, Flag]]] = {
@@ -228,7 +228,7 @@ OUTPUT: dict[str, Flag] = {
     "html_file": (OutputFile, None, "Write an HTML page with plots (needs matplotlib)."),
     "png_file": (OutputFile, None, "Write the plots as a PNG file (needs matplotlib)."),
     "fail_if": (list[str], [], "Exit with code 1 if this is true, such as 'p99_ms > 20'. Can be repeated."),
-    "delete": (bool, False, "Delete the keys of the test afterwards."),
+    "delete": (bool, False, "Afterwards, delete the keys that load tests have written."),
     "dask": (str, "", "Address of a Dask scheduler to run the workers on (needs the package distributed)."),
     "no_progress": (bool, False, "Do not print progress."),
 }
@@ -365,7 +365,8 @@ def _divide_watchers(watchers: int, values: Mapping[str, Any], given: Collection
 
 def _describe_overridden_flags(plan: Any, given: Collection[str]) -> Iterator[str]:
     """Yields a note for each flag of a bench.Plan that has another effect than in etcd's `benchmark`."""
-    from kvcluster.bench.etcd.codec import HEADER_BYTES
+    from kvcluster.bench.etcd.codec import MIN_VALUE_BYTES
+    from kvcluster.bench.ownership import MARK
 
     is_watch = plan.workload in ("watch", "watch-latency")
     keys = {"watch": plan.watched_keys, "watch-latency": 1}.get(plan.workload, plan.key_space_size)
@@ -382,8 +383,10 @@ def _describe_overridden_flags(plan: Any, given: Collection[str]) -> Iterator[st
     yield from (f"{_flag_name(name)} has no effect in this test" for name in _find_unused_flags(plan) if name in given)
     if "key_size" in given and has_numbered_keys and key_bytes > plan.key_size:
         yield f"keys have {key_bytes} bytes, to hold --prefix and their number"
-    if "val_size" in given and is_watch and plan.val_size < HEADER_BYTES:
-        yield f"values have {HEADER_BYTES} bytes, to hold the time of their write"
+    if "val_size" in given and is_watch and plan.val_size < MIN_VALUE_BYTES:
+        yield f"values have {MIN_VALUE_BYTES} bytes, to hold the time of their write and the mark of a load test"
+    elif "val_size" in given and plan.workload not in ("lease", "kube-watch") and plan.val_size < len(MARK):
+        yield f"values have {len(MARK)} bytes, to hold the mark of a load test"
 
 
 def _find_unused_flags(plan: Any) -> Iterator[str]:

@@ -42,8 +42,8 @@ BENCH = {
         watchers streams watch-per-stream watched watched-keys prev-kv progress-notify
     """,
     "Objects and informers": "resource manifest namespace objects preload informers selector sync encoding",
-    "Scenarios": "scenario affected-streams outage read-rate yes",
-    "Test data": "prefix key-size val-size key-space-size sequential-keys seed delete",
+    "Scenarios": "scenario affected-streams outage read-rate",
+    "Test data": "prefix key-size val-size key-space-size sequential-keys seed delete yes",
     "Results": "json csv html png runs fail-if server-pid no-server-metrics no-progress",
     "Load generator": "workers dask max-conns target-leader timeout",
     "TLS and authentication": "cacert cert key insecure-skip-tls-verify user password ca-file token-file",

@@ -209,12 +209,23 @@ class Copies:
                 self._raises_generation = True
 
     async def create(self, stop: asyncio.Event | None = None) -> None:
-        """Stores all copies, and waits until the API server has them. Raises LoadError if `stop` is set meanwhile."""
-        for start in range(0, self.count, CREATE_BATCH):
+        """Stores all copies, and waits until the API server has them.
+
+        Raises:
+            LoadError: `stop` is set meanwhile.
+            PlanError: An object of the setup has the name of a copy.
+        """
+        kv = self._store.kv
+        await kv.put(*self._build_copy(0))  # `admit` has created this one
+        for start in range(1, self.count, CREATE_BATCH):
             if stop is not None and stop.is_set():
                 raise LoadError(STOPPED_BY_USER)
             indexes = range(start, min(start + CREATE_BATCH, self.count))
-            await asyncio.gather(*(self._store.kv.put(*self._build_copy(index)) for index in indexes))
+            results = await asyncio.gather(*(kv.put_if(*self._build_copy(index), mod_revision=0) for index in indexes))
+            for index, result in zip(indexes, results, strict=True):
+                if not result.succeeded:
+                    name = self.name_of(index)
+                    raise PlanError(f"the setup has the {self.resource.kind} {name} already; rename the sample")
         await self._cluster.registry.catch_up()
 
     def _build_copy(self, index: int) -> tuple[bytes, bytes]:

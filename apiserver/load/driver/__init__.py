@@ -4,7 +4,7 @@
     objects     the objects of a run, and their selectors   pods        keeps the pods of a run off real nodes
     requests    writes and reads, through bounded pools     reflector   watchers that behave like client-go's
     contents    checks the object of an event               connection  HTTP/1.1 on one socket
-    encodings   JSON and protobuf
+    encodings   JSON and protobuf                           isolation   keeps the objects from acting on others
 
 kvcluster/bench loads this package by name, and only for a test of Kubernetes.
 """

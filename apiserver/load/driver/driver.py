@@ -12,7 +12,8 @@ from http import HTTPStatus
 
 from apiserver.client import Object, ResourceName, path_of
 from apiserver.load.driver.encodings import ENCODINGS, JSON, DecodeError
-from apiserver.load.driver.objects import RUN_LABEL, RunObjects
+from apiserver.load.driver.isolation import RUN_LABEL, check_isolation
+from apiserver.load.driver.objects import RunObjects
 from apiserver.load.driver.pods import find_way_to_node, may_create_pods
 from apiserver.load.driver.reflector import Reflectors
 from apiserver.load.driver.requests import DELETE_AT_ONCE, DELETE_POLL_S, Collection, ObjectReader, ObjectWriter
@@ -41,6 +42,7 @@ class KubernetesDriver:
         self._resource: ResourceName | None = None
         self._namespace: str | None = None
         self._may_have_written = False
+        self._uids: dict[int, str] = {}
         self._tasks = Tasks()
         self._groups: list[Reflectors] = []
 
@@ -125,6 +127,8 @@ class KubernetesDriver:
             admitted = await collection.try_create(JSON)
         except (RequestError, DecodeError) as error:
             raise LoadError(f"the server rejects the {kind} of this test: {error}") from error
+        # A default or a webhook may have added a selector.
+        check_isolation({**self._objects.template, **admitted})
         if (way := find_way_to_node(admitted)) is not None:
             raise LoadError(f"a pod of this test could run on a real node: after admission, {way}")
         if self._objects.field_path:
@@ -145,7 +149,8 @@ class KubernetesDriver:
     # -- the run -------------------------------------------------------------------------------------------------------
 
     async def open_writer(self, writers: Writers, done: WriteDone) -> Write:
-        return ObjectWriter(self._context, await self._find_collection(), writers, done, self._tasks).write
+        collection = await self._find_collection()
+        return ObjectWriter(self._context, collection, writers, done, self._tasks, self._uids).write
 
     async def open_reader(self, readers: Readers, done: ReadDone) -> Read:
         return ObjectReader(self._context, await self._find_collection(), readers, done, self._tasks).read
@@ -163,7 +168,10 @@ class KubernetesDriver:
         except DecodeError as error:
             raise LoadError(str(error)) from error
 
-    async def compact(self) -> int:
+    async def prepare_compaction(self) -> int:
+        raise NotImplementedError("set_up rejects this incident")
+
+    async def compact(self, revision: int) -> None:
         raise NotImplementedError("set_up rejects this incident")
 
     async def change_leader(self) -> None:

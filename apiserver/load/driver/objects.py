@@ -1,21 +1,20 @@
 """The objects of a run. All are made from one manifest, and key k of the model is the object `bench-<run>-<k>`.
 
-The id of the run is in each name, so a run never touches an object that it has not created. It is also in a label, by which
-the objects are deleted. An annotation holds the stamp of the last write. An update is a merge patch of that annotation, which
-works for every kind.
+The id of the run is in each name, so that runs do not collide. It is also in a label, which shows that an object is ours,
+and by which the objects are deleted. An annotation holds the stamp of the last write. An update is a merge patch of that
+annotation, which works for every kind.
 """
 
 from __future__ import annotations
 
-from copy import deepcopy
 from typing import Any
 
 from apiserver.client import Object
+from apiserver.load.driver.isolation import RUN_LABEL, isolate
 from apiserver.load.driver.pods import keep_off_nodes, unreal_node_name
 from kvcluster.bench import LoadError
 from kvcluster.bench.model import Model, Watched
 
-RUN_LABEL = "kvcluster-load"
 SHARD_LABEL = "kvcluster/shard"
 STAMP_ANNOTATION = "kvcluster/written"
 PADDING_ANNOTATION = "kvcluster/padding"
@@ -42,6 +41,7 @@ class RunObjects:
             names = ", ".join(BUILT_IN_MANIFESTS)
             raise LoadError(f"resource must be one of {names}, not {data.resource!r}; any other kind needs a manifest")
         self.template = _build_template(data.manifest or BUILT_IN_MANIFESTS[data.resource], run_id, padding_bytes)
+        self._run_id = run_id
         self.run_selector = f"{RUN_LABEL}={run_id}"
         self.field_path: list[str] = []
         if any(group.watched == "field" for group in model.watchers):
@@ -73,8 +73,12 @@ class RunObjects:
         return obj
 
     @staticmethod
-    def build_patch(stamp: int) -> Object:
-        return {"metadata": {"annotations": {STAMP_ANNOTATION: str(stamp)}}}
+    def build_patch(stamp: int, preconditions: Object) -> Object:
+        """Returns a merge patch. The server rejects it if the object has another `uid` or `resourceVersion` than given."""
+        return {"metadata": {**preconditions, "annotations": {STAMP_ANNOTATION: str(stamp)}}}
+
+    def is_ours(self, obj: Object) -> bool:
+        return bool((obj["metadata"].get("labels") or {}).get(RUN_LABEL) == self._run_id)
 
     def selector(self, watched: Watched, keys: range) -> dict[str, str]:
         """Returns the query parameters that select the keys of a watcher."""
@@ -94,20 +98,30 @@ def _field_value(shard: int) -> str:
 
 def _build_template(manifest: Object, run_id: str, padding_bytes: int) -> Object:
     """Of the manifest's metadata, only labels and annotations are kept. Owners or finalizers would hinder the cleanup."""
-    template = deepcopy(manifest)
+    template: Object = _copy_tree(manifest)
     if not all(isinstance(template.get(name), str) and template[name] for name in ("apiVersion", "kind")):
         raise LoadError("the manifest needs an apiVersion and a kind")
     template.pop("status", None)
     try:
         metadata = template.get("metadata") or {}
         template["metadata"] = {
-            "labels": {**(metadata.get("labels") or {}), RUN_LABEL: run_id},
+            "labels": {**(metadata.get("labels") or {})},
             "annotations": {**(metadata.get("annotations") or {}), PADDING_ANNOTATION: "x" * padding_bytes},
         }
+        isolate(template, run_id)
         keep_off_nodes(template)
-    except (AttributeError, TypeError):
-        raise LoadError("the manifest's metadata, labels, annotations and nodeSelector must be mappings") from None
+    except (AttributeError, TypeError, ValueError):
+        raise LoadError("the manifest's metadata, labels, annotations and selectors must be mappings") from None
     return template
+
+
+def _copy_tree(value: Any) -> Any:
+    """Unlike `deepcopy`, it separates the fields that share a YAML anchor, such as a selector and its labels."""
+    if isinstance(value, dict):
+        return {name: _copy_tree(child) for name, child in value.items()}
+    if isinstance(value, list):
+        return [_copy_tree(child) for child in value]
+    return value
 
 
 def _with_field(obj: Any, path: list[str], value: str) -> Object:

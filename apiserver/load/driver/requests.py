@@ -67,11 +67,22 @@ def _new_pool(settings: Writers | Readers) -> asyncio.Semaphore:
 
 
 class ObjectWriter:
-    """Creates, updates and deletes the objects. `write` is the engine's `Write`."""
+    """Creates, updates and deletes the objects. `write` is the engine's `Write`.
+
+    Another client may create an object with one of our names. So each update and each deletion has a precondition.
+    `uids` has the UID of each key's object. The writers of one worker share it.
+    """
 
     def __init__(
-        self, context: DriverContext, collection: Collection, settings: Writers, done: WriteDone, tasks: Tasks
+        self,
+        context: DriverContext,
+        collection: Collection,
+        settings: Writers,
+        done: WriteDone,
+        tasks: Tasks,
+        uids: dict[int, str],
     ) -> None:
+        self._uids = uids
         self._context = context
         self._collection = collection
         self._pool = _new_pool(settings)
@@ -79,35 +90,42 @@ class ObjectWriter:
         self._tasks = tasks
 
     def write(self, ticket: int, verb: int, key: int, stamp: int, revision: int) -> None:
-        self._tasks.start(self._write(ticket, verb, key, stamp))
+        self._tasks.start(self._write(ticket, verb, key, stamp, revision))
 
-    async def _write(self, ticket: int, verb: int, key: int, stamp: int) -> None:
+    async def _write(self, ticket: int, verb: int, key: int, stamp: int, last_revision: int) -> None:
         try:
             async with self._pool:
-                revision = await self._send(verb, key, stamp, server=ticket)
+                revision = await self._send(verb, key, stamp, last_revision, server=ticket)
         except DecodeError as error:
             self._done(ticket, 0, Failure(str(error)))
         except RequestError as error:
             if error.is_unreachable:
                 self._context.interrupt(str(error))
-            self._done(ticket, 0, self._explain(error, verb, key))
+            self._done(ticket, 0, await self._explain(error, verb, key, server=ticket))
         else:
             self._done(ticket, revision, None)
 
-    async def _send(self, verb: int, key: int, stamp: int, server: int) -> int:
+    async def _send(self, verb: int, key: int, stamp: int, last_revision: int, server: int) -> int:
         """Returns the revision of the write, or 0 for a deletion, whose response does not reliably have it."""
         servers, collection_path, objects = self._collection
         path = f"{collection_path}/{objects.name(key)}"
+        # The UID is unknown only if another worker has preloaded the object. The resourceVersion 0 would match any.
+        preconditions = (
+            {"uid": self._uids[key]} if key in self._uids else {"resourceVersion": str(max(last_revision, 1))}
+        )
         if verb == CREATE:
             body = await servers.request("POST", collection_path, body=objects.build(key, stamp), server=server)
         elif verb == UPDATE:
-            body = await servers.request("PATCH", path, body=objects.build_patch(stamp), server=server)
+            body = await servers.request("PATCH", path, body=objects.build_patch(stamp, preconditions), server=server)
         else:
-            body = await servers.request("DELETE", path, DELETE_AT_ONCE, server=server)
+            options = {**DELETE_AT_ONCE, "preconditions": preconditions}
+            body = await servers.request("DELETE", path, body=options, server=server)
             if JSON.decode_object(body)["metadata"].get("finalizers"):
                 await self._wait_until_gone(path, server)
             return 0
-        return revision_of(JSON.decode_object(body)["metadata"])
+        metadata = JSON.decode_object(body)["metadata"]
+        self._uids[key] = str(metadata.get("uid"))
+        return revision_of(metadata)
 
     async def _wait_until_gone(self, path: str, server: int) -> None:
         """A deletion has its event only when the object's controllers have removed their finalizers."""
@@ -122,15 +140,32 @@ class ObjectWriter:
             if error.status != HTTPStatus.NOT_FOUND:
                 raise RequestError(str(error)) from error  # without a status: the deletion itself was not rejected
 
-    def _explain(self, error: RequestError, verb: int, key: int) -> Failure:
+    async def _explain(self, error: RequestError, verb: int, key: int, server: int) -> Failure:
         # Without the object's name, equal errors are counted together.
         message = str(error).replace(self._collection.objects.name(key), "…")
-        if verb == CREATE and error.status == HTTPStatus.CONFLICT:
-            return Failure(message, may_be_applied=False, current_revision=1)
+        # A patch with another UID is invalid, because it would change that field.
+        has_other_uid = error.status == HTTPStatus.UNPROCESSABLE_ENTITY and "metadata.uid" in message
+        if error.status == HTTPStatus.CONFLICT or has_other_uid:
+            return await self._resolve_conflict(message, key, server)
         if verb != CREATE and error.status == HTTPStatus.NOT_FOUND:
             return Failure(message, may_be_applied=False, current_revision=0)
         is_rejected = error.is_unreachable or 400 <= error.status < 500
         return Failure(message, may_be_applied=not is_rejected)
+
+    async def _resolve_conflict(self, message: str, key: int, server: int) -> Failure:
+        """Reads the object that is in the way. The engine retries the write only if the failure has a revision."""
+        servers, collection_path, objects = self._collection
+        try:
+            async with self._pool:
+                body = await servers.request("GET", f"{collection_path}/{objects.name(key)}", server=server)
+            obj = JSON.decode_object(body)
+        except (RequestError, DecodeError) as error:
+            is_gone = isinstance(error, RequestError) and error.status == HTTPStatus.NOT_FOUND
+            return Failure(message, may_be_applied=False, current_revision=0 if is_gone else None)
+        if not objects.is_ours(obj):
+            return Failure("an object of another client has the same name", may_be_applied=False)
+        self._uids[key] = str(obj["metadata"].get("uid"))
+        return Failure(message, may_be_applied=False, current_revision=1)
 
 
 class ObjectReader:

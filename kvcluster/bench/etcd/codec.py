@@ -1,7 +1,7 @@
 """The keys, values, requests and events of a watch test on etcd.
 
     key     the prefix and a number, padded with zeros
-    value   | stamp, 8 bytes | id of the run, 8 bytes | padding |      big endian; never shorter than 16 bytes
+    value   | stamp, 8 bytes | id of the run, 8 bytes | padding | ownership.MARK |      big endian; at least 24 bytes
 
 Upstream for the transactions: Kubernetes' storage/etcd3/store.go.
 """
@@ -16,12 +16,14 @@ from google.protobuf.message import DecodeError
 
 from kvcluster import pb
 from kvcluster.bench.driver import CREATE, DAMAGED, DELETE, FOREIGN, UPDATE, Event
+from kvcluster.bench.ownership import MARK
 from kvcluster.bench.plan import Plan
 from kvcluster.client import prefix_end
 from kvcluster.support.encoding.varints import encode_varint, read_varint
 
 STAMP_BYTES = 8
 HEADER_BYTES = 16
+MIN_VALUE_BYTES = HEADER_BYTES + len(MARK)
 EVENT_TAG = 0x5A
 """The first byte of each event in a WatchResponse."""
 _DELETE_EVENT = 1
@@ -36,11 +38,11 @@ class Codec:
 
     def __init__(self, plan: Plan, key_count: int) -> None:
         self.prefix = plan.prefix.encode()
-        digits = max(plan.key_size - len(self.prefix), len(str(key_count - 1)))
+        digits = plan.count_key_digits(key_count)
         self.keys = [b"%s%0*d" % (self.prefix, digits, number) for number in range(key_count)]
         self._numbers = {key: number for number, key in enumerate(self.keys)}
         self._run_id = bytes.fromhex(plan.run_id)
-        self.value_tail = self._run_id.ljust(plan.val_size - STAMP_BYTES, b"x")
+        self.value_tail = self._run_id.ljust(plan.val_size - STAMP_BYTES - len(MARK), b"x") + MARK
         # All puts have the same layout, so one is serialized by joining its pieces.
         self._before_key = b"\x0a" + encode_varint(len(self.keys[0]))
         self._before_value = b"\x12" + encode_varint(STAMP_BYTES + len(self.value_tail))

@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 
 from kvcluster import pb
-from kvcluster.bench.cleanup import find_other_key
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
 from kvcluster.bench.driver import (
     Deliveries,
@@ -27,6 +26,7 @@ from kvcluster.bench.etcd.failover import find_other_endpoint
 from kvcluster.bench.etcd.watchers import EtcdWatchers
 from kvcluster.bench.etcd.writing import Putter, TransactionWriter
 from kvcluster.bench.model import Readers, Watchers, Writers
+from kvcluster.bench.ownership import check_compaction, check_overwrites
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.workloads.unary import RANGE
 from kvcluster.client import prefix_end
@@ -57,8 +57,9 @@ class EtcdDriver:
     async def set_up(self) -> None:
         await check_permissions(self._plan)
         actions = {incident.action for incident in self._context.model.incidents}
-        if "compaction" in actions and not self._plan.yes and (other := await find_other_key(self._plan)):
-            raise LoadError(f"a compaction discards the history of all keys, and {other}; pass --yes to compact it")
+        if "compaction" in actions:
+            await check_compaction(self._plan)
+        await check_overwrites(self._plan)
         if "leader-change" in actions:
             async with self._connect_to_all() as channels:
                 await self._find_transfer(channels)
@@ -121,13 +122,17 @@ class EtcdDriver:
             response = await self._call(channel, RANGE, request, "reading the revision")
         return int(pb.RangeResponse.FromString(response).header.revision)
 
-    async def compact(self) -> int:
-        """Also waits until the server has removed the old revisions."""
+    async def prepare_compaction(self) -> int:
+        # Another client may have written a key since the set-up. What it writes after this revision keeps its history.
         revision = await self.revision()
+        await check_compaction(self._plan)
+        return revision
+
+    async def compact(self, revision: int) -> None:
+        """Also waits until the server has removed the old revisions."""
         request = pb.CompactionRequest(revision=revision, physical=True).SerializeToString()
         async with self._connect() as channel:
             await self._call(channel, COMPACT, request, "the compaction")
-        return revision
 
     async def change_leader(self) -> None:
         async with self._connect_to_all() as channels:

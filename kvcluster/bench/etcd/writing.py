@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from kvcluster import pb
 from kvcluster.bench.arrivals import UnaryConnection
@@ -14,6 +15,7 @@ from kvcluster.bench.driver import CREATE, DriverContext, Failure, PutsDone, Wri
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint
 from kvcluster.bench.model import Writers
+from kvcluster.bench.ownership import NOT_OURS, is_marked
 from kvcluster.bench.workloads import unary
 from kvcluster.support.encoding.varints import read_varint
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
@@ -175,16 +177,21 @@ class TransactionWriter(_Connections):
             self._connection(ticket).call_unary(unary.RANGE, request, partial(self._on_existing_key, ticket))
         else:
             kvs = [kv for operation in response.responses for kv in operation.response_range.kvs]
-            self._report_conflict(ticket, kvs[0].mod_revision if kvs else 0)
+            self._report_conflict(ticket, kvs)
 
     def _on_existing_key(self, ticket: int, outcome: Outcome) -> None:
         if outcome.code:
             self._done(ticket, 0, _describe(outcome)._replace(may_be_applied=False))
         else:
-            kvs = pb.RangeResponse.FromString(outcome.payload).kvs
-            self._report_conflict(ticket, kvs[0].mod_revision if kvs else 0)
+            self._report_conflict(ticket, pb.RangeResponse.FromString(outcome.payload).kvs)
 
-    def _report_conflict(self, ticket: int, revision: int) -> None:
+    def _report_conflict(self, ticket: int, kvs: Sequence[Any]) -> None:
+        """Reports a write whose condition was false. `kvs` has the key as it is now, or is empty if the key is gone."""
+        if kvs and not is_marked(kvs[0].value) and not self._context.plan.yes:
+            # Without the key's revision, the writer can neither overwrite nor delete the key.
+            self._done(ticket, 0, Failure(NOT_OURS, may_be_applied=False))
+            return
+        revision = kvs[0].mod_revision if kvs else 0
         self._done(ticket, 0, Failure(CONFLICT, may_be_applied=False, current_revision=revision))
 
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 from itertools import count
 
 from kvcluster import pb
+from kvcluster.bench.ownership import NOT_OURS, is_marked
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import TXN, Template, Unary, draw_keys, make_key, make_value
 
@@ -30,7 +31,9 @@ def build_put_if(key: bytes, value: bytes, target: int, revision: int) -> bytes:
     else:
         compare.create_revision = revision
     put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
-    return pb.TxnRequest(compare=[compare], success=[put]).SerializeToString()
+    # A failed compare-and-swap reads the key, to learn its revision and who has written it.
+    failure = [pb.RequestOp(request_range=pb.RangeRequest(key=key))] if target == MOD_REVISION else []
+    return pb.TxnRequest(compare=[compare], success=[put], failure=failure).SerializeToString()
 
 
 def has_succeeded(payload: bytes) -> bool:
@@ -82,17 +85,20 @@ def _make_cas(context: WorkerContext) -> BenchWorkload:
     def source(caller: int) -> tuple[str, bytes]:
         key = b"%s/%d" % (make_key(plan, caller % plan.key_space_size), context.index)
         revision = revisions.get(caller)
-        if revision is None:  # the caller's first put replaces any value
+        if revision is None:  # the caller's first put replaces the value of an earlier run
             put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value))
             return TXN, pb.TxnRequest(success=[put]).SerializeToString()
         return TXN, build_put_if(key, value, MOD_REVISION, revision)
 
     def check(caller: int, payload: bytes) -> str | None:
         response = pb.TxnResponse.FromString(payload)
-        revisions[caller] = response.header.revision
         if response.succeeded:
+            revisions[caller] = response.header.revision
             return None
-        del revisions[caller]
+        kvs = [kv for operation in response.responses for kv in operation.response_range.kvs]
+        if kvs and not is_marked(kvs[0].value) and not plan.yes:
+            return NOT_OURS  # the caller keeps its old revision, so its further transactions fail too
+        revisions[caller] = kvs[0].mod_revision if kvs else 0
         return "another client wrote the key"
 
     return Unary(context, "txns", source, check=check)

@@ -16,6 +16,7 @@ from typing import Any
 from kvcluster import pb
 from kvcluster.bench.arrivals import Arrivals, Check, ClosedLoop, OpenLoop, Source, UnaryConnection
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
+from kvcluster.bench.ownership import MARK, check_overwrites
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.wire import Outcome
@@ -61,7 +62,8 @@ class Unary(BenchWorkload):
         # Each worker opens its share of the connections, at least one; together they are spread over all endpoints.
         first = sum(plan.worker_share(plan.conns, earlier) for earlier in range(index))
         self._channels = await open_channels(plan, max(plan.worker_share(plan.conns, index), 1), offset=first)
-        if index == 0:
+        if index == 0:  # the other workers write nothing until all are ready
+            await check_overwrites(plan)
             await fill(self._channels[0].connection, self._fill)
 
     def connections(self) -> Sequence[UnaryConnection]:
@@ -148,8 +150,7 @@ async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str
 
 def make_key(plan: Plan, number: int) -> bytes:
     """Builds a key from plan.prefix and a number, zero-padded to key_size."""
-    prefix = plan.prefix.encode()
-    return b"%s%0*d" % (prefix, max(plan.key_size - len(prefix), len(str(plan.key_space_size - 1))), number)
+    return b"%s%0*d" % (plan.prefix.encode(), plan.count_key_digits(plan.key_space_size), number)
 
 
 def draw_keys(plan: Plan, index: int, build: Callable[[Plan, int], bytes] = make_key) -> Iterator[bytes]:
@@ -167,7 +168,8 @@ def _key_numbers(plan: Plan, index: int) -> Iterator[int]:
 
 
 def make_value(plan: Plan) -> bytes:
-    return Random(plan.seed).randbytes(plan.val_size)
+    """Returns random bytes and the mark of a load test. The value is never shorter than that mark."""
+    return Random(plan.seed).randbytes(max(plan.val_size - len(MARK), 0)) + MARK
 
 
 class Template:

@@ -139,6 +139,13 @@ async def test_the_store_keeps_a_bounded_history(monkeypatch: pytest.MonkeyPatch
         ({"change": "spec.servers=1"}, "must be a field and different values"),
         ({"incidents": ["compact"]}, "must be drop or expire"),
         ({"incidents": ["drop@9"]}, "is outside the run"),
+        (
+            {
+                "sample": {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}},
+                "setup": [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a-000001"}}],
+            },
+            "the setup has the ConfigMap a-000001 already",
+        ),
         ({"rate": 0}, "the rate must be above 0"),
     ],
 )

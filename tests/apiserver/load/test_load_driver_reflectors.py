@@ -16,7 +16,7 @@ from apiserver.load.driver import make_driver
 from apiserver.load.driver.connection import Connection
 from apiserver.load.driver.servers import Servers
 from kvcluster.bench import LoadError, Plan
-from kvcluster.bench.driver import CREATE, DELETE, UPDATE, Deliveries, DriverContext, Watcher
+from kvcluster.bench.driver import CREATE, DELETE, UPDATE, Deliveries, DriverContext, Failure, Watcher
 from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watchers, Writers
 from kvcluster.bench.recorder import Recorder
 from tests.waiting import WAIT_S
@@ -248,7 +248,8 @@ async def test_writes_share_a_bounded_pool_of_connections(start: Any, monkeypatc
 
 async def test_conflicts_and_rejections_are_told_apart(start: Any, cluster: Any):
     run = await start()
-    exists, absent = await run.write((CREATE, 0), (CREATE, 0), (UPDATE, 1))
+    (exists,) = await run.write((CREATE, 0), (CREATE, 0))
+    (absent,) = await run.write((UPDATE, 1))
     assert (exists.current_revision, absent.current_revision) == (1, 0)
     for status, may_be_applied in ((429, False), (500, True)):
         cluster.fail(status, verb="patch", times=1)
@@ -277,6 +278,30 @@ async def test_kind_that_may_create_pods_needs_consent_before_any_write(start: A
     with pytest.raises(LoadError, match="the kind Deployment may create pods in the cluster at http.*add --yes"):
         await start(data=replace(DATA, manifest=DEPLOYMENT))
     assert cluster.requests.count(verb="create", user_agent="kvcluster-load") == 0
+
+
+@pytest.mark.parametrize("replaces_ours", [False, True])
+async def test_object_of_another_client_with_one_of_our_names_is_left_alone(
+    start: Any, cluster: Any, replaces_ours: bool
+):
+    run = await start()
+    if replaces_ours:
+        await run.write((CREATE, 0))
+        cluster.delete("configmaps/bench-01234567-0", namespace="bench")
+    metadata = {"name": "bench-01234567-0", "namespace": "bench"}
+    theirs = cluster.create({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})
+    failures = await run.write((CREATE, 0), (UPDATE, 0), (DELETE, 0))
+    assert failures == [Failure("an object of another client has the same name", may_be_applied=False)] * 3
+    await run.driver.clean_up()
+    assert cluster.list("configmaps", namespace="bench") == theirs
+
+
+async def test_object_that_another_worker_has_preloaded_is_recognized(start: Any):
+    await (await start()).write((CREATE, 0))
+    run = await start()
+    (conflict,) = await run.write((UPDATE, 0))
+    assert conflict.current_revision  # so the engine retries
+    assert not await run.write((UPDATE, 0), (DELETE, 0))
 
 
 async def test_pods_of_a_template_never_reach_the_node_that_it_names(start: Any):

@@ -154,7 +154,8 @@ def test_invalid_combinations_are_rejected(run_invalid: RunInvalid, line: str, m
         ("watch --outage=0.1", "--outage has no effect"),
         ("range --prefix=foo", "this run writes its keys under --prefix"),
         ("put --key-size=8", "keys have 9 bytes"),
-        ("watch-latency --val-size=8", "values have 16 bytes"),
+        ("watch-latency --val-size=8", "values have 24 bytes"),
+        ("put --val-size=0", "values have 8 bytes"),
     ],
 )
 def test_a_flag_that_is_overridden_gets_a_note(plan_of: PlanOf, capsys: Any, line: str, note: str):

@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from kvcluster import AsyncCluster, pb
 from kvcluster.bench import Plan, run_plan
+from kvcluster.bench.ownership import MARK
 from kvcluster.bench.plan import WorkloadName
 from tests.kvcluster.client.proxy import Proxy
 from tests.waiting import WAIT_S
@@ -20,10 +21,11 @@ PLAN = Plan(
     workload="put", prefix="k", key_size=2, val_size=0, key_space_size=1, total=100, put_total=5, warm_up_s=0,
     timeout_s=WAIT_S,
 )  # fmt: skip
-PUT = pb.PutRequest(key=b"k0")
+PUT = pb.PutRequest(key=b"k0", value=MARK)
 CAS = pb.TxnRequest(
     compare=[pb.Compare(key=b"k0/0", target=pb.Compare.MOD, mod_revision=100)],
-    success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k0/0"))],
+    success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k0/0", value=MARK))],
+    failure=[pb.RequestOp(request_range=pb.RangeRequest(key=b"k0/0"))],
 )
 WATCH = pb.WatchCreateRequest(key=b"k", range_end=b"l", start_revision=2, prev_kv=True, progress_notify=True)
 
@@ -36,7 +38,7 @@ CASES: dict[str, tuple[dict[str, Any], list[tuple[Message, Any]]]] = {
     "txn": ({"mode": "cas"}, [(CAS, 1)]),
     "txn put": (
         {"mode": "put", "txn_ops": 2, "key_space_size": 2},
-        [(pb.TxnRequest(success=[{"request_put": {"key": key}} for key in (b"k0", b"k1")]), 100)],
+        [(pb.TxnRequest(success=[{"request_put": {"key": key, "value": MARK}} for key in (b"k0", b"k1")]), 100)],
     ),
     "range KEY": (
         {"range_key": "a", "range_end": "b", "count_only": True},

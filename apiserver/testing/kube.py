@@ -155,7 +155,8 @@ class KubeCluster(SyncFacade):
     def env(self, *, service_account: str | None = None) -> AbstractContextManager[Path]:
         """Points KUBECONFIG at this cluster, from now until the end of a `with` block.
 
-        Without a block, it lasts until the cluster stops. If a test calls it on `kube_session`, it lasts until that test ends.
+        Without a block, it lasts until the cluster stops. If a test calls it on the fake cluster of `kube_session`, it
+        lasts until that test ends.
 
         Use it for subprocesses and client libraries that load their configuration from the environment. It sets the same
         variables as `apiserver run`: also those of Terraform and Ansible, and KUBECACHEDIR, so that kubectl keeps a separate

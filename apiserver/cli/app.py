@@ -112,7 +112,7 @@ def up(context: click.Context, options: UpOptions, detach: bool, state_dir: Path
         from apiserver.cli.detached import run_detached
 
         arguments = [argument for argument in sys.argv[2:] if argument != "--detach"]
-        code = run_detached(state_dir, arguments, as_json=options.json, is_persistent=options.data_dir is not None)
+        code = run_detached(state_dir, arguments, as_json=options.json, data_dir=options.data_dir)
     else:
         from apiserver.cli.up import run_up
 

@@ -7,14 +7,13 @@ the same format as that of `kvcluster up` (kvcluster/cluster/processes/state.py)
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
-from collections.abc import Sequence
 from pathlib import Path
 
 from kvcluster.cli.running import run_command
-from kvcluster.cluster import MemberProcess, StateDir, default_state_dir, process_start_time, terminate_cluster
+from kvcluster.cluster import MemberProcess, StateDir, default_state_dir, terminate_cluster
 from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.child import Child
+from kvcluster.support.process.inspection import find_identity
 from kvcluster.support.terminal import echo
 
 LOG_NAME = "apiserver.log"
@@ -43,27 +42,10 @@ def open_dir(state_dir: Path | None) -> StateDir:
     return StateDir(state_dir, "apiserver up --detach", "apiserver down")
 
 
-def spawn(directory: StateDir, arguments: Sequence[str]) -> tuple[subprocess.Popen[str], Path]:
-    """Starts Python with these arguments in the background, and records it in a directory that this process has claimed.
-
-    Returns the process, whose stdout is a pipe, and the path of its log.
-    """
+def record_process(directory: StateDir, child: Child) -> None:
+    """Records the process of a cluster in a directory that this process has claimed. Its log is LOG_NAME there."""
     log = directory.path / LOG_NAME
-    with log.open("wb") as out:
-        process = subprocess.Popen(
-            [sys.executable, *arguments],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=out,
-            start_new_session=True,
-            text=True,
-        )
-    record_process(directory, process.pid, log)
-    return process, log
-
-
-def record_process(directory: StateDir, pid: int, log: Path) -> None:
-    directory.write([MemberProcess("apiserver", pid, process_start_time(pid), "", "", str(log))])
+    directory.write([MemberProcess("apiserver", child.pid, find_identity(child.pid), "", "", str(log))])
 
 
 def run_down(state_dir: Path | None) -> int:

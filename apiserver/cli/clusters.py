@@ -19,7 +19,9 @@ from apiserver.cli.paused_server import find_paused_server
 from apiserver.client import Client, load_kubeconfig
 from apiserver.diagnosis.health import GRACE_S, Health, check_health, confirm_health
 from kvcluster.cli.running import run_command
-from kvcluster.cluster import ClusterError, is_alive
+from kvcluster.cluster import ClusterError
+from kvcluster.support.process.daemon import is_running
+from kvcluster.support.process.own_dir import check_own_dir, read_own_file
 from kvcluster.support.process.private_dir import is_locked
 from kvcluster.support.terminal import echo
 
@@ -39,8 +41,9 @@ def find_kubeconfig(explicit: Path | None = None) -> Path:
     if run_dir := find_run_dir():
         return run_dir / "kubeconfig"
     background = open_dir(None).members()
-    if any(is_alive(process.pid, process.started) for process in background):
+    if any(map(is_running, background)):
         return Path(find_addresses(None).kubeconfig)
+    check_own_dir(KUBECONFIG.parent)  # a kubeconfig can name a command to run
     running = [path for path in sorted(KUBECONFIG.parent.glob(f"{KUBECONFIG.name}*")) if is_locked(path)]
     if len(running) > 1:
         raise ClusterError(
@@ -98,8 +101,8 @@ def find_addresses(state_dir: Path | None) -> Addresses:
     """Returns the addresses of the background cluster. Raises ClusterError if there is none, or if it is not ready."""
     directory = open_dir(state_dir)
     (process,) = directory.require_members()
-    if not is_alive(process.pid, process.started):
+    if not is_running(process):
         raise ClusterError(f"the cluster has exited unexpectedly; its log: {process.log}")
     if not directory.ready_file.exists():
         raise ClusterError("the cluster is starting")
-    return parse_addresses(directory.ready_file.read_text())
+    return parse_addresses(read_own_file(directory.ready_file).decode())

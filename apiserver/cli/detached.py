@@ -12,17 +12,17 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from apiserver.cli.addresses import parse_addresses
-from apiserver.cli.background import STOP_S, open_dir, spawn
+from apiserver.cli.background import LOG_NAME, STOP_S, open_dir, record_process
 from apiserver.cli.clients import KNOWN_ERRORS, connect
 from apiserver.cli.clusters import find_addresses, wait_for_health
 from apiserver.client import is_ready
 from kvcluster.cli.running import run_command
-from kvcluster.cluster import terminate_cluster
+from kvcluster.support.process.child import Child, child_command, read_log
 from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.terminal import echo
 
 
-def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: bool, is_persistent: bool) -> int:
+def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: bool, data_dir: Path | None) -> int:
     """Runs `apiserver up` with these arguments in the background, and prints its addresses when it is ready.
 
     Returns 0, or the exit code of the process if it exits before it is ready.
@@ -30,21 +30,27 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
 
     async def command() -> int:
         directory = open_dir(state_dir)
-        directory.claim()
-        kubeconfig_flag = f"--kubeconfig={directory.path / 'kubeconfig'}"
-        process, log = spawn(directory, ["-m", "apiserver", "up", kubeconfig_flag, *arguments, "--json"])
-        line = ""
+        directory.claim(data_dir)
+        log, child, is_detached = directory.path / LOG_NAME, None, False
         try:
-            assert process.stdout is not None
-            line = await asyncio.to_thread(process.stdout.readline)
-            # The log holds the error, or warnings about missing binaries.
-            echo(log.read_text(errors="replace"), file=sys.stderr, end="")
+            log.unlink(missing_ok=True)  # that of a cluster that has crashed
+            up = ["up", f"--kubeconfig={directory.kubeconfig_file}", *arguments, "--json"]
+            child = Child(child_command("apiserver", *up), log=log, pipes_stdout=True)
+            record_process(directory, child)
+            assert child.stdout is not None
+            line = (await asyncio.to_thread(child.stdout.readline)).decode()
+            for message in read_log(log):  # the error, or warnings about missing binaries
+                echo(message, file=sys.stderr)
             if not line:
-                return process.wait() or 1
+                return await child.wait() or 1
             write_private_file(directory.ready_file, line)  # the URL of the test API is a secret
+            child.detach()
+            is_detached = True
         finally:
-            if not line:
-                await terminate_cluster(directory, STOP_S)
+            if not is_detached:
+                if child is not None:
+                    await child.stop(STOP_S)
+                directory.give_up()
         if as_json:
             echo(line, end="")
         else:
@@ -54,7 +60,7 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
             async with connect(addresses.kubeconfig) as client:
                 await show_overview(client, addresses)
             state_dir_flag = "" if state_dir is None else f" --state-dir {state_dir}"
-            data_warning = "" if is_persistent else "; the data is in memory only"
+            data_warning = "" if data_dir else "; the data is in memory only"
             echo(f"  apiserver down{state_dir_flag}   # stops it{data_warning}")
         return 0
 

@@ -21,19 +21,27 @@ from kvcluster.support.process.user_files import read_file
 def load_scheduler_config(options: SchedulerOptions, version: KubernetesVersion) -> SchedulerConfig:
     """Reads the configuration file, if any, and adds plugins from the command line. Raises UsageError.
 
-    Plugins in the working directory are found too, as with `python -m`.
+    A plugin that is not installed is looked for in the working directory. Nothing else makes a command import from there.
     """
-    if os.getcwd() not in sys.path:
-        sys.path.insert(0, os.getcwd())
     try:
-        config = SchedulerConfig()
-        if options.file is not None:
-            config = parse_config(_read_config_file(options.file), version=version)
-        config = config._replace(plugins=options.plugins)
-        check_config(config, version=version)
-        return config
+        try:
+            return _load_config(options, version)
+        except ValueError as error:
+            if not isinstance(error.__cause__, ModuleNotFoundError) or os.getcwd() in sys.path:
+                raise
+        sys.path.append(os.getcwd())  # last, so that a file such as secrets.py hides no module of the standard library
+        return _load_config(options, version)
     except (ValueError, OSError) as cause:
         raise UsageError(str(cause)) from cause
+
+
+def _load_config(options: SchedulerOptions, version: KubernetesVersion) -> SchedulerConfig:
+    config = SchedulerConfig()
+    if options.file is not None:
+        config = parse_config(_read_config_file(options.file), version=version)
+    config = config._replace(plugins=options.plugins)
+    check_config(config, version=version)
+    return config
 
 
 def _read_config_file(file: Path) -> Any:

@@ -53,6 +53,7 @@ from kvcluster.support.configuration.settings import arguments_of
 from kvcluster.support.errors import ConfigError
 from kvcluster.support.process.guard import exit_with_stdin
 from kvcluster.support.process.listening import is_loopback
+from kvcluster.support.process.own_dir import check_not_link, make_own_dir
 from kvcluster.support.process.private_dir import PrivateDir, hide_from_pods, is_locked, try_lock, write_private_file
 from kvcluster.support.process.user_files import read_text_file
 from kvcluster.support.terminal import echo
@@ -353,9 +354,10 @@ def run_cluster(
             requested = options.kubeconfig or (Path(private) / "kubeconfig" if options.json else KUBECONFIG)
             kubeconfig = requested.absolute()
             if requested == KUBECONFIG:
-                os.makedirs(kubeconfig.parent, exist_ok=True)
+                make_own_dir(kubeconfig.parent)
                 await lock_names(kubeconfig.parent, name_lock)
                 kubeconfig = find_free_kubeconfig(kubeconfig)
+                check_not_link(kubeconfig)
                 hide_from_pods(kubeconfig.parent)
             hide_from_pods(kubeconfig)  # must precede any pod; the file is only written after the nodes have started
             with usage_errors():

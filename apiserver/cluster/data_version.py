@@ -10,8 +10,8 @@ from pathlib import Path
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, KubernetesVersion
 from kvcluster.support.errors import ConfigError
+from kvcluster.support.process.own_dir import check_own_dir, read_own_file
 from kvcluster.support.process.private_dir import write_private_file
-from kvcluster.support.process.user_files import read_file
 
 VERSION_FILE = "kubernetes-version"
 
@@ -24,9 +24,10 @@ def choose_version(data_dir: Path, requested: KubernetesVersion | None) -> Kuber
         OSError: The directory cannot be read.
     """
     file, versions = data_dir / VERSION_FILE, list(RELEASES)
+    check_own_dir(data_dir)
     if not file.exists():
         return requested or DEFAULT_VERSION
-    recorded = read_file(file).decode(errors="replace").strip()
+    recorded = read_own_file(file).decode(errors="replace").strip()
     if recorded not in versions:
         raise ConfigError(
             f"{file}: Kubernetes version {recorded!r} is not served; supported versions: {', '.join(versions)}"

@@ -3,7 +3,7 @@
     kvcluster serve × members  ◀── Unix sockets ── apiserver serve ◀── HTTP ── apiserver scheduler | controllers | nodes
 
 Each child runs this Python interpreter in its own session. Children are stopped in reverse order, with SIGTERM and
-after GRACE_S with SIGKILL. They also exit if the supervisor is killed (process/guard.py). The scheduler, controllers,
+after GRACE_S with SIGKILL. They also exit if the supervisor is killed (process/child.py). The scheduler, controllers,
 nodes (components.py) and store members are restarted if they exit. `wait_failed` returns if the API server exits,
 another process exits repeatedly, or the store's data is lost.
 
@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import signal
 import ssl
 from collections.abc import Sequence
@@ -39,7 +38,7 @@ from apiserver.server.http import Request
 from kvcluster.client import TlsConfig
 from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster, describe_alarms, describe_disks
 from kvcluster.support.configuration.settings import arguments_of
-from kvcluster.support.process.guard import child_command
+from kvcluster.support.process.child import Child, child_command, read_log
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
@@ -69,29 +68,18 @@ An alarm lasts until it is disarmed, so a longer interval only logs it later.
 log = logging.getLogger(__name__)
 
 
-class Child:
-    """A child process and its log file."""
+class Component(Child):
+    """The process of `apiserver ARGUMENTS`, and its log file."""
 
-    def __init__(self, name: str, process: asyncio.subprocess.Process, log: Path) -> None:
+    def __init__(self, name: str, arguments: Sequence[str], log: Path) -> None:
+        log.unlink(missing_ok=True)  # that of the component's previous process
+        super().__init__(child_command("apiserver", *arguments), log=log)
         self.name = name
-        self.process = process
         self.log = log
         self.is_paused = False
 
     def tail(self, lines: int = 5) -> str:
-        return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
-
-    async def stop(self) -> None:
-        """Sends SIGTERM, and SIGKILL after GRACE_S."""
-        if self.process.returncode is not None:
-            return
-        self.process.send_signal(signal.SIGTERM)
-        self.process.send_signal(signal.SIGCONT)  # in case it is paused
-        try:
-            await asyncio.wait_for(self.process.wait(), GRACE_S)
-        except TimeoutError:
-            self.process.kill()
-            await self.process.wait()
+        return "\n".join(read_log(self.log)[-lines:])
 
 
 class ProcessFailed(RuntimeError):
@@ -177,7 +165,7 @@ class SupervisedCluster:
         self._open_store_access = partial(StoreAccess, members, socket_dir, store_port, is_secured=not access.is_open)
         self._store_access: StoreAccess | None = None
         self._store: ProcessCluster | None = None
-        self._children: list[Child] = []
+        self._children: list[Component] = []
         self._should_run: dict[str, asyncio.Event] = {}
         """An event for each supervised process, by name. It is set unless the control API has killed the process."""
         self._killed_members: set[str] = set()
@@ -219,7 +207,7 @@ class SupervisedCluster:
             await self._control.enter_async_context(
                 serve_control(self._socket("control"), ProcessControl(self, self._socket("nodes")))
             )
-            server = await self._spawn(
+            server = self._spawn(
                 "apiserver",
                 "serve",
                 f"--etcd-servers={','.join(sockets)}",
@@ -300,43 +288,37 @@ class SupervisedCluster:
 
         async def run() -> None:
             while await should_run.wait():
-                child = await self._spawn(name, name, "--kubeconfig", str(self.kubeconfig_path), *arguments)
+                child = self._spawn(name, name, "--kubeconfig", str(self.kubeconfig_path), *arguments)
                 try:
                     await self._wait_exited(child)
                 except ProcessFailed:
                     if should_run.is_set():
                         raise
                 finally:
-                    if child.process.returncode is not None:
+                    if child.exit_code is not None:
                         self._children.remove(child)
 
         self._supervised.append(asyncio.create_task(keep_running(name, run, LoopClock()), name=name))
 
-    async def _wait_exited(self, child: Child) -> None:
+    async def _wait_exited(self, child: Component) -> None:
         """Waits until the process exits, and then raises ProcessFailed."""
-        code = await child.process.wait()
+        code = await child.wait()
         raise ProcessFailed(f"{child.name} exited with code {code}:\n{child.tail()}")
 
-    async def _spawn(self, name: str, *arguments: str) -> Child:
-        log = Path(self._directory.name) / f"{name}.log"
-        with log.open("wb") as out:
-            process = await asyncio.create_subprocess_exec(
-                *child_command("apiserver", *arguments),
-                stdin=asyncio.subprocess.PIPE, stdout=out, stderr=out, start_new_session=True, env=os.environ.copy(),
-            )  # fmt: skip
-        child = Child(name, process, log)
+    def _spawn(self, name: str, *arguments: str) -> Component:
+        child = Component(name, arguments, Path(self._directory.name) / f"{name}.log")
         self._children.append(child)
         return child
 
-    async def _wait_url(self, server: Child) -> str:
+    async def _wait_url(self, server: Component) -> str:
         """Returns the URL that the server prints first, once it responds there. Raises as `start` does."""
         async with asyncio.timeout(READY_S):
             while True:
-                if server.process.returncode == USAGE_EXIT_CODE:
+                if server.exit_code == USAGE_EXIT_CODE:
                     raise ValueError(server.tail(1).removeprefix("apiserver: "))
-                if server.process.returncode is not None:
+                if server.exit_code is not None:
                     raise ProcessFailed(f"{server.name} exited:\n{server.tail()}")
-                lines = server.log.read_text().splitlines()
+                lines = read_log(server.log)
                 urls = [line.split()[-1] for line in lines if line.startswith("serving on ")]
                 if urls and await self._responds():
                     return urls[0]
@@ -380,13 +362,13 @@ class SupervisedCluster:
         Raises LookupError if the process is not running.
         """
         running = {member.name: member.pid for member in self.store.members if self.store.is_running(member.name)}
-        return running.get(name) or self._child(name).process.pid
+        return running.get(name) or self._child(name).pid
 
     def _socket(self, name: str) -> Path:
         """Returns the socket on which a process serves the control API."""
         return Path(self._directory.name) / f"{name}.sock"
 
-    def _child(self, name: str) -> Child:
+    def _child(self, name: str) -> Component:
         """Returns the child process with this name. Raises LookupError if it is not running."""
         for child in self._children:
             if child.name == name:
@@ -409,8 +391,8 @@ class SupervisedCluster:
         if name in self._should_run:
             child = self._child(name)
             self._should_run[name].clear()
-            child.process.kill()
-            await child.process.wait()
+            child.kill()
+            await child.wait()
             return
         names = [member.name for member in self.store.members]
         remaining = sum(self.store.is_running(member) for member in names if member != name)
@@ -428,14 +410,14 @@ class SupervisedCluster:
             return
         child = self._child(name)
         child.is_paused = True
-        child.process.send_signal(signal.SIGSTOP)
+        child.send_signal(signal.SIGSTOP)
 
     async def restart_or_resume(self, name: str) -> None:
         """Restarts a killed process, or resumes a paused one. Raises ValueError if the process is running."""
         paused = [child for child in self._children if child.name == name and child.is_paused]
         if paused:
             paused[0].is_paused = False
-            paused[0].process.send_signal(signal.SIGCONT)
+            paused[0].send_signal(signal.SIGCONT)
         elif name not in self._should_run:
             if any(row.name == name and row.state == "paused" for row in await self.store.status()):
                 await self.store.faults.resume(name)
@@ -460,8 +442,8 @@ class SupervisedCluster:
         supervised, self._supervised = self._supervised, []
         await cancel_tasks(supervised)
         children, self._children = self._children, []
-        await asyncio.gather(*(child.stop() for child in children if child.name != "apiserver"))
-        await asyncio.gather(*(child.stop() for child in children))
+        await asyncio.gather(*(child.stop(GRACE_S) for child in children if child.name != "apiserver"))
+        await asyncio.gather(*(child.stop(GRACE_S) for child in children))
         await self._control.aclose()
         if self._store is not None:
             await self._store.stop()

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.process.own_dir import UnsafePathError, make_own_dir
 from kvcluster.support.process.private_dir import PrivateDir
 
 MEMBER_PORTS = (0, 20_000, 30_000)
@@ -55,12 +56,18 @@ class StoreAccess:
         return [self._port + offset if self._port else 0 for offset in MEMBER_PORTS[: self._member_count]]
 
     def _choose_sockets(self, directory: Path) -> list[Path]:
-        """Returns store.sock, store-2.sock, … in `directory`, or in a temporary one if a path is too long or in use."""
+        """Returns store.sock, store-2.sock, … in `directory`, or in a temporary one otherwise.
+
+        That is the case if a path is too long or in use, or if another user could put a socket of their own in its place.
+        """
         names = ["store.sock", *(f"store-{number}.sock" for number in range(2, self._member_count + 1))]
         paths = [directory / name for name in names]
         if any(len(str(path).encode()) > MAX_SOCKET_PATH_BYTES or _has_listener(path) for path in paths):
             return [self._private_dir() / name for name in names]
-        directory.mkdir(parents=True, exist_ok=True)
+        try:
+            make_own_dir(directory)
+        except UnsafePathError:
+            return [self._private_dir() / name for name in names]
         return paths
 
     def _private_dir(self) -> Path:

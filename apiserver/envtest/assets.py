@@ -14,13 +14,14 @@ from __future__ import annotations
 import hashlib
 import os
 import shlex
-import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from apiserver.client import find_kubectl
 from apiserver.envtest import placeholder
+from kvcluster.support.process.interpreter import python_command
+from kvcluster.support.process.own_dir import make_own_dir
 from kvcluster.support.process.user_files import read_file
 
 HASH_DIGITS = 12
@@ -56,34 +57,32 @@ def default_parent(command: str) -> Path:
 def build_scripts(flags: Sequence[str], *, etcd_help: str, server_help: str) -> dict[str, str]:
     """Returns the text of each script by its name. `flags` are those of `apiserver serve`."""
     scripts = {
-        "etcd": _build_server_script(etcd_help, "-S", placeholder.__file__),
-        "kube-apiserver": _build_server_script(server_help, "-m", "apiserver", "serve", "--envtest", *flags),
+        "etcd": _build_server_script(etcd_help, python_command(placeholder.__name__, is_isolated=True)),
+        "kube-apiserver": _build_server_script(server_help, python_command("apiserver", "serve", "--envtest", *flags)),
     }
     if kubectl := find_kubectl():
         scripts["kubectl"] = f'#!/bin/sh\nexec {shlex.quote(os.path.abspath(kubectl))} "$@"\n'
     return scripts
 
 
-def _build_server_script(help_text: str, *arguments: str) -> str:
-    return build_python_script(*arguments, prologue=HELP_PROLOGUE.format(help=shlex.quote(help_text)))
+def _build_server_script(help_text: str, command: Sequence[str]) -> str:
+    return build_python_script(command, prologue=HELP_PROLOGUE.format(help=shlex.quote(help_text)))
 
 
-def build_python_script(*arguments: str, prologue: str = "") -> str:
-    """Returns a script that runs the shell code `prologue`, and then this Python with these arguments and its own.
-
-    -P keeps the working directory, such as that of a Go package, out of sys.path.
-    """
-    command = shlex.join([sys.executable, "-P", *arguments])
+def build_python_script(command: Sequence[str], prologue: str = "") -> str:
+    """Returns a script that runs the shell code `prologue`, and then a `python_command` with the script's own arguments."""
     python_path = [os.path.abspath(entry) for entry in os.environ.get("PYTHONPATH", "").split(":") if entry]
-    return PYTHON_SCRIPT.format(prologue=prologue, python_path=shlex.quote(":".join(python_path)), command=command)
+    return PYTHON_SCRIPT.format(
+        prologue=prologue, python_path=shlex.quote(":".join(python_path)), command=shlex.join(command)
+    )
 
 
 def write_scripts(directory: Path, scripts: Mapping[str, str]) -> None:
-    """Writes the scripts that are missing or damaged. Raises OSError."""
-    directory.mkdir(parents=True, exist_ok=True)
+    """Writes the scripts that are missing or damaged. Raises OSError, also if another user could replace them."""
+    make_own_dir(directory, checks_parents=True)
     for name, text in scripts.items():
         path, content = directory / name, os.fsencode(text)
-        if os.access(path, os.X_OK) and read_file(path) == content:
+        if not path.is_symlink() and os.access(path, os.X_OK) and read_file(path) == content:
             continue
         with tempfile.TemporaryDirectory(prefix=".", dir=directory.parent) as scratch:
             draft = Path(scratch, name)

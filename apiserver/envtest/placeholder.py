@@ -6,7 +6,7 @@
 The process replaces itself with `kvcluster serve` if a placeholder is not enough: if it has other flags than envtest's
 defaults, if its directory holds the data of a real member, or if a client other than our API server connects first.
 
-It starts for each Go package, so it runs as a script, and imports only a few modules of the standard library.
+It starts for each Go package, so it runs without site-packages, and imports only a few small modules.
 """
 
 from __future__ import annotations
@@ -16,9 +16,12 @@ import signal
 import socket
 import sys
 import threading
-import time
 from collections.abc import Sequence
 from contextlib import suppress
+
+from kvcluster.support.process.guard import exit_with_parent_id
+from kvcluster.support.process.interpreter import python_command
+from kvcluster.support.process.own_dir import make_own_dir
 
 DATA_DIR_HEADER = b"X-Kvcluster-Data-Dir"
 """The response header with the path of the data directory, in hexadecimal."""
@@ -37,8 +40,6 @@ LOCAL_ADDRESSES = ("http://127.0.0.1", "http://localhost")
 MAX_DATA_DIR_BYTES = 90
 """The maximum length of the data directory's path. The path of a Unix socket may have only 103 bytes on macOS."""
 CHUNK_BYTES = 65536
-PARENT_POLL_S = 1.0
-"""An orphan outlives envtest by at most this time. envtest gives its binaries no pipe, so they must poll."""
 MEMBER_COMMAND = "serve"
 """The first argument of a process that has replaced a placeholder. It must still exit with envtest."""
 
@@ -49,17 +50,12 @@ def exit_with_envtest(directory: str) -> None:
     envtest cannot stop its binaries when `go test` times out or is killed. Manually started servers keep running.
     """
     if os.path.basename(directory).startswith(ENVTEST_DIR_PREFIX):
-        threading.Thread(target=_exit_after, args=(os.getppid(),), daemon=True).start()
+        exit_with_parent_id()
 
 
-def _exit_after(parent: int) -> None:
-    while os.getppid() == parent:
-        time.sleep(PARENT_POLL_S)
-    os.kill(os.getpid(), signal.SIGTERM)
-
-
-def main(arguments: Sequence[str]) -> None:
+def main() -> None:
     """Listens until a signal terminates the process."""
+    arguments = sys.argv[1:]
     flags = dict(argument.partition("=")[::2] for argument in arguments)
     address, _, port = flags.get("--listen-client-urls", "").rpartition(":")
     data_dir = os.path.realpath(flags["--data-dir"]) if flags.get("--data-dir") else ""
@@ -73,7 +69,7 @@ def main(arguments: Sequence[str]) -> None:
         _exec_store_member(arguments)
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:
-        os.makedirs(data_dir, mode=0o700, exist_ok=True)
+        make_own_dir(data_dir)
         listener = socket.create_server(("127.0.0.1", int(port)), backlog=socket.SOMAXCONN)
     except (OSError, OverflowError) as error:
         sys.exit(f"etcd: {error}")
@@ -90,7 +86,8 @@ def _can_hold_store(data_dir: str) -> bool:
 
 def _exec_store_member(arguments: Sequence[str]) -> None:
     """Runs `kvcluster serve` in place of this process. `exec` closes the port, and terminates the other threads."""
-    os.execv(sys.executable, [sys.executable, "-P", __file__, MEMBER_COMMAND, *arguments])
+    command = python_command("apiserver.envtest.placeholder", MEMBER_COMMAND, *arguments)
+    os.execv(command[0], command)
 
 
 def _serve(client: socket.socket, data_dir: str, arguments: Sequence[str]) -> None:
@@ -137,4 +134,4 @@ def _copy(source: socket.socket, target: socket.socket) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    main()

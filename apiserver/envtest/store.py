@@ -17,8 +17,8 @@ from apiserver.envtest.placeholder import DATA_DIR_HEADER, LOCAL_ADDRESSES, SNAP
 from kvcluster import AsyncCluster
 from kvcluster.errors import CompactedError
 from kvcluster.raft import chunks_of
+from kvcluster.support.process.own_dir import check_own_dir, read_own_file
 from kvcluster.support.process.private_dir import open_private_file, try_lock
-from kvcluster.support.process.user_files import read_file
 from kvcluster.support.timing.virtual_clock import Time
 
 PROBE_TIMEOUT_S = 10.0
@@ -31,7 +31,7 @@ async def claim_data_dir(etcd_servers: Sequence[str]) -> Path | None:
     """Returns the data directory of the placeholder at `etcd_servers`, and locks it until this process exits.
 
     Returns None if the caller must connect to `etcd_servers` instead: they are real members, or another API server holds
-    the store. Raises OSError if the directory is gone.
+    the store. Raises OSError if the directory is gone, or belongs to another user.
     """
     address, _, port = etcd_servers[0].rpartition(":")
     if address not in LOCAL_ADDRESSES:
@@ -48,6 +48,7 @@ async def claim_data_dir(etcd_servers: Sequence[str]) -> Path | None:
     if match is None:
         return None
     data_dir = Path(os.fsdecode(bytes.fromhex(match[1].decode())))
+    check_own_dir(data_dir)  # any process can listen on that port
     return None if try_lock(data_dir) is None else data_dir
 
 
@@ -65,7 +66,7 @@ class HostedStore(AsyncCluster):
         await super().start()
         saved = self._data_dir / SNAPSHOT_FILE
         if saved.exists():
-            await self.snapshots.restore((await self.snapshots.create())._replace(data=read_file(saved)))
+            await self.snapshots.restore((await self.snapshots.create())._replace(data=read_own_file(saved)))
         await self.listen(path=str(self._data_dir / SOCKET_FILE))
         self._is_serving = True
 

@@ -2,7 +2,7 @@
 
 host_pod       starts one pod that has the host's file system, and connects to it
 host_pod_init  the code that runs inside that pod's namespaces
-interpreter    the command that runs our code in a new, minimal Python process
+user_namespace runs a command in a new user namespace
 kernel         system call wrappers
 netlink        network interfaces, addresses and routes
 safe_open      race-free opening of paths that containers can change

@@ -14,11 +14,13 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
+from pathlib import Path
 
 from apiserver.sandbox.host_pod_init import DIAGNOSTICS, HostPodSpec
-from apiserver.sandbox.interpreter import python_command
+from kvcluster.support.process.child import Child
+from kvcluster.support.process.interpreter import python_command
 
-_COMMAND = python_command("from apiserver.sandbox.host_pod_init import main; os._exit(main())")
+_COMMAND = python_command("apiserver.sandbox.host_pod_init", is_isolated=True)
 
 
 @cache
@@ -53,13 +55,13 @@ class HostPod:
         self._channel: socket.socket | None = None
         self._sockets: asyncio.Queue[socket.socket | None] = asyncio.Queue()
 
-    def spawn(self, start: Callable[..., subprocess.Popen[bytes]]) -> subprocess.Popen[bytes]:
-        """Starts the guard, which then waits for its order. `start` takes a command and `pass_fds`, as Popen does."""
+    def spawn(self, log: Path) -> Child:
+        """Starts the guard, which then waits for its order. Its output is appended to `log`."""
         self._channel, inner = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._channel.setblocking(False)
         asyncio.get_running_loop().add_reader(self._channel, self._receive, self._channel)
         with inner:
-            return start([*_COMMAND, str(inner.fileno()), json.dumps(self._spec)], pass_fds=[inner.fileno()])
+            return Child([*_COMMAND, str(inner.fileno()), json.dumps(self._spec)], log=log, pass_fds=[inner.fileno()])
 
     async def new_socket(self) -> socket.socket:
         """Returns a non-blocking TCP socket of the pod's network. Raises OSError if the pod has ended."""

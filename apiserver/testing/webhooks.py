@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 
 from apiserver.client import ManifestError, Object
 from kvcluster.support.process.listening import listen_tcp
+from kvcluster.support.process.own_dir import make_own_dir
 
 CRD = "CustomResourceDefinition"
 KINDS = (CRD, "MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
@@ -86,10 +87,10 @@ def _ensure_certificate(cert_dir: Path, host: str) -> bytes:
     """Returns the directory's certificate, after generating it if there is none. Raises ValueError."""
     from kvcluster.support.security import pki  # noqa: PLC0415 - cryptography is slow to load
 
+    make_own_dir(cert_dir)  # the API server will trust the certificate
     pair = pki.find_pair(cert_dir, "tls")
     if pair is None:
         pair = pki.make_self_signed([host, "localhost"])
-        cert_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         pki.write_pair(cert_dir, "tls", pair)
     elif not pki.is_valid_for(pair, [host]):
         raise ValueError(f"{cert_dir / 'tls.crt'} is not valid for {host}, or expires soon; choose another directory")

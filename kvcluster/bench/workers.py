@@ -6,8 +6,8 @@
     spawned ──all ready──▶ go ──▶ running ──results──▶ done
        │ one fails: LoadError        │ `stop` or a worker dies: "stop" to all workers, and a Result with `interrupted`
 
-Even a single worker has its own process, so that the progress bar does not take CPU time from it. Workers exit with this process:
-each watches its pipe, and is killed if it does not exit.
+Even a single worker has its own process, so that the progress bar does not take CPU time from it. Workers exit with this process
+(support/process/pool.py).
 """
 
 from __future__ import annotations
@@ -16,16 +16,12 @@ import asyncio
 import contextlib
 import datetime
 import math
-import multiprocessing
 import os
-import signal
-import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from multiprocessing.connection import Connection
 from typing import Any, NamedTuple
 
 from kvcluster.bench.connections import LoadError
@@ -41,6 +37,7 @@ from kvcluster.bench.workloads import clock_of, count_processes
 from kvcluster.errors import KvClusterError
 from kvcluster.support.process.event_loop import new_fastest_loop
 from kvcluster.support.process.gc_tuning import GcTuner
+from kvcluster.support.process.pool import Connection, WorkerPool, WorkerProcess
 from kvcluster.version import build_version
 
 PREPARE_S = 120.0
@@ -62,8 +59,8 @@ It is well above their grace period for responses. After it, the run stops waiti
 """
 PROGRESS_LAG_S = 0.1
 """Progress is reported this long after the workers' ticks, so that their messages have arrived."""
-START_METHOD = "forkserver" if "forkserver" in multiprocessing.get_all_start_methods() else "spawn"
-"""The multiprocessing start method. The imports cost 0.5 s of CPU: once with a fork server, otherwise per worker."""
+_POOL = WorkerPool([__name__, "kvcluster.bench.engine.workload", DRIVERS["etcd"]])
+"""These imports cost 0.5 s of CPU time. The pool pays that once for all runs of this process, such as those of a sweep."""
 
 
 class BenchProgress(NamedTuple):
@@ -105,14 +102,13 @@ async def run_plan(plan: Plan, on_progress: OnProgress | None = None, *, stop: a
     """
     async with prepared(await target_leader(plan)) as prepared_plan:
         run = BenchRun(prepared_plan, on_progress or (lambda progress: None), stop)
-        processes = [_ProcessWorker(prepared_plan, index) for index in range(count_processes(plan))]
-        for worker in processes:
-            receive_in_thread(worker.pipe, partial(run.on_message, worker), partial(_report_exit, run, worker))
-        try:
-            return await run.run_until_done(processes)
-        finally:
-            for worker in processes:
-                worker.shut_down()
+        workers: list[_ProcessWorker] = []
+        with contextlib.ExitStack() as started:
+            for index in range(count_processes(plan)):
+                worker = _ProcessWorker(_POOL.start_worker(_main, prepared_plan, index), run)
+                started.callback(worker.process.kill)
+                workers.append(worker)
+            return await run.run_until_done(workers)
 
 
 def find_prepare_timeout_s(plan: Plan) -> float:
@@ -139,34 +135,22 @@ class Worker(ABC):
 
 
 class _ProcessWorker(Worker):
-    """A worker process and the pipe to it."""
+    """A worker on this host. It passes its messages, and an early exit, on to `run`."""
 
-    def __init__(self, plan: Plan, index: int) -> None:
+    def __init__(self, process: WorkerProcess, run: BenchRun) -> None:
         super().__init__()
-        # the type stubs know the result only for a literal argument
-        context: Any = multiprocessing.get_context(START_METHOD)
-        if START_METHOD == "forkserver":
-            context.set_forkserver_preload([__name__, "kvcluster.bench.engine.workload", DRIVERS["etcd"]])
-        self.pipe, child_pipe = context.Pipe()
-        self.process = context.Process(target=_main, args=(plan, index, child_pipe), daemon=True)
-        self.process.start()
-        self.pid = self.process.pid
-        child_pipe.close()
+        self.process = process
+        self.pid = process.pid
+        self._run = run
+        process.connection.receive_in_thread(lambda message: run.on_message(self, *message), self._on_exit)
 
     def send(self, kind: str, data: Any = None) -> None:
-        with contextlib.suppress(OSError):
-            self.pipe.send((kind, data))
+        self.process.connection.send((kind, data))
 
-    def shut_down(self) -> None:
-        self.process.kill()
-        self.process.join()
-
-
-def _report_exit(run: BenchRun, worker: _ProcessWorker) -> None:
-    """Reports a failure if the worker's process exited before it finished."""
-    if not worker.is_finished:
-        worker.process.join(1)
-        run.on_message(worker, "failed", f"a worker of the load tester exited (exit code {worker.process.exitcode})")
+    def _on_exit(self) -> None:
+        if not self.is_finished:
+            reason = f"a worker of the load tester exited (exit code {self.process.kill()})"
+            self._run.on_message(self, "failed", reason)
 
 
 class BenchRun:
@@ -311,59 +295,33 @@ class BenchRun:
             self._failure = data
 
 
-def receive_in_thread(pipe: Connection, on_message: Callable[[str, Any], object], on_eof: Callable[[], object]) -> None:
-    """Calls on_message(kind, data) in this event loop for each message, and on_eof() at EOF; then closes the pipe.
-
-    Uses a thread, because a message may be larger than the pipe's buffer, and waiting for the rest would block the loop.
-    """
-    loop = asyncio.get_running_loop()
-
-    def receive() -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed, so the message is not needed
-            try:
-                while True:
-                    loop.call_soon_threadsafe(on_message, *pipe.recv())
-            except (EOFError, OSError):
-                loop.call_soon_threadsafe(on_eof)
-            finally:
-                pipe.close()
-
-    threading.Thread(target=receive, daemon=True, name="pipe of a worker").start()
-
-
 # -- in the worker's process --------------------------------------------------------------------------------------------
 
 
-class _PipeChannel:
-    """A worker.WorkerChannel over a multiprocessing pipe. This process exits when the parent's end of the pipe is closed."""
+class _ParentChannel:
+    """A worker.WorkerChannel over the connection to the parent. This process exits when that connection ends."""
 
-    def __init__(self, pipe: Connection) -> None:
-        self._pipe = pipe
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
         self._received: asyncio.Queue[tuple[str, Any]] = asyncio.Queue()
         # Without the parent there is nothing left to do.
-        receive_in_thread(pipe, self._on_message, partial(os._exit, 1))
-
-    def _on_message(self, kind: str, data: Any) -> None:
-        self._received.put_nowait((kind, data))
+        connection.receive_in_thread(self._received.put_nowait, partial(os._exit, 1))
 
     def send(self, kind: str, data: Any = None) -> None:
-        self._pipe.send((kind, data))
+        self._connection.send((kind, data))
 
     async def receive(self) -> tuple[str, Any]:
         return await self._received.get()
 
 
-def _main(plan: Plan, index: int, pipe: Connection) -> None:
-    # A signal to the process group also reaches the parent, which sends "stop", collects the results and cleans up.
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+def _main(connection: Connection, plan: Plan, index: int) -> None:
     GcTuner().start()  # collections would cost CPU time, and their pauses would count as latency
     with asyncio.Runner(loop_factory=new_fastest_loop) as runner:
-        runner.run(_report(plan, index, pipe))
+        runner.run(_report(plan, index, connection))
 
 
-async def _report(plan: Plan, index: int, pipe: Connection) -> None:
-    channel = _PipeChannel(pipe)
+async def _report(plan: Plan, index: int, connection: Connection) -> None:
+    channel = _ParentChannel(connection)
     try:
         channel.send("result", await run_worker(plan, index, channel))
     except (KvClusterError, OSError) as error:

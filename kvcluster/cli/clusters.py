@@ -34,12 +34,12 @@ from kvcluster.cluster import (
     ProcessCluster,
     StateDir,
     default_state_dir,
-    is_alive,
     split_flags,
     terminate_cluster,
 )
 from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
+from kvcluster.support.process.daemon import is_running
 from kvcluster.support.process.fast_exit import INTERRUPTED
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.terminal import echo
@@ -182,8 +182,9 @@ def up(
 ) -> None:
     """Start a cluster in the background.
 
-    If members of a running cluster have exited, only those are started. That cluster, like one in --data-dir, keeps
-    its members and ports; a flag that contradicts them is rejected.
+    If members of a running cluster have exited, only those are started. So are all members of a cluster with a data
+    directory, after a crash or a reboot. That cluster, like one in --data-dir, keeps its members and ports; a flag that
+    contradicts them is rejected.
 
     Extra `kvcluster serve` flags are passed on to all members, such as --data-dir, --election-timeout,
     --quota-backend-bytes, --cert-file and --key-file. Without --data-dir the data is in memory.
@@ -206,7 +207,7 @@ def up(
             )  # fmt: skip
         except ConfigError as error:
             raise UsageError(str(error)) from error
-        if from_snapshot or not _is_degraded(_open_dir(state_dir)):
+        if from_snapshot or not _should_resume(_open_dir(state_dir), names_data_dir=bool(flags.get("data-dir"))):
             try:
                 await cluster.start()
             except asyncio.CancelledError:
@@ -214,7 +215,10 @@ def up(
         else:
             cluster = ProcessCluster.attach(state_dir, ready_s=timeout, credentials=credentials)
             if conflict := _find_conflict(cluster, layout, flags, faults=faults):
-                return fail(f"the running cluster {conflict}, or stop it first with: kvcluster down", 1)
+                subject = "the running cluster"
+                if not any(map(is_running, cluster.members)):
+                    subject = f"the cluster in {cluster.data_dir}, which has exited,"
+                return fail(f"{subject} {conflict}, or stop it first with: kvcluster down", 1)
             echo(_describe_started(await cluster.start_exited()), file=sys.stderr if json else sys.stdout)
         await show_status(cluster, as_json=json)
         if not json:
@@ -335,10 +339,17 @@ def _print_usage(cluster: ProcessCluster, state_dir: Path | None) -> None:
     echo(f"kvcluster down{state_dir_flag}   # stops it{lost}")
 
 
-def _is_degraded(directory: StateDir) -> bool:
-    """Returns whether members of a cluster have exited, while others run or a new cluster would delete its data."""
-    alive = [is_alive(member.pid, member.started) for member in directory.members()]
-    return not all(alive) and (any(alive) or directory.restored_dir.exists())
+def _should_resume(directory: StateDir, *, names_data_dir: bool) -> bool:
+    """Returns whether `up` starts the exited members of the recorded cluster, instead of a cluster with its own flags."""
+    running = [is_running(member) for member in directory.members()]
+    if all(running):  # or there is no cluster
+        return False
+    if any(running):
+        return True
+    if directory.find_data_dir() is None:
+        echo("kvcluster: all members had exited, and their data was in memory; this cluster is new", file=sys.stderr)
+        return False
+    return not names_data_dir  # with --data-dir, the other flags may change; `start` rejects another directory
 
 
 def _find_conflict(running: ProcessCluster, layout: Layout, flags: Mapping[str, str], *, faults: bool) -> str:

@@ -18,16 +18,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvcluster.cluster.processes.signals import terminate_cluster
-from kvcluster.cluster.processes.state import (
-    ClusterError,
-    MemberProcess,
-    StateDir,
-    default_state_dir,
-    is_alive,
-    is_paused,
-    process_start_time,
-)
+from kvcluster.support.errors import ClusterError
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
@@ -37,6 +28,7 @@ if TYPE_CHECKING:
     from kvcluster.cluster.processes.cluster import ProcessCluster
     from kvcluster.cluster.processes.layout import BASE_PORT, HOST, MEMBER_COUNT, Layout
     from kvcluster.cluster.processes.member_specs import RESERVED_FLAGS, split_flags
+    from kvcluster.cluster.processes.state import MemberProcess, StateDir, default_state_dir, terminate_cluster
     from kvcluster.cluster.roles import ROLES, resolve_roles
     from kvcluster.cluster.status.endpoints import endpoint_status
     from kvcluster.cluster.status.logs import LogReader
@@ -62,6 +54,12 @@ else:
             "kvcluster.cluster.status.logs": ["LogReader"],
             "kvcluster.cluster.processes.member_specs": ["RESERVED_FLAGS", "split_flags"],
             "kvcluster.cluster.processes.cluster": ["ProcessCluster"],
+            "kvcluster.cluster.processes.state": [
+                "MemberProcess",
+                "StateDir",
+                "default_state_dir",
+                "terminate_cluster",
+            ],
             "kvcluster.cluster.roles": ["ROLES", "resolve_roles"],
             "kvcluster.cluster.status.members": [
                 "MemberStatus",

@@ -27,6 +27,7 @@ from kvcluster.links import Links
 from kvcluster.peer.protocol import HELLO_BYTES, LENGTH, decode_hello, encode_join
 from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES
 from kvcluster.support.process.listening import BACKLOG
+from kvcluster.support.process.own_dir import read_own_file
 from kvcluster.support.process.tasks import cancel_tasks
 
 CHUNK_BYTES = 64 * 1024
@@ -46,7 +47,7 @@ class Proxy:
 
     async def apply(self) -> None:
         """Applies the settings in links.wanted.json. Raises OSError if a port is in use."""
-        links = Links.from_json(self._wanted.read_text())
+        links = Links.from_json(read_own_file(self._wanted).decode())
         for name in self._servers.keys() - links.routes.keys():
             self._servers.pop(name).close()
         for name in links.routes.keys() - self._servers.keys():

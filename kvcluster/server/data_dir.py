@@ -16,13 +16,14 @@ from kvcluster.config import MEMBER_FILE, ServerConfig
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.member import MemberConfig, MemberRecord
 from kvcluster.server.joining import common_fields
+from kvcluster.support.process.own_dir import read_own_file
 from kvcluster.wal import DirFiles, DiskStorage
 
 
 def find_peer_url(directory: Path) -> str:
     """Returns the peer URL of the member whose data is in the directory, or "" if there is none."""
     try:
-        member = json.loads((directory / MEMBER_FILE).read_bytes())
+        member = json.loads(read_own_file(directory / MEMBER_FILE))
         return next((str(urls[0]) for id, _, urls, _ in member["members"] if id == member["id"]), "")
     except (OSError, ValueError, LookupError, TypeError):
         return ""

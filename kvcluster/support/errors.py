@@ -1,4 +1,4 @@
-"""The errors that all layers raise. Users import them from `kvcluster.errors`, beside the errors of the store."""
+"""The errors that all layers raise. Users import them from `kvcluster` and `kvcluster.errors`."""
 
 from __future__ import annotations
 
@@ -18,6 +18,10 @@ class KvClusterError(Exception):
 
 class ConfigError(KvClusterError):
     """A flag, argument or file is invalid. The message names it and says what is expected."""
+
+
+class ClusterError(KvClusterError):
+    """The cluster cannot be started, found or stopped. The message says what to do."""
 
 
 class WrongLoopError(KvClusterError, RuntimeError):

@@ -14,6 +14,7 @@ from typing import Protocol
 
 from kvcluster.errors import ConfigError
 from kvcluster.support.process.file_locks import acquire_lock_file
+from kvcluster.support.process.own_dir import make_own_dir, open_without_link
 
 if sys.platform == "darwin":
     import fcntl
@@ -47,7 +48,7 @@ class _OpenFile:
     __slots__ = ("descriptor", "end", "zeros_end")
 
     def __init__(self, path: Path) -> None:
-        self.descriptor = os.open(path, _WRITE | os.O_CREAT, 0o600)
+        self.descriptor = open_without_link(path, _WRITE | os.O_CREAT)
         self.end = self.zeros_end = os.lseek(self.descriptor, 0, os.SEEK_END)
 
 
@@ -124,7 +125,7 @@ class DirFiles:
         self._sync = _sync if is_synced else _do_not_sync
         new = [path for path in (directory, *directory.parents) if not path.exists()]
         _hide_from_pods(directory)
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_own_dir(directory)
         for path in new:
             self._sync_parent_dir(path)
         self._open_files: dict[str, _OpenFile] = {}
@@ -159,12 +160,12 @@ class DirFiles:
         return usage.free if usage.total else sys.maxsize  # ramfs and some FUSE file systems report no size
 
     def read(self, name: str, offset: int = 0, size_bytes: int = -1) -> bytes:
-        with open(self._directory / name, "rb") as file:
+        with open(self._directory / name, "rb", opener=open_without_link) as file:
             file.seek(offset)
             return file.read(size_bytes)
 
     def read_chunks(self, name: str, size_bytes: int) -> Iterator[bytes]:
-        with open(self._directory / name, "rb") as file:
+        with open(self._directory / name, "rb", opener=open_without_link) as file:
             while chunk := file.read(size_bytes):
                 yield chunk
 
@@ -194,7 +195,7 @@ class DirFiles:
         self._close_file(name)
         path = self._directory / name
         unfinished = self._directory / f"{name}{_UNFINISHED}"
-        descriptor = os.open(unfinished, _WRITE | os.O_CREAT | os.O_TRUNC, 0o600)
+        descriptor = open_without_link(unfinished, _WRITE | os.O_CREAT | os.O_TRUNC)
         try:
             unsynced_bytes = 0
             for chunk in chunks:
@@ -223,14 +224,14 @@ class DirFiles:
 
     def rewrite(self, name: str, data: memoryview) -> None:
         self._close_file(name)
-        with open(self._directory / name, "r+b", buffering=0) as file:
+        with open(self._directory / name, "r+b", buffering=0, opener=open_without_link) as file:
             _write_all(file.fileno(), data)
             file.truncate()
             self._sync(file.fileno())
 
     def truncate(self, name: str, size_bytes: int) -> None:
         self._close_file(name)
-        with open(self._directory / name, "r+b") as file:
+        with open(self._directory / name, "r+b", opener=open_without_link) as file:
             file.truncate(size_bytes)
             self._sync(file.fileno())
 

@@ -13,16 +13,12 @@ ROOT = Path(__file__).resolve().parents[2]
 
 OTHERS = {
     "apiserver/server/audit/log_file.py LogFile._open": "the audit log: created with mode 0600, then appended to",
-    "apiserver/cli/background.py spawn": "the log of a cluster in the background",
-    "apiserver/cli/kind/server.py _main": "the log of a cluster in the background",
-    "apiserver/cli/kind/state.py Clusters.start": "the log of a cluster in the background",
     "apiserver/cli/kind/kubeconfig.py _locked": "nothing: the file stays empty",
     "apiserver/envtest/assets.py write_scripts": "scripts with flags, which name secrets only by their files",
     "apiserver/cli/explore/command.py run_explore": "RBAC roles, which name only resources and verbs",
     "apiserver/cli/manifest_check.py run_try": "what is wrong with manifests, for the page of a CI run",
     "apiserver/explore/": "the artifacts, in a directory that only the user can read",
     "apiserver/testing/operator/": "the log of an operator, in a directory that only the user can read",
-    "apiserver/cluster/processes.py SupervisedCluster._spawn": "the logs of its processes, in a private directory",
     "apiserver/cluster/store_access.py StoreAccess._make_certificates": "a certificate without its key",
     "apiserver/nodes/pods/atomic_writer.py": "volumes, whose modes pods choose, in a private directory",
     "apiserver/real_nodes/kubelet/": "volumes, whose modes pods choose, in a private directory",
@@ -31,23 +27,23 @@ OTHERS = {
     "kvcluster/cli/bench.py write_files": "results of load tests",
     "kvcluster/cli/bench_compare.py _compare": "results of load tests",
     "kvcluster/cli/bench_sweep.py write_sweep": "results of load tests",
-    "kvcluster/cluster/processes/children.py Children.run": "the logs of members",
-    "kvcluster/cluster/processes/state.py StateDir._claim_file": "a pid",
     "kvcluster/wal/": "the data directory: created with mode 0600, and synced",
+    "kvcluster/support/process/child.py open_log": "the logs of processes: created with mode 0600",
+    "kvcluster/support/process/child.py Child.__init__": "nothing: it is a pipe",
     "kvcluster/support/process/file_locks.py acquire_lock_file": "nothing: the file stays empty",
     "kvcluster/support/process/private_dir.py open_private_file": "what all others use",
 }
 """The functions and packages that create files without `open_private_file`, and what these files contain."""
 
 
-CREATES = re.compile(r"\b(open|write_text|write_bytes|touch)\(")
+CREATES = re.compile(r"\b(open|open_without_link|write_text|write_bytes|touch)\(")
 """Only files with this text are parsed, because parsing all takes seconds."""
 
 
 def _creates_a_file(call: ast.Call) -> bool:
     """Temporary files of `tempfile` do not count, because only their owner can read them."""
     name = call.func.attr if isinstance(call.func, ast.Attribute) else getattr(call.func, "id", "")
-    if name == "open":
+    if name in ("open", "open_without_link"):
         given = [*call.args, *(keyword.value for keyword in call.keywords)]
         texts = {node.value for node in given if isinstance(node, ast.Constant) and isinstance(node.value, str)}
         return "O_CREAT" in ast.unparse(call) or any(set(text) <= set("rwxabt+") and text[0] != "r" for text in texts)

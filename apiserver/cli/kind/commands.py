@@ -9,7 +9,6 @@ import json
 import os
 import platform
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -30,6 +29,8 @@ from apiserver.cli.kind.state import ClusterInfo, Clusters, Order
 from kvcluster.support.configuration.settings import parse_duration
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.fast_exit import INTERRUPTED
+from kvcluster.support.process.interpreter import python_command
+from kvcluster.support.process.own_dir import read_own_file
 from kvcluster.support.process.private_dir import PrivateDir, write_private_file
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.terminal import echo
@@ -306,7 +307,7 @@ def export_logs(clusters: Clusters, output_dir: str, name: str) -> None:
     directory.mkdir(parents=True, exist_ok=True)
     _say(f'Exporting logs for cluster "{name}" to:')
     echo(directory)
-    shutil.copyfile(log, directory / log.name)
+    write_private_file(directory / log.name, read_own_file(log))
     write_private_file(directory / "kind-version.txt", _describe_version())
     write_private_file(directory / "why.txt", _diagnose(clusters.find(name)))
 
@@ -317,7 +318,7 @@ def _diagnose(cluster: ClusterInfo | None) -> bytes:
     with PrivateDir() as private:
         path = Path(private, "kubeconfig")
         write_private_file(path, yaml.safe_dump(cluster.kubeconfig))
-        command = [sys.executable, "-P", "-m", "apiserver", "why", f"--kubeconfig={path}"]
+        command = python_command("apiserver", "why", f"--kubeconfig={path}")
         try:
             return subprocess.run(
                 command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=WHY_TIMEOUT_S

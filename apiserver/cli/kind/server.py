@@ -1,7 +1,7 @@
 """The process of one cluster of the stand-in for kind. It is an `apiserver up` with kind's nodes and objects.
 
-It reads the path of its log and an `Order` from stdin, as JSON. When the cluster is ready, it prints a `ClusterInfo` as JSON.
-If the start fails, it writes the reason to the log and exits.
+It reads the path of its log and an `Order` from stdin, as a line of JSON. When the cluster is ready, it prints a
+`ClusterInfo` as JSON. If the start fails, it writes the reason to the log and exits.
 """
 
 # ruff: noqa: E402 - the imports are most of the start-up time, so they are prepared
@@ -24,6 +24,7 @@ from functools import partial
 
 import click
 
+from apiserver.cli.background import STOP_S
 from apiserver.cli.kind import objects
 from apiserver.cli.kind.config import (
     OPTIONS_VARIABLE,
@@ -43,7 +44,9 @@ from apiserver.cluster.runtimes import build_extra_mount
 from apiserver.config import ExtraMount
 from apiserver.features import RELEASES
 from kvcluster.cli.click_flags import option, with_flags
+from kvcluster.support.process.child import open_log
 from kvcluster.support.process.fast_exit import fast_exit
+from kvcluster.support.process.guard import exit_with_stdin
 from kvcluster.support.terminal import echo
 
 DEFAULTS = {
@@ -118,11 +121,12 @@ def _prepare_mounts(config: ClusterConfig) -> tuple[ExtraMount, ...]:
 
 
 def _main() -> int:
-    message = sys.stdin.read()
+    message = sys.stdin.readline()
     if not message:  # the command has died before it has recorded this process
         return 1
     log_path, ((name, nodes, flags, unsupported), own_options, wait_s) = json.loads(message)
-    with open(log_path, "ab") as log:
+    exit_with_stdin(STOP_S)  # until the command has seen that the cluster is ready
+    with open_log(log_path) as log:
         os.dup2(log.fileno(), sys.stderr.fileno())
     order = Order(ClusterConfig(name, [Node(*node) for node in nodes], flags, unsupported), own_options, wait_s)
     try:

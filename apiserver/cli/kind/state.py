@@ -9,17 +9,19 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import NamedTuple
 
 from apiserver.cli.background import LOG_NAME, STOP_S, record_process
 from apiserver.cli.kind.config import ClusterConfig, KindError, check_name
 from apiserver.cli.kind.launcher import Launcher
-from kvcluster.cluster import StateDir, is_alive, terminate_cluster
+from kvcluster.cluster import StateDir, terminate_cluster
 from kvcluster.cluster.processes.state import locked
+from kvcluster.support.process.child import open_log, read_log
+from kvcluster.support.process.daemon import is_running
+from kvcluster.support.process.own_dir import make_own_dir, read_own_file
 from kvcluster.support.process.private_dir import write_private_file
-from kvcluster.support.process.user_files import read_file, read_text_file
 from kvcluster.support.terminal import echo
 
 PREFIX = "kind-"
@@ -70,19 +72,14 @@ class Clusters:
         return sorted(path.name.removeprefix(PREFIX) for path in self._path.glob(f"{PREFIX}*"))
 
     def _is_running(self, name: str) -> bool:
-        directory = self._open(name)
-        try:
-            with directory.locked():  # `claim` does not write its file atomically
-                return any(is_alive(process.pid, process.started) for process in directory.members())
-        except FileNotFoundError:
-            return False
+        return any(map(is_running, self._open(name).members()))
 
     def _locked(self) -> AbstractContextManager[None]:
         """Returns the lock that a command holds while it starts or stops a process.
 
         Without it, a command that has stopped one cluster could clear the directory that the next one has just claimed.
         """
-        self._path.mkdir(parents=True, exist_ok=True)
+        make_own_dir(self._path, checks_parents=True)
         return locked(self._path)
 
     def find(self, name: str) -> ClusterInfo | None:
@@ -90,7 +87,7 @@ class Clusters:
         if not self._is_running(name):
             return None
         try:
-            return ClusterInfo(*json.loads(read_file(self._open(name).ready_file)))
+            return ClusterInfo(*json.loads(read_own_file(self._open(name).ready_file)))
         except FileNotFoundError:
             return None
 
@@ -102,30 +99,30 @@ class Clusters:
         """Starts a cluster in the background, and waits until it is ready. Raises KindError, and then leaves nothing."""
         name = order.config.name
         directory = self._open(name)
+        log = directory.path / LOG_NAME
         with self._locked():
             if self._is_running(name):
                 raise KindError(f'node(s) already exist for a cluster with the name "{name}"')
             directory.claim()
-            directory.ready_file.unlink(missing_ok=True)  # that of a cluster that has died
-            log = directory.path / LOG_NAME
-            log.write_bytes(b"")
-            process = self._launcher.take()
-            record_process(directory, process.pid, log)
-        assert process.stdin is not None
-        assert process.stdout is not None
+            log.unlink(missing_ok=True)  # that of a cluster that has died
+            # Its lock shows that the cluster is running, until the process has opened the log too.
+            opened_log = open_log(log)
+            child = self._launcher.take()
+            record_process(directory, child)
+        assert child.stdout is not None
         try:
-            with suppress(BrokenPipeError), process.stdin:  # an early exit is reported below
-                json.dump([str(log), order], process.stdin)
-            with process.stdout:
-                line = process.stdout.readline()
-            messages = read_text_file(log).rstrip()
+            with opened_log, child.stdout:
+                child.tell(json.dumps([str(log), order]).encode() + b"\n")
+                line = child.stdout.readline()
+            messages = "\n".join(read_log(log)).rstrip()
             if not line:
-                raise KindError(messages.removeprefix("apiserver: ") or f"its process exited with {process.wait()}")
+                raise KindError(messages.removeprefix("apiserver: ") or f"its process exited with {child.join()}")
             if messages:  # warnings, for example about ignored fields
                 echo(messages, file=sys.stderr)
             write_private_file(directory.ready_file, line)
+            child.detach()
         except BaseException:
-            self.stop(name, pid=process.pid)
+            self.stop(name, pid=child.pid)
             raise
         return ClusterInfo(*json.loads(line))
 

@@ -48,6 +48,7 @@ from apiserver.real_nodes.kubelet.pod_worker import PodWorker, PodWorkerContext
 from apiserver.real_nodes.kubelet.runtime_view import PodContents, RuntimeView
 from apiserver.real_nodes.kubelet.secure_port import Check, SecurePort
 from apiserver.real_nodes.node_files import DIR_ANNOTATION, NodeFiles
+from kvcluster.support.process.own_dir import make_own_dir
 
 log = logging.getLogger(__name__)
 
@@ -127,7 +128,7 @@ class Kubelet:
         return KubeletServer(pods, self.find_pod, monitoring.handlers(), check)
 
     async def _run(self, socket: str, port: SecurePort | None) -> None:
-        self._root.mkdir(mode=0o700, parents=True, exist_ok=True)  # it will contain Secrets
+        make_own_dir(self._root)  # it will contain Secrets
         self._files.make_dirs()
         capacity = {**read_capacity(self._root), **self._capacity}
         recorder = EventRecorder(self._client, component="kubelet", clock=self._clock)

@@ -44,6 +44,7 @@ from apiserver.server.configuration import MODES, RBAC_GROUP, build_authorizer
 from apiserver.server.registry import Registry, Write
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.listening import is_loopback
+from kvcluster.support.process.own_dir import make_own_dir
 from kvcluster.support.process.private_dir import hide_from_pods
 from kvcluster.support.process.user_files import read_file
 
@@ -176,7 +177,7 @@ class AccessControl:
         signing = config.service_account_signing_key_file
         if not signing and not config.service_account_key_files and config.cert_dir:
             directory = Path(config.cert_dir)
-            directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+            make_own_dir(directory)
             path = directory / "sa.key"
             if not path.exists():
                 from kvcluster.support.security.pki import make_key_file

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from kvcluster.support.process.own_dir import check_own_dir, make_own_dir
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.security.pki import (
     KeyPair,
@@ -38,6 +39,7 @@ class CertDir:
     """Reads a certificate directory and generates missing files. Methods raise OSError, or PkiError for invalid files."""
 
     def __init__(self, path: Path) -> None:
+        check_own_dir(path)  # whoever can put a CA there is an administrator
         self._path = path
 
     def ca_files(self, name: str = CLUSTER_CA) -> tuple[Path, Path]:
@@ -95,7 +97,7 @@ class CertDir:
         return pair
 
     def _write(self, name: str, pair: KeyPair) -> KeyPair:
-        self._path.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_own_dir(self._path)
         write_pair(self._path, name, pair)
         return pair
 

@@ -3,10 +3,9 @@
 cluster       ProcessCluster: starts, stops and replaces members
 layout        how many members the user has asked for, and where they listen
 member_specs  the names, ports and flags of the members
-state         the state directory, with PIDs and logs
+state         the state directory, with PIDs and logs; stopping a cluster from another process
 data_dir      the data directory
-children      spawns and reaps the processes
-signals       signals and terminates them, also from another process
+children      starts the processes
 readiness     waits until they serve, or reports why they do not
 connections   connects to them as an administrator
 faults        crashes, pauses and network faults

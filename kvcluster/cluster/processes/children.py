@@ -1,56 +1,34 @@
-"""Spawns and reaps the child processes of a ProcessCluster."""
+"""Starts the processes of a ProcessCluster."""
 
 from __future__ import annotations
 
-import asyncio
-import subprocess
-import sys
-import threading
-from pathlib import Path
-
-from kvcluster.cluster.processes.state import MemberProcess, process_start_time
-from kvcluster.support.process.guard import child_command
+from kvcluster.cluster.processes.state import MemberProcess
+from kvcluster.support.process.child import Child, child_command
+from kvcluster.support.process.inspection import find_identity
 
 
 class Children:
-    """The child processes of a cluster.
-
-    With `exit_with_parent` they exit with this process, even if it is killed. Otherwise they outlive it.
-    """
+    """The members and the proxy that this process has started. They exit with this process until they are detached."""
 
     def __init__(self) -> None:
-        self.exit_with_parent = False
-        self._by_name: dict[str, subprocess.Popen[bytes]] = {}
+        self._by_name: dict[str, Child] = {}
 
-    def run(self, process: MemberProcess, *arguments: str) -> MemberProcess:
-        """Starts `python -m ARGUMENTS`, with output to the log of `process`. Returns `process` with its PID.
+    def run(self, process: MemberProcess, module: str, *arguments: str) -> MemberProcess:
+        """Starts one of our modules, with output to the log of `process`. Returns `process` with its PID and identity."""
+        child = self._by_name[process.name] = Child(child_command(module, *arguments), log=process.log)
+        return process._replace(pid=child.pid, started=find_identity(child.pid))
 
-        The previous process of that name must have exited, and is reaped.
-        """
-        if self.exit_with_parent:
-            command, stdin = child_command(*arguments), subprocess.PIPE
-        else:
-            command, stdin = [sys.executable, "-m", *arguments], subprocess.DEVNULL
-        with Path(process.log).open("ab") as out:
-            child = subprocess.Popen(command, stdin=stdin, stdout=out, stderr=out, start_new_session=True)
-        # without /proc, a zombie looks alive until it is reaped
-        threading.Thread(target=child.wait, daemon=True).start()
-        self._reap(process.name)
-        self._by_name[process.name] = child
-        return process._replace(pid=child.pid, started=process_start_time(child.pid))
+    def detach_all(self) -> None:
+        """Lets the processes outlive this one. They must be recorded in the state directory."""
+        for child in self._by_name.values():
+            child.detach()
 
     async def wait_exited(self, name: str) -> int:
-        """Waits until a child has exited. Returns its exit code, or the negative signal number."""
-        return await asyncio.to_thread(self._by_name[name].wait)
+        """Waits until a process has exited. Returns its exit code, or the negative signal number."""
+        return await self._by_name[name].wait()
 
-    def reap_all(self) -> None:
-        """Waits until all children have exited."""
-        for name in list(self._by_name):
-            self._reap(name)
-
-    def _reap(self, name: str) -> None:
-        child = self._by_name.pop(name, None)
-        if child is not None:
-            child.wait()
-            if child.stdin is not None:
-                child.stdin.close()
+    async def kill_all(self) -> None:
+        """Kills the processes that are left, such as one that could not be recorded, and waits until all have exited."""
+        for child in self._by_name.values():
+            child.kill()
+            await child.wait()

@@ -37,7 +37,6 @@ from kvcluster.cluster.processes.readiness import (
     wait_unless_exited,
     wait_while_learner,
 )
-from kvcluster.cluster.processes.signals import POLL_S, is_running, kill_processes, terminate_processes
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir, default_state_dir
 from kvcluster.cluster.replacement import add_learner, find_member, promote, remove_member_at
 from kvcluster.cluster.roles import MemberRef, find_roles, name_of, resolve_roles
@@ -45,6 +44,7 @@ from kvcluster.cluster.status.members import MemberStatus, cluster_status, etcdc
 from kvcluster.errors import ConfigError
 from kvcluster.links import Links
 from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.process.daemon import POLL_S, is_running, kill_processes, terminate_processes
 from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing import unpatched
@@ -116,6 +116,8 @@ class ProcessCluster:
             self._directory, Path(data_dir).absolute() if data_dir else None, layout, split_flags(serve_args)
         )
         self._children = Children()
+        self._detaches = True
+        """Whether the processes outlive this one, once they are recorded and the cluster has started."""
         self._has_proxy = faults
         self._ready_s = ready_s
         self._credentials = credentials
@@ -226,11 +228,12 @@ class ProcessCluster:
             exit_with_parent: Make the members exit with this process, even if it is killed.
 
         Raises:
-            ClusterError: The start failed. No process is left running.
+            ClusterError: The start failed. No process is left running. It also fails if the previous cluster of the state
+                directory has crashed and has another data directory, so that no empty cluster takes its place.
         """
-        stale_proxy = self._directory.claim()
+        stale_proxy = self._directory.claim(self.data_dir)
         self._owns_state_dir = True
-        self._children.exit_with_parent = exit_with_parent
+        self._detaches = False  # if this process is killed during the start, it leaves no part of a cluster running
         try:
             if stale_proxy is not None:
                 await kill_processes([stale_proxy])
@@ -238,8 +241,16 @@ class ProcessCluster:
             with nullcontext() if self.data_dir is None else lock_data_dir(self.data_dir):
                 await self._try_start()
         except BaseException:
-            await self.stop()
+            await self._terminate_all()
+            self._directory.give_up()
+            self._owns_state_dir = False
             raise
+        self._detaches = not exit_with_parent
+        self._detach()
+
+    def _detach(self) -> None:
+        if self._detaches:
+            self._children.detach_all()
 
     async def _try_start(self) -> None:
         if self._snapshot is not None:
@@ -272,7 +283,7 @@ class ProcessCluster:
         proxy = self._directory.proxy()
         if proxy is not None:  # after the members: leadership transfer goes through the proxy
             await kill_processes([proxy])
-        self._children.reap_all()
+        await self._children.kill_all()
 
     async def _start_members(self, specs: Sequence[MemberSpec]) -> None:
         self._directory.remove_old_logs()
@@ -281,10 +292,7 @@ class ProcessCluster:
         if self._has_proxy:
             listening = dict(zip(listening, self._planner.free_peer_urls(len(specs)), strict=True))
             links = Links({spec.name: (spec.peer_url, listening[spec.name]) for spec in specs})
-            write_private_file(self._directory.wanted_links_file, links.to_json())
-            proxy = MemberProcess("proxy", 0, "", "", "", str(self._directory.path / "proxy.log"))
-            proxy = self._children.run(proxy, "kvcluster.peer.proxy", str(self._directory.path))
-            self._directory.write([], proxy)
+            proxy = self._spawn_proxy(links, members=[])
         cluster = ",".join(f"{spec.name}={spec.peer_url}" for spec in specs)
         planned = [self._planner.plan(spec, listening[spec.name], cluster, "new") for spec in specs]
         lost = self._planner.find_lost(specs)
@@ -311,11 +319,21 @@ class ProcessCluster:
                 raise
             await wait_ready(running, self._ready_s, self.wait_exited)
 
+    def _spawn_proxy(self, links: Links, members: Sequence[MemberProcess]) -> MemberProcess:
+        """Starts the peer proxy, and records it beside these members."""
+        write_private_file(self._directory.wanted_links_file, links.to_json())
+        proxy = MemberProcess("proxy", 0, "", "", "", str(self._directory.path / "proxy.log"))
+        proxy = self._children.run(proxy, "kvcluster.peer.proxy", str(self._directory.path))
+        self._directory.write(members, proxy)
+        self._detach()
+        return proxy
+
     def _spawn(self, member: MemberProcess) -> MemberProcess:
         """Starts a member's process, and records it in the state directory."""
         flags = [f"--{name}={value}" for name, value in member.flags.items()]
         started = self._children.run(member, "kvcluster", "serve", *flags)
         self._directory.save(started)
+        self._detach()
         return started
 
     # -- one member ---------------------------------------------------------------------------------------------------
@@ -345,6 +363,9 @@ class ProcessCluster:
         member = self.member(name)
         if is_running(member):
             raise ClusterError(f"member {name} is running")
+        proxy, links = self._directory.proxy(), self.faults.links
+        if proxy is not None and links is not None and not is_running(proxy):  # for example after a reboot
+            await wait_applied(self._directory, self._spawn_proxy(links, self.members))
         if self._must_replace(name):
             learners = await find_learners(self.members)
             self._check_replaceable(member, learners)
@@ -367,6 +388,7 @@ class ProcessCluster:
         """
         skipped = [name_of(member) for member in exclude]
         exited = [member.name for member in self.members if not is_running(member) and member.name not in skipped]
+        exited.sort(key=self._must_replace)  # a replacement needs a quorum of the others
         return {name: await self.start_member(name) for name in exited}
 
     def _must_replace(self, name: str) -> bool:

@@ -6,10 +6,11 @@ import asyncio
 from collections.abc import Sequence
 
 from kvcluster.client import RemoteClient, connect
-from kvcluster.cluster.processes.signals import POLL_S, is_running
-from kvcluster.cluster.processes.state import ClusterError, MemberProcess, is_paused
+from kvcluster.cluster.processes.state import ClusterError, MemberProcess
 from kvcluster.cluster.status.members import AUTH_ERRORS, client_tls, query_members
 from kvcluster.errors import AuthFailedError, ConfigError, KvClusterError
+from kvcluster.support.process.daemon import POLL_S, is_running
+from kvcluster.support.process.inspection import is_paused
 from kvcluster.support.timing import unpatched
 
 CONNECT_S = 20.0

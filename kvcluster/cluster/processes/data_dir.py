@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from kvcluster.cluster.processes.state import ClusterError, locked
 from kvcluster.config import MEMBER_FILE
+from kvcluster.support.process.own_dir import UnsafePathError, make_own_dir, read_own_file
 from kvcluster.support.process.private_dir import open_private_file
 
 MEMBERS = "members.json"
@@ -39,7 +40,10 @@ class MemberSpec(NamedTuple):
 @contextmanager
 def lock_data_dir(data_dir: Path) -> Iterator[None]:
     """Creates and locks the data directory, so that no other process starts a cluster in it. Raises ClusterError."""
-    data_dir.mkdir(parents=True, exist_ok=True)
+    try:
+        make_own_dir(data_dir)
+    except UnsafePathError as cause:
+        raise ClusterError(f"data directory: {cause}") from cause
     with ExitStack() as held:
         try:
             held.enter_context(locked(data_dir, waits=False))
@@ -52,7 +56,7 @@ def read_member_specs(data_dir: Path) -> list[MemberSpec]:
     """Reads the members from members.json, or none if it is missing. Raises ClusterError for a corrupt file."""
     file = data_dir / MEMBERS
     try:
-        return [MemberSpec(**row) for row in json.loads(file.read_text())]
+        return [MemberSpec(**row) for row in json.loads(read_own_file(file))]
     except FileNotFoundError:
         return []
     except (OSError, ValueError, TypeError) as cause:
@@ -64,7 +68,7 @@ def write_member_specs(data_dir: Path, specs: Sequence[MemberSpec]) -> None:
     path = data_dir / MEMBERS
     content = json.dumps([spec._asdict() for spec in specs]).encode() + b"\n"
     # A cluster must be able to start on a full disk, so that its user can delete keys.
-    if path.exists() and path.read_bytes() == content:
+    if path.exists() and read_own_file(path) == content:
         return
     with open_private_file(path) as file:
         file.write(content)

@@ -10,10 +10,11 @@ from typing import Protocol
 from kvcluster.client import RemoteClient
 from kvcluster.cluster.faults import ClusterFaults, HasLeader
 from kvcluster.cluster.processes.links import edit_links
-from kvcluster.cluster.processes.signals import is_running, kill_processes, send
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.links import Links
+from kvcluster.support.process.daemon import is_running, kill_processes, send_signal
+from kvcluster.support.process.own_dir import read_own_file
 
 
 class HasProcesses(HasLeader[str], Protocol):
@@ -42,7 +43,11 @@ class ProcessFaults(ClusterFaults[str]):
     @property
     def links(self) -> Links | None:
         """The current network faults: partitions, delays and losses. None if there is no peer proxy."""
-        return None if self._directory.proxy() is None else Links.from_json(self._directory.links_file.read_text())
+        return (
+            None
+            if self._directory.proxy() is None
+            else Links.from_json(read_own_file(self._directory.links_file).decode())
+        )
 
     async def kill(self, member: MemberRef) -> None:
         """Kills a member with SIGKILL."""
@@ -50,11 +55,11 @@ class ProcessFaults(ClusterFaults[str]):
 
     async def pause(self, member: MemberRef) -> None:
         """Freezes a member with SIGSTOP. It keeps its connections but does not respond."""
-        send(await self._find_running(member), signal.SIGSTOP)
+        send_signal(await self._find_running(member), signal.SIGSTOP)
 
     async def resume(self, member: MemberRef) -> None:
         """Resumes a paused member with SIGCONT."""
-        send(await self._find_running(member, down_state="paused"), signal.SIGCONT)
+        send_signal(await self._find_running(member, down_state="paused"), signal.SIGCONT)
 
     async def _find_running(self, member: MemberRef, down_state: str = "") -> MemberProcess:
         (name,) = await self._cluster.resolve(member, down_state=down_state)

@@ -13,9 +13,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from kvcluster.cluster.processes.readiness import build_process_error
-from kvcluster.cluster.processes.signals import is_running, send
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
 from kvcluster.links import Links
+from kvcluster.support.process.daemon import is_running, send_signal
+from kvcluster.support.process.own_dir import read_own_file
 from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.timing import unpatched
 
@@ -49,12 +50,12 @@ async def edit_links(directory: StateDir) -> AsyncIterator[Links]:
             "links between members can only be changed in a cluster started with: kvcluster up --faults. If it has no "
             "--data-dir, keep its data with `kvcluster snapshot save FILE` and `up --from-snapshot FILE`"
         )
-    links = Links.from_json(directory.links_file.read_text())
+    links = Links.from_json(read_own_file(directory.links_file).decode())
     yield links
     write_private_file(directory.wanted_links_file, links.to_json())
-    send(proxy, signal.SIGHUP)
+    send_signal(proxy, signal.SIGHUP)
     await wait_applied(directory, proxy)
-    applied = Links.from_json(directory.links_file.read_text())
+    applied = Links.from_json(read_own_file(directory.links_file).decode())
     for name in links.routes:
         if name not in applied.routes:
             raise build_process_error(proxy, f"cannot listen for member {name}")

@@ -23,9 +23,9 @@ from kvcluster.cluster.processes.data_dir import (
     write_member_specs,
 )
 from kvcluster.cluster.processes.layout import Layout
-from kvcluster.cluster.processes.signals import POLL_S
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
 from kvcluster.config import ServerConfig
+from kvcluster.support.process.daemon import POLL_S
 from kvcluster.support.process.listening import listen_tcp
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.timing import unpatched

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from pathlib import Path
 from urllib.parse import urlsplit
 
 from kvcluster.client import connect
-from kvcluster.cluster.processes.signals import POLL_S, is_running
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess
 from kvcluster.cluster.status.members import AUTH_ERRORS, QUERY_TIMEOUT_S, client_tls, query_members
 from kvcluster.config import find_socket_path
 from kvcluster.errors import KvClusterError, NoLeaderError
+from kvcluster.support.process.child import read_log
+from kvcluster.support.process.daemon import POLL_S, is_running
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
 
@@ -26,10 +26,7 @@ class PortInUseError(ClusterError):
 
 def build_process_error(process: MemberProcess, problem: str) -> ClusterError:
     """Builds the error for a failed member or proxy, with the tail of its log."""
-    try:
-        lines = Path(process.log).read_text(errors="replace").splitlines()[-5:]
-    except OSError:
-        lines = []
+    lines = read_log(process.log)[-5:]
     details = "".join(f"\n  {line}" for line in lines)
     cls = PortInUseError if any("in use" in line for line in lines) else ClusterError
     name = "the proxy between the members" if process.name == "proxy" else f"member {process.name}"

@@ -2,15 +2,20 @@
 
     free --claim--> starting (contains the starter's PID) --write--> running (contains the members) --clear--> free
 
-The directory belongs to one cluster at a time: cluster.json is created exclusively, and `claim` fails while a process
-listed in it is running. A process is identified by its PID and its start time, because PIDs are reused. A file lock
-(`locked`) serializes concurrent commands. A free directory may contain the logs of the last cluster, until the next one starts.
+The directory belongs to one cluster at a time: `claim` fails while a process
+listed in it is running (support/process/daemon.py). A file lock (`locked`) serializes concurrent commands. A free directory
+may contain the logs of the last cluster, until the next one starts.
+
+cluster.json also names the data directory. After a crash or a reboot, that record stays until `down`, so that no command
+starts an empty cluster in the place of the one that has the user's data.
 """
 
 from __future__ import annotations
 
 import json
+import logging
 import os
+import shlex
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -18,8 +23,17 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
-from kvcluster.errors import KvClusterError
+from kvcluster.support.errors import ClusterError
+from kvcluster.support.process.daemon import GRACE_S, is_running, kill_processes, terminate_processes
 from kvcluster.support.process.file_locks import HAS_FLOCK, flock
+from kvcluster.support.process.inspection import find_identity, is_alive
+from kvcluster.support.process.own_dir import (
+    UnsafePathError,
+    check_not_link,
+    check_own_dir,
+    make_own_dir,
+    read_own_file,
+)
 from kvcluster.support.process.private_dir import find_temp_files, hide_from_pods, write_private_file
 
 SECRET_BYTES = 32
@@ -29,15 +43,14 @@ LOGS = (*MEMBER_LOGS, "proxy.log", "apiserver.log")
 """Patterns of the logs that clusters write. The directory may contain logs of other applications."""
 
 
-class ClusterError(KvClusterError):
-    """The cluster cannot be started, found or stopped. The message says what to do."""
+log = logging.getLogger(__name__)
 
 
 class MemberProcess(NamedTuple):
     """One member's process, as in cluster.json.
 
     Attributes:
-        started: Its start time, or "" if the system does not report it.
+        started: Its start time, which tells it from other processes with that PID; "" if the system does not report it.
         flags: Its flags of `kvcluster serve`, by name.
     """
 
@@ -65,8 +78,12 @@ class StateDir:
         self._file = path / "cluster.json"
         self._old_logs: list[Path] = []
         """The logs that the last cluster left. They outlast a start that is rejected."""
+        self._crashed_state: dict[str, Any] = {}
+        """The record of a cluster that had exited and left data before `claim`. It outlasts a start that fails."""
         self.ready_file = path / "ready.json"
         """The saved output of `apiserver up --json`. A store without an API server has no such file."""
+        self.kubeconfig_file = path / "kubeconfig"
+        """The kubeconfig of `apiserver up --detach`, unless the user names another one."""
         self.secret_file = path / "peer-secret"
         """The secret that members authenticate to each other with; only this user can read the file."""
         self.restored_dir = path / "restored"
@@ -75,48 +92,91 @@ class StateDir:
         self.wanted_links_file = path / "links.wanted.json"
         """The network faults that the proxy must apply next. `links_file` holds the faults in effect (links.py)."""
 
-    def claim(self) -> MemberProcess | None:
-        """Claims the directory for a new cluster. Raises ClusterError while another cluster runs in it.
+    def claim(self, data_dir: Path | None = None) -> MemberProcess | None:
+        """Claims the directory for a new cluster.
 
-        Returns the peer proxy of the previous cluster if it has outlived all members, so that the caller can kill it.
+        Args:
+            data_dir: The data directory of the new cluster; None if its data is in memory.
+
+        Returns:
+            The peer proxy of the previous cluster if it has outlived all members, so that the caller can kill it.
+
+        Raises:
+            ClusterError: Another cluster runs in the directory, or has exited and left its data in another data
+                directory. Or the directory is not this user's own.
         """
         try:
+            make_own_dir(self.path, checks_parents=True)
             hide_from_pods(self.path)
-            self.path.mkdir(parents=True, exist_ok=True)
             with self.locked():
-                return self._claim_file()
+                return self._claim_file(data_dir)
         except OSError as cause:
             raise ClusterError(f"state directory {self.path}: {cause.strerror}") from cause
 
-    def _claim_file(self) -> MemberProcess | None:
+    def _claim_file(self, data_dir: Path | None) -> MemberProcess | None:
+        for path in (*self._list_files(), *self._find_logs(), self.kubeconfig_file):
+            check_not_link(path)
         stale_proxy: MemberProcess | None = None
-        if not self._file.exists():
+        if self._file.exists():
+            stale_proxy = self._check_exited()
+            self._check_same_data(data_dir)
+            self.ready_file.unlink(missing_ok=True)
+        else:
             self._check_unused()
-            self._old_logs = [log for log in self._find_logs() if log.is_file()]
-        for _ in range(2):
-            try:
-                with self._file.open("x") as file:
-                    json.dump(
-                        {"starting": os.getpid(), "started": process_start_time(os.getpid()), "members": []}, file
-                    )
-                shutil.rmtree(self.restored_dir, ignore_errors=True)  # the restored data is stale too
-                return stale_proxy
-            except FileExistsError:
-                members, proxy = self.members(), self.proxy()
-                running = [process for process in members if is_alive(process.pid, process.started)]
-                if proxy is not None and is_alive(proxy.pid, proxy.started):
-                    if members:
-                        stale_proxy = proxy
-                    else:  # another command is starting the members
-                        running.append(proxy)
-                if running:
-                    pids = ", ".join(f"{member.name} pid {member.pid}" for member in running)
-                    raise ClusterError(f"a cluster is already running ({pids}); stop it with: {self._down}") from None
-                starter, started = self.starting_process()
-                if starter and starter != os.getpid() and is_alive(starter, started):
-                    raise ClusterError(f"a cluster is being started by pid {starter}") from None
-                self._file.unlink(missing_ok=True)  # left over from a cluster that has exited
-        raise ClusterError(f"state directory {self.path}: another command is using it")
+            self._old_logs = [path for path in self._find_logs() if path.is_file()]
+        self._write_state(
+            {
+                "starting": os.getpid(),
+                "started": find_identity(os.getpid()),
+                "members": [],
+                "data_dir": data_dir and str(data_dir.absolute()),
+            }
+        )
+        shutil.rmtree(self.restored_dir, ignore_errors=True)  # the new cluster restores its own snapshot
+        return stale_proxy
+
+    def _check_exited(self) -> MemberProcess | None:
+        """Raises ClusterError if the recorded cluster runs or is starting. Returns its proxy if only that is left."""
+        members, proxy = self.members(), self.proxy()
+        running = [member for member in members if is_running(member)]
+        if running:
+            pids = ", ".join(f"{member.name} pid {member.pid}" for member in running)
+            raise ClusterError(f"a cluster is already running ({pids}); stop it with: {self._down}")
+        if starter := self._find_starter():
+            raise ClusterError(f"a cluster is being started by pid {starter}")
+        if proxy is None or not is_running(proxy):
+            return None
+        if not members:  # another command is starting them
+            raise ClusterError(f"a cluster is already running (proxy pid {proxy.pid}); stop it with: {self._down}")
+        return proxy
+
+    def _find_starter(self) -> int:
+        """Returns the PID of another process that has claimed the directory, and has started nothing yet; or 0."""
+        state = self._read()
+        pid = int(state.get("starting", 0))
+        is_starting = pid not in (0, os.getpid()) and is_alive(pid, str(state.get("started", "")))
+        return pid if is_starting else 0
+
+    def _check_same_data(self, data_dir: Path | None) -> None:
+        """Raises ClusterError if the recorded cluster, which has exited, has its data in another data directory."""
+        recorded = self.find_data_dir()
+        if recorded is None:
+            return
+        is_restored = recorded.resolve() == self.restored_dir.resolve()
+        if data_dir is None or data_dir.resolve() != recorded.resolve():
+            restart = self._up if is_restored else f"{self._up} --data-dir {shlex.quote(str(recorded))}"
+            outcome = "which deletes that data" if is_restored else "which keeps that directory"
+            raise ClusterError(
+                f"the previous cluster has exited, and its data is in {recorded}. Start it again with `{restart}` and "
+                f"its other flags. For a new cluster, first run `{self._down}`, {outcome}"
+            )
+        if not is_restored:
+            self._crashed_state = self._read()
+
+    def find_data_dir(self) -> Path | None:
+        """Returns the data directory of the recorded cluster; None if its data is in memory, or there is no cluster."""
+        recorded = self._read().get("data_dir")
+        return Path(recorded) if recorded else None
 
     def _check_unused(self) -> None:
         """Raises ClusterError if a foreign file in the directory has a name that a cluster would overwrite or remove."""
@@ -124,16 +184,14 @@ class StateDir:
             if path.exists():
                 raise ClusterError(f"{path} exists and belongs to no cluster; move it, or use a different --state-dir")
 
-    def starting_process(self) -> tuple[int, str]:
-        """Returns the PID and start time of the process that is starting a cluster here. The PID is 0 if there is none."""
-        state = self._read()
-        return int(state.get("starting", 0)), str(state.get("started", ""))
-
     def _read(self) -> dict[str, Any]:
         try:
-            state = json.loads(self._file.read_text())
+            check_own_dir(self.path, checks_parents=True)  # the file says which processes get signals
+            state = json.loads(read_own_file(self._file))
         except FileNotFoundError:
             return {}
+        except UnsafePathError as cause:
+            raise ClusterError(f"state directory {self.path}: {cause}") from cause
         except (OSError, ValueError) as cause:
             raise ClusterError(f"{self._file} cannot be read ({cause}); remove it if no cluster is running") from cause
         if not isinstance(state, dict) or (state and "members" not in state):
@@ -149,6 +207,10 @@ class StateDir:
         if members is None or not all(isinstance(member.pid, int) for member in members):
             raise ClusterError(f"{self._file} is not a cluster state file; remove it if no cluster is running")
         return members
+
+    def is_abandoned(self) -> bool:
+        """Returns whether cluster.json names a data directory, and no command is about to start its members."""
+        return self.find_data_dir() is not None and not self._find_starter()
 
     def require_members(self) -> list[MemberProcess]:
         """Returns the members. Raises ClusterError if there is no cluster."""
@@ -168,8 +230,16 @@ class StateDir:
         return MemberProcess(**row) if row else None
 
     def write(self, members: Sequence[MemberProcess], proxy: MemberProcess | None = None) -> None:
-        """Replaces cluster.json."""
-        state = {"members": [member._asdict() for member in members], "proxy": proxy and proxy._asdict()}
+        """Replaces the processes in cluster.json."""
+        self._write_state(
+            {
+                "members": [member._asdict() for member in members],
+                "proxy": proxy and proxy._asdict(),
+                "data_dir": self._read().get("data_dir"),
+            }
+        )
+
+    def _write_state(self, state: Mapping[str, Any]) -> None:
         write_private_file(self._file, json.dumps(state, indent=2, default=dict) + "\n")
 
     def save(self, member: MemberProcess) -> None:
@@ -199,17 +269,24 @@ class StateDir:
     def _find_logs(self) -> list[Path]:
         return [path for pattern in LOGS for path in self.path.glob(pattern)]
 
+    def _list_files(self) -> list[Path]:
+        """cluster.json is the last one, because it must be removed last: it proves the ownership of the rest."""
+        return [self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self._file]
+
+    def give_up(self) -> None:
+        """Reverts `claim` after a start has failed, and its processes have exited."""
+        if self._crashed_state:
+            self._write_state(self._crashed_state)
+        else:
+            self.clear()
+
     def clear(self, *, keep_logs: bool = False) -> None:
         """Removes the files of the cluster, and the directory if it is then empty."""
-        logs = [] if keep_logs else [log for log in self._find_logs() if log not in self._old_logs]
-        files = [self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self._file]
+        logs = [] if keep_logs else [path for path in self._find_logs() if path not in self._old_logs]
+        files = self._list_files()
         temp_files = [temp_file for file in files for temp_file in find_temp_files(file)]
         shutil.rmtree(self.restored_dir, ignore_errors=True)
-        for path in (
-            *logs,
-            *temp_files,
-            *files,
-        ):  # cluster.json is removed last, because it proves ownership of the rest
+        for path in (*logs, *temp_files, *files):
             path.unlink(missing_ok=True)
         try:
             self.path.rmdir()
@@ -230,33 +307,29 @@ def locked(directory: Path, *, waits: bool = True) -> Iterator[None]:
         os.close(descriptor)
 
 
-def is_alive(pid: int, started: str) -> bool:
-    """Whether the process with this PID and start time is running. A zombie counts as exited."""
-    # read before the existence check: the result is also "" for a process that has just exited
-    now = process_start_time(pid)
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    except PermissionError:
-        pass
-    return now != "zombie" and (not started or not now or now == started)
+async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S, *, keep_logs: bool = False) -> int:
+    """Terminates a cluster that another process started, and frees its state directory.
 
+    Args:
+        grace_s: The seconds between SIGTERM and SIGKILL.
+        keep_logs: The logs stay in the directory until another cluster starts there.
 
-def process_start_time(pid: int) -> str:
-    """Returns a process's start time from /proc, "zombie" if it has exited, or "" if there is no /proc."""
-    fields = _read_stat(pid)
-    return "" if not fields else "zombie" if fields[0] in "ZX" else fields[19]
+    Returns:
+        How many members were still running.
 
-
-def is_paused(pid: int) -> bool:
-    """Whether a signal has stopped the process. False if there is no /proc."""
-    return _read_stat(pid)[:1] == ["T"]
-
-
-def _read_stat(pid: int) -> list[str]:
-    """Returns the fields of /proc/PID/stat from the process state on. Empty if there are none."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    except (OSError, IndexError):
-        return []
+    Raises:
+        ClusterError: There is no cluster, or a process cannot be terminated, or its identity is unknown.
+    """
+    members = directory.members() if directory.is_abandoned() else directory.require_members()
+    running = [member for member in members if is_running(member)]
+    for member in members:
+        if member not in running and not member.started and is_alive(member.pid, ""):
+            log.warning(
+                "no signal is sent to pid %d, whose identity is unknown; %s has exited", member.pid, member.name
+            )
+    proxy = directory.proxy()
+    await terminate_processes(running, grace_s)
+    if proxy is not None:  # after the members: leadership transfer goes through the proxy
+        await kill_processes([proxy])
+    directory.clear(keep_logs=keep_logs)
+    return len(running)

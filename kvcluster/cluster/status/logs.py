@@ -13,6 +13,8 @@ from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
+from kvcluster.support.process.own_dir import open_without_link
+
 _CONSOLE_LINE = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3}) [A-Z]+ [\w.]+: (.*)")
 
 
@@ -45,7 +47,7 @@ class LogReader:
     def _read_file(self, member: str, path: Path) -> Iterator[LogLine]:
         offset, time_s = self._positions.get(member, (0, 0.0))
         try:
-            file = path.open("rb")
+            file = open(path, "rb", opener=open_without_link)  # noqa: SIM115 - closed below
         except FileNotFoundError:  # the cluster has just been stopped
             return
         with file:

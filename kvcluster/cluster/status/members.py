@@ -8,13 +8,14 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Mapping, Sequence
-from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from kvcluster.client import TlsConfig, UnaryCalls
-from kvcluster.cluster.processes.signals import is_running
-from kvcluster.cluster.processes.state import MemberProcess, StateDir, is_paused
 from kvcluster.errors import KvClusterError, NoLeaderError, PermissionDeniedError, UserEmptyError
+from kvcluster.support.process.child import read_log
+
+if TYPE_CHECKING:
+    from kvcluster.cluster.processes.state import MemberProcess, StateDir
 
 QUERY_TIMEOUT_S = 2.0
 """As etcdctl's --dial-timeout. A member that is frozen delays the status by this much."""
@@ -132,6 +133,9 @@ async def _query(member: MemberProcess) -> tuple[MemberStatus, int]:
 
 
 async def _query_once(member: MemberProcess) -> tuple[MemberStatus, int]:
+    from kvcluster.support.process.daemon import is_running  # noqa: PLC0415 - an embedded cluster needs no psutil
+    from kvcluster.support.process.inspection import is_paused  # noqa: PLC0415 - as above
+
     base = MemberStatus(member.name, member.pid, member.client_url, True, "no response")
     if not is_running(member):
         return base._replace(alive=False, state="exited", error=_fatal_error(member) or "the process has exited"), 0
@@ -174,10 +178,7 @@ async def query_published(url: str, tls: TlsConfig, base: MemberStatus) -> tuple
 
 def _fatal_error(member: MemberProcess) -> str:
     """Returns the fatal error of a member: the last line of its log, if cli/running.py wrote it."""
-    try:
-        *_, last = Path(member.log).read_text(errors="replace").splitlines()
-    except (OSError, ValueError):
-        return ""
+    *_, last = read_log(member.log) or [""]
     return last.removeprefix("kvcluster: ") if last.startswith("kvcluster: ") else ""
 
 

@@ -11,8 +11,8 @@ import aiohttp
 from prometheus_client.parser import text_string_to_metric_families
 
 from kvcluster.client import TlsConfig
-from kvcluster.cluster.processes.state import ClusterError
 from kvcluster.config import find_socket_path
+from kvcluster.support.errors import ClusterError
 from kvcluster.support.security.tls import build_grpc_client_context
 
 TIMEOUT_S = 5.0

@@ -1,6 +1,11 @@
 """Operating system helpers: processes, threads, sockets, files and memory. Each module can be used on its own.
 
-guard           child processes that exit with their parent, and an init process for those that cannot do so themselves
+child           a process that exits with this one
+daemon          a process that outlives this one, and that a later command stops
+pool            worker processes
+interpreter     the command line of every Python process
+guard           the child's side of `child`, and an init process for executables that cannot exit with their parent
+inspection      the identity, state, CPU time, memory and sockets of processes
 fast_exit       a fast exit for processes with a large heap
 tasks           background tasks that are cancelled together
 loop_thread     an event loop in a thread, with synchronous facades
@@ -9,6 +14,7 @@ thread_pool     a thread pool without idle threads
 listening       listening sockets, and the open file limit
 local_socket    Unix sockets, or their substitute on systems without them
 paced_tls       backpressure for TLS connections
+own_dir         the owner check of directories, and opening their files without following symlinks
 private_dir     files and directories that only this user may read, and the paths that pods must not see
 file_locks      locks that are released when their process exits
 user_files      reading user-supplied paths without blocking

@@ -11,6 +11,8 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from kvcluster.support.process.own_dir import open_without_link
+
 try:
     import fcntl
 except ImportError:
@@ -19,13 +21,14 @@ else:
     HAS_FLOCK = True
 
 
-def flock(descriptor: int, *, waits: bool = False) -> None:
+def flock(descriptor: int, *, waits: bool = False, is_shared: bool = False) -> None:
     """Locks an open file or directory until the descriptor is closed. Requires `HAS_FLOCK`.
 
     Raises:
         BlockingIOError: Another descriptor holds the lock, and `waits` is false.
     """
-    fcntl.flock(descriptor, fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
+    kind = fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX
+    fcntl.flock(descriptor, kind if waits else kind | fcntl.LOCK_NB)
 
 
 def acquire_lock_file(path: Path) -> Callable[[], None]:
@@ -38,7 +41,7 @@ def acquire_lock_file(path: Path) -> Callable[[], None]:
         BlockingIOError: The file is locked.
         OSError: The file cannot be created or locked.
     """
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+    descriptor = open_without_link(path, os.O_RDWR | os.O_CREAT)
     if not HAS_FLOCK:
         os.close(descriptor)
         return _lock_with_sqlite(path)

@@ -21,6 +21,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from kvcluster.support.process.guard import CANNOT_START, adopt_orphans, kill_children, shell_exit_code
+from kvcluster.support.process.interpreter import python_command
 
 FORWARDED_SIGNALS = ("SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2")
 NOT_EXECUTABLE = 126
@@ -28,14 +29,13 @@ NOT_EXECUTABLE = 126
 READ_BYTES = 4096
 
 
-def build_guard_command(pipe: int, directories: Sequence[str], command: Sequence[str]) -> list[str]:
-    """Returns the command line of a guard. The command gets the guard's environment.
+def build_guard_command(directories: Sequence[str], command: Sequence[str]) -> list[str]:
+    """Returns the command line of a guard, for a `Child` in the foreground. The command gets the guard's environment.
 
     Args:
-        pipe: The read end of the pipe from the wrapper. The guard must inherit it.
         directories: The wrapper's temporary directories, as absolute paths. The guard removes them if the wrapper is killed.
     """
-    return [sys.executable, "-P", "-m", __name__, str(pipe), *directories, "--", *command]
+    return python_command(__name__, *directories, "--", *command)
 
 
 def list_forwarded_signals() -> list[signal.Signals]:
@@ -104,4 +104,4 @@ def _wait(pid: int, pipe: int, own_signals: int) -> int | None:
 
 if __name__ == "__main__":
     _separator = sys.argv.index("--")
-    os._exit(_guard(int(sys.argv[1]), sys.argv[2:_separator], sys.argv[_separator + 1 :]))
+    os._exit(_guard(int(sys.argv[-1]), sys.argv[1:_separator], sys.argv[_separator + 1 : -1]))

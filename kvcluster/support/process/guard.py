@@ -1,11 +1,13 @@
 """Makes child processes exit with their parent, even if the parent is killed with SIGKILL.
 
-There is one mechanism, `exit_with_stdin`. The parent holds a pipe to the stdin of the child. Every system closes a pipe when
+This is the child's side of child.py. The parent holds a pipe to the stdin of the child. Every system closes a pipe when
 the process that holds it exits, so the end of the file means that the parent is gone. The child then sends SIGTERM to itself.
 If the parent forks without closing its files (multiprocessing's "fork"), the forked processes hold the pipe too, and the child
 exits after the last of them.
 
-One of our own modules, such as a member of the store, runs in the child itself (`child_command`). So the parent has the
+envtest gives its binaries no pipe, so they watch the ID of their parent instead (`exit_with_parent_id`).
+
+One of our own modules, such as a member of the store, runs in the child itself (`child.child_command`). So the parent has the
 member's PID, and can pause or kill the member.
 
 Any other executable, such as an operator, cannot call `exit_with_stdin`. So the child is a *guard* (`COMMAND`): a small init
@@ -17,7 +19,7 @@ The guard kills all descendants on SIGTERM, and when the executable exits. Then 
 128 + N stands for signal N. On Linux, the guard adopts the orphans among its descendants (PR_SET_CHILD_SUBREAPER of
 prctl(2)), so a daemon cannot escape. On other systems, it kills only the executable's process group.
 
-This file runs as a script, before each start of an operator, so it imports only small modules of the standard library.
+A guard runs before each start of an operator, and without site-packages, so this module imports only small modules.
 """
 
 from __future__ import annotations
@@ -29,29 +31,42 @@ import sys
 import threading
 import time
 
+from kvcluster.support.process.interpreter import python_command
+
 GRACE_S = 5.0
 """The grace period after SIGTERM.
 
 A member needs it only to flush its WAL and close its connections. One that hangs exits with 1 afterwards.
 """
+PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 CANNOT_START = 127
 """The exit code if the executable cannot be started, as in a shell."""
 STOP_SIGNALS = ("SIGHUP", "SIGINT", "SIGTERM")
-COMMAND = (sys.executable, "-I", "-S", __file__)
+COMMAND = python_command("kvcluster.support.process.guard", is_isolated=True)
 """Starts a guard. Write `encode_order` to its stdin."""
+DETACH = b"\0detach\0"
+"""The message on stdin that lets a child outlive its parent."""
+PARENT_POLL_S = 1.0
+"""A process that watches the ID of its parent outlives the parent by at most this time."""
 
 
 def exit_with_stdin(grace_s: float | None = GRACE_S) -> None:
     """Sends SIGTERM to this process once its stdin is closed, as it is when the other end of the pipe exits.
+
+    After the message DETACH, this process no longer depends on its stdin.
 
     Args:
         grace_s: The seconds after SIGTERM at which a process that still runs exits with 1. None sets no limit.
     """
 
     def wait() -> None:
-        while os.read(0, 4096):
-            pass
+        if sys.platform == "linux":
+            # A paused process would never see the end of the file. The setting belongs to this thread, and ends with it.
+            _prctl(PR_SET_PDEATHSIG, signal.SIGCONT)
+        while message := os.read(0, 4096):
+            if message == DETACH:
+                return
         os.kill(os.getpid(), signal.SIGTERM)
         if grace_s is not None:
             time.sleep(grace_s)
@@ -60,9 +75,15 @@ def exit_with_stdin(grace_s: float | None = GRACE_S) -> None:
     threading.Thread(target=wait, daemon=True).start()
 
 
-def child_command(module: str, *arguments: str) -> list[str]:
-    """Returns the command `python -m module arguments`, which exits with its parent. Start it with a pipe as stdin."""
-    return [sys.executable, "-m", "kvcluster.support.process.guard", module, *arguments]
+def exit_with_parent_id() -> None:
+    """Sends SIGTERM to this process once it has another parent than now, which means that its parent has exited."""
+
+    def wait(parent: int) -> None:
+        while os.getppid() == parent:
+            time.sleep(PARENT_POLL_S)
+        os.kill(os.getpid(), signal.SIGTERM)
+
+    threading.Thread(target=wait, args=(os.getppid(),), daemon=True).start()
 
 
 def _run_module() -> None:
@@ -130,9 +151,13 @@ def main() -> int:
 def adopt_orphans() -> None:
     """Makes this process the parent of its descendants whose own parent exits. Only Linux can do that."""
     if sys.platform == "linux":
-        import ctypes  # noqa: PLC0415 - the parent need not load it
+        _prctl(PR_SET_CHILD_SUBREAPER, 1)
 
-        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+
+def _prctl(option: int, value: int) -> None:
+    import ctypes  # noqa: PLC0415 - the parent need not load it
+
+    ctypes.CDLL(None).prctl(option, *map(ctypes.c_ulong, (value, 0, 0, 0)))
 
 
 def kill_children(leftovers: tuple[str, ...] = ()) -> None:
@@ -189,9 +214,4 @@ def _find_children() -> list[int]:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) > 1:
-        _run_module()
-    else:
-        # A guard can get two SIGTERMs: from its parent, and from `exit_with_stdin`. During a normal exit, Python removes
-        # its signal handlers, so the second signal would replace the exit code.
-        os._exit(main())
+    _run_module()

@@ -17,7 +17,6 @@ import os
 import re
 import secrets
 import shutil
-import stat
 import subprocess
 import sys
 import tempfile
@@ -28,6 +27,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from kvcluster.support.process.file_locks import HAS_FLOCK, flock
+from kvcluster.support.process.own_dir import UnsafePathError, check_own_dir
 from kvcluster.support.timing import unpatched
 
 PARENT = "kvcluster-{}~"
@@ -96,13 +96,9 @@ def private_paths() -> list[str]:
     return kept
 
 
-def _find_user() -> int | None:
-    return os.geteuid() if hasattr(os, "geteuid") else None
-
-
 def _parent_path() -> Path:
-    user = _find_user()
-    return Path(tempfile.gettempdir(), PARENT.format("" if user is None else user))
+    user = os.geteuid() if hasattr(os, "geteuid") else ""  # on Windows, each user has a directory for temporary files
+    return Path(tempfile.gettempdir(), PARENT.format(user))
 
 
 def choose_private_path() -> Path:
@@ -112,13 +108,12 @@ def choose_private_path() -> Path:
 
 def _temporary_dir(directory: Path | None = None) -> Path:
     """Creates and returns the parent of this user's temporary directories. Raises PermissionError if it is not private."""
-    user, directory = _find_user(), directory or _parent_path()
+    directory = directory or _parent_path()
     directory.mkdir(mode=0o700, exist_ok=True)
-    if user is None:  # Windows, where each user has a directory for temporary files
-        return directory
-    status = directory.lstat()
-    if not stat.S_ISDIR(status.st_mode) or status.st_uid != user or status.st_mode & 0o077:
-        raise PermissionError(f"{directory} belongs to another user, or others can open it; remove it, or set TMPDIR")
+    try:
+        check_own_dir(directory, is_private=True)
+    except UnsafePathError as error:
+        raise UnsafePathError(f"{error}; remove it, or set TMPDIR") from None
     return directory
 
 

@@ -369,7 +369,8 @@ def test_concurrent_edits_lose_nothing_and_respect_the_lock(tmp_path: Path, monk
 def test_a_prepared_process_exits_silently_if_the_command_dies(capfd: pytest.CaptureFixture[str]) -> None:
     launcher = Launcher()
     launcher.prepare()
-    with launcher.take() as process:
-        launcher.close()  # must not kill a process that was taken
-        out, _ = process.communicate("", timeout=WAIT_S)
-    assert (process.returncode, out, capfd.readouterr().err) == (1, "", "")
+    child = launcher.take()
+    launcher.close()  # must not kill a process that was taken
+    child.close_lifeline()
+    with child.stdout:
+        assert (child.stdout.read(), child.join(), capfd.readouterr().err) == (b"", 1, "")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import signal
 import socket
 import sys
 import time
@@ -18,7 +19,6 @@ from apiserver.testing.operator.faster_clock import GO_MARKER, LEFTOVERS, find_f
 from apiserver.testing.operator.pod.environment import build_environment
 from apiserver.testing.operator.pod.process import OperatorProcess
 from kvcluster.support.timing.virtual_clock import VirtualClock
-from tests.waiting import WAIT_S
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")
 Start = Callable[..., OperatorProcess]
@@ -38,7 +38,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
 
 
 def wait_for_exit(process: OperatorProcess) -> int | None:
-    process._process.wait(WAIT_S)
+    process._guard.join()
     return process.exit_code
 
 
@@ -78,8 +78,8 @@ def test_further_signals_do_not_change_the_exit_code(start: Start, tmp_path: Pat
     os.mkfifo(started := tmp_path / "started")
     process = start("sh", "-c", f"echo >{started}; exec sleep 600")
     started.read_text()
-    while process._process.poll() is None:
-        process._process.terminate()
+    while process.exit_code is None:
+        process._guard.send_signal(signal.SIGTERM)
     assert process.exit_code == 137
 
 

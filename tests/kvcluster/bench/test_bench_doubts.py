@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -14,6 +13,7 @@ import pytest
 from kvcluster.bench import GeneratorUsage, Host, Latency, Plan, Result, TimelineRow, build_result, usage
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.report import build_csv, build_html, build_text, parse_condition, plots, spread_text
+from kvcluster.support.process import inspection
 
 pytestmark = pytest.mark.integration
 
@@ -83,16 +83,16 @@ def test_a_report_says_if_the_host_was_not_checked():
     assert "It was not checked" not in build_text(make_result(idle_cores=1, other_cores=0))
 
 
-def write_proc(proc: Path, *, idle_s: float, processes: dict[int, tuple[str, float]]) -> None:
-    """Writes the /proc of a host with two CPUs. `processes` has the command line and the CPU seconds of each."""
-    ticks = os.sysconf("SC_CLK_TCK")
-    times = f"1 0 0 {int(idle_s * ticks)} 0 0 0 0"  # the second CPU is never idle
-    (proc / "stat").write_text(f"cpu {times}\ncpu0 {times}\ncpu1 1 0 0 0 0 0 0 0\n")
-    for pid, (command, cpu_s) in processes.items():
-        (proc / str(pid)).mkdir(exist_ok=True)
-        (proc / f"{pid}/cmdline").write_text(command.replace(" ", "\0"))
-        (proc / f"{pid}/stat").write_text(f"{pid} (a b) {'0 ' * 11}{int(cpu_s * ticks)} 0")
-        (proc / f"{pid}/statm").write_text("1 1")
+def fake_host(monkeypatch: pytest.MonkeyPatch, *, idle_s: float, processes: dict[int, tuple[str, float]]) -> None:
+    """Pretends a host with two CPUs, and no visible socket. `processes` has the command line and the CPU seconds of each."""
+    cpus = [inspection.CpuTimes(idle_s, 0, 1), inspection.CpuTimes(0, 0, 1)]  # the second CPU is never idle
+    usages = {pid: inspection.Usage(cpu_s, 0, 1) for pid, (_, cpu_s) in processes.items()}
+    monkeypatch.setattr(inspection, "read_cpu_times", lambda: cpus)
+    monkeypatch.setattr(inspection, "read_usage", usages.get)
+    monkeypatch.setattr(inspection, "list_pids", processes.keys)
+    monkeypatch.setattr(inspection, "read_command_line", lambda pid: processes[pid][0].split())
+    monkeypatch.setattr(inspection, "read_affinity", lambda pid: [0, 1])
+    monkeypatch.setattr(inspection, "list_tcp_sockets", list)
 
 
 @on_linux
@@ -101,46 +101,41 @@ def write_proc(proc: Path, *, idle_s: float, processes: dict[int, tuple[str, flo
     [("/usr/bin/etcd --name a", 0), ("python3 -P -m kvcluster serve", 0), ("make -j2", 1.2), ("python kvcluster bench", 1.2)],
 )  # fmt: skip
 def test_a_server_whose_sockets_are_hidden_is_known_by_its_name(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, command: str, other_cores: float
+    monkeypatch: pytest.MonkeyPatch, command: str, other_cores: float
 ):
     clock: Any = type("Clock", (), {"monotonic": iter([0, 100]).__next__})
-    monkeypatch.setattr(usage, "PROC", tmp_path)
     monkeypatch.setattr(usage, "time", clock)
-    write_proc(tmp_path, idle_s=0, processes={7: ("worker", 1), 8: (command, 50)})
+    fake_host(monkeypatch, idle_s=0, processes={7: ("worker", 1), 8: (command, 50)})
     meter = usage.CpuUsage([], worker_pids=[7])
-    write_proc(tmp_path, idle_s=10, processes={7: ("worker", 71), 8: (command, 170)})
+    fake_host(monkeypatch, idle_s=10, processes={7: ("worker", 71), 8: (command, 170)})
     meter.sample()
     host = meter.add_to(Host())
     assert (host.idle_cores, host.other_cores) == (0.1, other_cores)
 
 
 @on_linux
-@pytest.mark.parametrize(("allowed", "cpus", "other_cores"), [("0", 1, 0), ("0-1", 2, 1), ("4,6", 2, 1)])
+@pytest.mark.parametrize(("allowed", "cpus", "other_cores"), [([0], 1, 0), ([0, 1], 2, 1), ([4, 6], 2, 1)])
 def test_the_load_of_a_cpu_that_the_test_cannot_use_does_not_count(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, allowed: str, cpus: int, other_cores: float
+    monkeypatch: pytest.MonkeyPatch, allowed: list[int], cpus: int, other_cores: float
 ):
     clock: Any = type("Clock", (), {"monotonic": iter([0, 100]).__next__})
-    monkeypatch.setattr(usage, "PROC", tmp_path)
     monkeypatch.setattr(usage, "time", clock)
-    write_proc(tmp_path, idle_s=0, processes={7: ("worker", 0)})
-    (tmp_path / "7/status").write_text(f"Name:\tworker\nCpus_allowed_list:\t{allowed}\n")
+    fake_host(monkeypatch, idle_s=0, processes={7: ("worker", 0)})
+    monkeypatch.setattr(inspection, "read_affinity", lambda pid: allowed)
     meter = usage.CpuUsage([], worker_pids=[7])
-    write_proc(tmp_path, idle_s=10, processes={7: ("worker", 90)})
+    fake_host(monkeypatch, idle_s=10, processes={7: ("worker", 90)})
     meter.sample()
     assert meter.add_to(Host()) == Host(usable_cpus=cpus, idle_cores=0.1, other_cores=other_cores)
 
 
 @on_linux
-@pytest.mark.parametrize(("address", "servers"), [("0100000A", {8}), ("0200000A", set())], ids=["local", "remote"])
+@pytest.mark.parametrize(("address", "servers"), [("10.0.0.1", {8}), ("10.0.0.2", set())], ids=["local", "remote"])
 def test_a_local_etcd_is_not_the_server_of_a_remote_endpoint(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, address: str, servers: set[int]
+    monkeypatch: pytest.MonkeyPatch, address: str, servers: set[int]
 ):
-    monkeypatch.setattr(usage, "PROC", tmp_path)
-    write_proc(tmp_path, idle_s=0, processes={7: ("worker", 0), 8: ("etcd", 0)})
-    for directory in ("net", "7/fd"):
-        (tmp_path / directory).mkdir()
-    (tmp_path / "7/fd/3").symlink_to("socket:[55]")
-    (tmp_path / "net/tcp").write_text(f"header\n0: 0100000A:9000 {address}:094B 01 0 0 0 0 0 55\n")
+    fake_host(monkeypatch, idle_s=0, processes={7: ("worker", 0), 8: ("etcd", 0)})
+    connection = inspection.TcpSocket(7, "10.0.0.1", 36864, address, 2379)
+    monkeypatch.setattr(inspection, "list_tcp_sockets", lambda: [connection])
     assert usage.find_servers([7]) == servers
 
 

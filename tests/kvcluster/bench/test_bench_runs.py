@@ -14,6 +14,7 @@ from dataclasses import replace
 from functools import partial
 from unittest import mock
 
+import psutil
 import pytest
 
 from kvcluster import AsyncCluster
@@ -21,7 +22,7 @@ from kvcluster.bench import LoadError, Plan, Sweep, run_plan, run_sweep
 from kvcluster.bench.connections import open_channels
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workers import BenchRun, Worker, receive_in_thread
+from kvcluster.bench.workers import BenchRun, Worker
 from kvcluster.bench.workloads import WorkerContext, import_workload
 from tests.waiting import WAIT_S
 
@@ -221,7 +222,8 @@ async def test_run_stops_if_a_worker_is_killed(url: str):
     plan = replace(SMALL, endpoints=[url], total=0, duration_s=600.0, workers=2)
     running = asyncio.ensure_future(run_plan(plan, lambda progress: seen.set()))
     await seen.wait()
-    multiprocessing.active_children()[0].kill()
+    (server,) = [child for child in psutil.Process().children() if "kvcluster.bench.workers" in child.cmdline()]
+    server.children()[0].kill()
     result = await running
     assert result.interrupted is not None and "a worker of the load tester exited" in result.interrupted
     assert result.generator["workers"] == 1 and result.operations > 0
@@ -235,16 +237,3 @@ async def test_connecting_to_a_silent_server_times_out(monkeypatch: pytest.Monke
         silent.listen()
         with pytest.raises(LoadError, match="did not respond within"):
             await open_channels(replace(SMALL, endpoints=[f"127.0.0.1:{silent.getsockname()[1]}"]), 1)
-
-
-async def test_result_of_a_worker_may_be_larger_than_the_buffer_of_a_pipe():
-    """The result of a worker with 500 watchers has some hundred kilobytes, and arrives in chunks."""
-    ours, theirs = multiprocessing.Pipe()
-    received: asyncio.Queue[object] = asyncio.Queue()
-    receive_in_thread(ours, lambda kind, data: received.put_nowait((kind, data)), lambda: received.put_nowait("lost"))
-    partial_result = {"spreads": [list(range(1000))] * 1000}
-    sending = asyncio.get_running_loop().run_in_executor(None, theirs.send, ("result", partial_result))
-    assert await received.get() == ("result", partial_result)
-    await sending
-    theirs.close()
-    assert await received.get() == "lost"

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from kvcluster import cli
-from kvcluster.cluster import is_alive
+from kvcluster.support.process.inspection import is_alive
 from tests.kvcluster.cli.conftest import Output, RunInvalid
 from tests.processes import run_process
 from tests.waiting import WAIT_S

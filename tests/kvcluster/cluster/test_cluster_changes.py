@@ -11,8 +11,9 @@ import pytest
 
 from kvcluster import ProcessCluster, connect
 from kvcluster.client import Client, TlsConfig
-from kvcluster.cluster import ClusterError, is_alive
+from kvcluster.cluster import ClusterError
 from kvcluster.errors import TooManyLearnersError
+from kvcluster.support.process.inspection import is_alive
 from kvcluster.support.security.pki import issue_serving, make_ca, write_pair
 
 FAST = ("--heartbeat-interval", "50", "--election-timeout", "500")

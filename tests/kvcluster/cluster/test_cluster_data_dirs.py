@@ -6,14 +6,16 @@ import asyncio
 import re
 import shutil
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from kvcluster import AsyncCluster, ProcessCluster, connect
-from kvcluster.cluster import ClusterError, StateDir
-from kvcluster.cluster.processes.signals import is_running
+from kvcluster.cluster import ClusterError, MemberProcess, StateDir
+from kvcluster.cluster.processes.children import Children
 from kvcluster.config import ServerConfig
 from kvcluster.server import extract_database, restore_snapshot
+from kvcluster.support.process.daemon import is_running
 from kvcluster.support.process.private_dir import open_private_file
 from tests.ports import free_ports
 from tests.repetitions import integration_after
@@ -61,9 +63,14 @@ async def test_a_failed_start_loses_no_member(tmp_path: Path):
     options = {"base_port": 0, "state_dir": tmp_path / "state", "data_dir": tmp_path / "data"}
     async with ProcessCluster(**options):
         pass
-    (tmp_path / "state").mkdir()
-    (tmp_path / "state" / "m1.log").symlink_to(tmp_path / "missing" / "log")  # so m1 cannot be started
-    with pytest.raises(FileNotFoundError, match=r"m1\.log"):
+    run = Children.run
+
+    def run_except_m1(children: Children, process: MemberProcess, *arguments: str) -> MemberProcess:
+        if process.name == "m1":
+            raise OSError("m1 cannot be started")
+        return run(children, process, *arguments)
+
+    with mock.patch.object(Children, "run", run_except_m1), pytest.raises(OSError, match="m1 cannot"):
         await ProcessCluster(**options).start()
     async with ProcessCluster(**options) as cluster:
         assert [member.name for member in cluster.members] == ["m0", "m1", "m2"]

@@ -24,18 +24,16 @@ from kvcluster.cluster import (
     StateDir,
     cluster_status,
     default_state_dir,
-    is_alive,
     terminate_cluster,
 )
-from kvcluster.cluster.processes import state
 from kvcluster.cluster.processes.children import Children
 from kvcluster.cluster.processes.links import wait_applied
 from kvcluster.cluster.processes.member_specs import MemberPlanner
 from kvcluster.cluster.processes.readiness import PortInUseError
-from kvcluster.cluster.processes.signals import kill_processes
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
 from kvcluster.peer import fetch_membership, read_secret
+from kvcluster.support.process.inspection import is_alive
 from kvcluster.support.process.private_dir import TEMP_SUFFIX
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
@@ -293,53 +291,6 @@ async def test_a_state_directory_with_files_of_the_user_is_rejected(tmp_path: Pa
     assert (tmp_path / name).read_text() == '{"mine": true}'
 
 
-SCRIPT = """
-import asyncio, sys
-from pathlib import Path
-from kvcluster import ProcessCluster
-
-async def main():
-    async with ProcessCluster(members=3, base_port=0, state_dir=Path(sys.argv[1])):
-        print("started", flush=True)
-        await asyncio.Event().wait()
-
-asyncio.run(main())
-"""
-
-
-async def wait_until_exited(pid: int) -> None:
-    """Returns when a process has exited that is not a child of this one."""
-    ended = asyncio.Event()
-    try:
-        descriptor = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return
-    asyncio.get_running_loop().add_reader(descriptor, ended.set)
-    try:
-        await ended.wait()
-    finally:
-        asyncio.get_running_loop().remove_reader(descriptor)
-        os.close(descriptor)
-
-
-@pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="only Linux can wait for a process that is not a child")
-async def test_members_exit_when_their_parent_is_killed(tmp_path: Path):
-    directory = StateDir(tmp_path / "state")
-    parent = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-c", SCRIPT, str(directory.path)), stdout=asyncio.subprocess.PIPE
-    )
-    assert parent.stdout is not None
-    assert await parent.stdout.readline() == b"started\n"
-    members = directory.members()
-    parent.kill()
-    await parent.wait()
-    try:
-        await asyncio.gather(*(wait_until_exited(member.pid) for member in members))
-    finally:
-        if any(is_alive(member.pid, member.started) for member in members):
-            await terminate_cluster(directory)
-
-
 async def test_a_second_cluster_in_the_same_directory_is_rejected(tmp_path: Path):
     directory = tmp_path / "state"
     async with ProcessCluster(members=1, base_port=0, state_dir=directory) as cluster:
@@ -417,25 +368,16 @@ def test_the_default_state_directory_follows_xdg_state_home(monkeypatch: pytest.
     assert default_state_dir() == Path.home() / ".local/state/kvcluster"
 
 
-async def test_the_exit_of_a_member_is_detected_on_systems_without_proc(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-):
-    monkeypatch.setattr(state, "_read_stat", lambda pid: [])
-    process = MemberProcess("m0", 0, "", "", "", str(tmp_path / "log"))
-    await kill_processes([Children().run(process, "this")])
-
-
-def test_restarts_of_a_member_need_no_more_files(tmp_path: Path):
+async def test_restarts_of_a_member_need_no_more_files(tmp_path: Path):
     """Each process has a pipe, which makes it exit with its parent."""
     children = Children()
-    children.exit_with_parent = True
     process = MemberProcess("m0", 0, "", "", "", str(tmp_path / "log"))
     open_files = []
     for _ in range(3):
         children.run(process, "this")
+        await children.wait_exited("m0")
         open_files.append(len(os.listdir("/dev/fd")))
     assert len(set(open_files)) == 1
-    children.reap_all()
 
 
 async def test_a_port_that_the_proxy_finds_taken_is_reported_as_such(tmp_path: Path):

@@ -127,7 +127,7 @@ def test_written_files_are_registered_as_private_paths(tmp_path: Path, monkeypat
 def test_a_temporary_directory_that_others_can_open_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     (tmp_path / f"kvcluster-{os.getuid()}~").mkdir(mode=0o755)
-    with pytest.raises(PermissionError, match="others can open it; remove it, or set TMPDIR"):
+    with pytest.raises(PermissionError, match="other users can open .*; remove it, or set TMPDIR"):
         PrivateDir()
 
 

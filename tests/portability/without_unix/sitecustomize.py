@@ -15,6 +15,8 @@ import sys
 import time
 from types import SimpleNamespace
 
+import psutil  # noqa: F401 - on Windows, it loads an implementation that needs none of the hidden names
+
 MODULES = "fcntl grp pty pwd readline resource syslog termios tty uvloop"
 ATTRIBUTES = {
     os: "O_CLOEXEC O_DIRECTORY O_DSYNC O_NOFOLLOW O_NONBLOCK O_PATH O_SYNC WNOHANG chown fchmod fchown fdatasync fork "

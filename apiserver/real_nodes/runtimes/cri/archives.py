@@ -20,6 +20,7 @@ from urllib.parse import quote, unquote
 
 from apiserver.nodes.runtime import full_name
 from apiserver.real_nodes.runtimes.host import architecture
+from kvcluster.support.process.own_dir import check_own_dir, make_own_dir
 from kvcluster.support.process.user_files import open_file
 
 Commands = Callable[[str, Path, Path], list[list[str]]]
@@ -75,7 +76,7 @@ class ImageArchives:
         names = [full_name(name) for name in read_names(file)]
         if not names:
             raise ArchiveError(f"{file}: the image has no name; save it by name, as in `docker save -o {file} web:1`")
-        self._directory.mkdir(parents=True, exist_ok=True)
+        make_own_dir(self._directory, checks_parents=True)
         for name in names:
             temporary = self.path(name).with_suffix(f".{os.getpid()}")
             shutil.copyfile(file, temporary)
@@ -83,6 +84,7 @@ class ImageArchives:
         return names
 
     def list(self) -> list[StoredImage]:
+        check_own_dir(self._directory, checks_parents=True)  # nodes run these images
         archives = [(path, path.stat()) for path in sorted(self._directory.glob("*" + _SUFFIX))]
         return [StoredImage(unquote(path.stem), stat.st_size, stat.st_mtime) for path, stat in archives]
 

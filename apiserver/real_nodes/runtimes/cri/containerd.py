@@ -27,6 +27,7 @@ from apiserver.real_nodes.runtimes.node_network import (
     open_http_proxy,
 )
 from apiserver.real_nodes.runtimes.requirements import find_busybox, find_cni_plugin_dir, search_path
+from kvcluster.support.process.own_dir import make_own_dir
 from kvcluster.support.process.private_dir import hide_from_pods
 from kvcluster.support.timing import unpatched
 
@@ -97,7 +98,7 @@ def lock_dir() -> Iterator[Path]:
     for number in itertools.count():
         directory = default_dir() / f"containerd-{number}"
         hide_from_pods(directory)
-        directory.mkdir(parents=True, exist_ok=True)
+        make_own_dir(directory, checks_parents=True)
         lock = os.open(directory, os.O_RDONLY)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -16,6 +16,7 @@ from typing import NoReturn
 
 from apiserver.real_nodes.runtimes.isolation.launch import AllowedPaths, LaunchFds, close_inherited_fds, run
 from apiserver.real_nodes.runtimes.isolation.seccomp import handle_notifications, install_notify_filter
+from apiserver.real_nodes.runtimes.isolation.usage import read_process
 from apiserver.sandbox import kernel
 
 KILL_ALL = signal.SIGQUIT
@@ -100,11 +101,10 @@ def _kill_children(group: int) -> None:
 def _is_own(process: int) -> bool:
     """Returns whether a process or thread is a descendant of this one."""
     while process > 1:
-        try:
-            with open(f"/proc/{process}/stat") as file:
-                process = int(file.read().rpartition(")")[2].split()[1])
-        except OSError:  # it has exited
+        status = read_process(process)
+        if status is None:  # it has exited
             return False
+        process = status.parent
         if process == os.getpid():
             return True
     return False

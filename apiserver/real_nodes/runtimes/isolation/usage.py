@@ -1,4 +1,8 @@
-"""Measures the CPU time and memory of process trees from /proc. Upstream, cAdvisor does this with cgroups."""
+"""Measures the CPU time and memory of process trees from /proc. Upstream, cAdvisor does this with cgroups.
+
+The supervisors of pods use this module: a node's init process, and supervisor.py. They have only the standard library,
+and an init process reads the /proc of its own PID namespace, so they cannot use psutil.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ _TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
-class _Process(NamedTuple):
+class Process(NamedTuple):
     parent: int
     time_ns: int
     memory_bytes: int
@@ -60,7 +64,7 @@ def read_layer_bytes(workload: int, directory: str) -> int:
     return 0
 
 
-def _find_descendants(processes: Mapping[int, _Process], workloads: Collection[int]) -> Iterator[tuple[int, int]]:
+def _find_descendants(processes: Mapping[int, Process], workloads: Collection[int]) -> Iterator[tuple[int, int]]:
     """Yields each process of the workloads, with the workload that it belongs to."""
     for pid in processes:
         ancestor = pid
@@ -70,17 +74,19 @@ def _find_descendants(processes: Mapping[int, _Process], workloads: Collection[i
             yield pid, ancestor
 
 
-def _read_processes(directory: str) -> dict[int, _Process]:
+def _read_processes(directory: str) -> dict[int, Process]:
     processes = {}
     for name in os.listdir(directory) if os.path.isdir(directory + "/1") else ():
-        if not name.isdigit():
-            continue
-        try:
-            with open(f"{directory}/{name}/stat") as file:
-                fields = file.read().rpartition(")")[2].split()
-        except OSError:
-            continue  # It has just exited.
-        processes[int(name)] = _Process(
-            int(fields[1]), sum(map(int, fields[11:15])) * _TICK_NS, int(fields[21]) * _PAGE_BYTES
-        )
+        if name.isdigit() and (process := read_process(int(name), directory)):
+            processes[int(name)] = process
     return processes
+
+
+def read_process(pid: int, directory: str = "/proc") -> Process | None:
+    """Returns the parent and the usage of a process or thread; None if it has exited. Source: proc_pid_stat(5)."""
+    try:
+        with open(f"{directory}/{pid}/stat") as file:
+            fields = file.read().rpartition(")")[2].split()
+    except OSError:
+        return None
+    return Process(int(fields[1]), sum(map(int, fields[11:15])) * _TICK_NS, int(fields[21]) * _PAGE_BYTES)

@@ -24,11 +24,11 @@ from apiserver.real_nodes.runtimes.isolation.launch import AllowedPaths, Process
 from apiserver.real_nodes.runtimes.isolation.rootfs import Volume
 from apiserver.real_nodes.runtimes.isolation.usage import read_private_memory, read_usage
 from apiserver.real_nodes.runtimes.node_network.namespace import RunningProcess, StdioFds, finish_start
-from apiserver.sandbox.interpreter import python_command
 from apiserver.sandbox.safe_open import make_dir, open_beneath, path_of
+from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.process.private_dir import PrivateDir, private_paths, remove_dir
 
-_SUPERVISOR = python_command("from apiserver.real_nodes.runtimes.isolation.supervisor import main; main()")
+_SUPERVISOR = python_command("apiserver.real_nodes.runtimes.isolation.supervisor", is_isolated=True)
 _DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty")
 """The devices that workloads may write to. /dev/pts is excluded, because it contains the user's terminals."""
 

@@ -20,7 +20,6 @@ import os
 import pwd
 import socket
 import subprocess
-import sys
 import tempfile
 from collections import deque
 from collections.abc import AsyncIterator, Mapping
@@ -31,7 +30,7 @@ from apiserver.protocols.forwarding import connect_socket
 from apiserver.real_nodes.runtimes.isolation.launch import ProcessSpec
 from apiserver.real_nodes.runtimes.isolation.node_init import MAX_MESSAGE_BYTES
 from apiserver.real_nodes.runtimes.requirements import search_path
-from apiserver.sandbox.interpreter import python_command
+from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.process.private_dir import private_paths, remove_dir
 
 POD_CIDR = IPv4Network("10.244.0.0/16")
@@ -44,10 +43,8 @@ MAX_REQUESTS = 32
 Additional ones are queued in this process. The init process serves one at a time, so more would only fill the socket's
 buffer.
 """
-_INIT_SCRIPT = "from apiserver.real_nodes.runtimes.isolation.node_init import main; main()"
-_IN_USER_NAMESPACE = (
-    "from apiserver.sandbox.kernel import unshare_users; unshare_users(); os.execvp(sys.argv[1], sys.argv[1:])"
-)
+_INIT_MODULE = "apiserver.real_nodes.runtimes.isolation.node_init"
+_USER_NAMESPACE_MODULE = "apiserver.sandbox.user_namespace"
 _CAP_SYS_ADMIN = 21
 _NEW_NAMESPACES = ["unshare", "--net", "--uts", "--ipc", "--pid", "--fork", "--kill-child"]
 _OWN_MOUNTS = ["--mount", "--propagation=slave", "--mount-proc"]
@@ -78,7 +75,7 @@ class NodeNamespace:
     Args:
         runs_images: Gives the node its own mount namespace and all UIDs that /etc/subuid grants, for real images.
         user: The user whose privileges the node has. Only root may choose another user.
-        python: The interpreter for the init process, which that user must be able to run.
+        python: The interpreter for the init process, which that user must be able to run; by default this one.
         pod_cidr: The pod CIDR. Its first address belongs to the node.
     """
 
@@ -87,7 +84,7 @@ class NodeNamespace:
         *,
         runs_images: bool = False,
         user: int | None = None,
-        python: str = sys.executable,
+        python: str | None = None,
         pod_cidr: IPv4Network = POD_CIDR,
     ) -> None:
         self.limitations = ""  # a message for users about what does not work on the host
@@ -143,12 +140,12 @@ class NodeNamespace:
         command = [*_NEW_NAMESPACES, *(_OWN_MOUNTS if self._runs_images else [])]
         if user == os.getuid() == 0 and _can_create_namespaces():
             if not self._runs_images:  # Nodes that run images use cgroups, which need real root.
-                command = [*python_command(_IN_USER_NAMESPACE, self._python), *command]
+                command = python_command(_USER_NAMESPACE_MODULE, *command, is_isolated=True, python=self._python)
         else:
             command += ["--map-root-user", *(["--map-auto"] if self._runs_images else [])]
         if user != os.getuid():
             command = ["setpriv", f"--reuid={user}", f"--regid={_primary_group(user)}", "--clear-groups", *command]
-        return [*command, *python_command(_INIT_SCRIPT, self._python)]
+        return [*command, *python_command(_INIT_MODULE, is_isolated=True, python=self._python)]
 
     async def close(self) -> None:
         """Stops the node, and waits until all its processes have exited."""

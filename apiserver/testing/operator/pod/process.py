@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-import mmap
-import os
 import re
 import shutil
-import subprocess
+import signal
 import tempfile
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.faster_clock import LEFTOVERS, FasterClock
 from apiserver.testing.operator.pod.environment import build_environment
-from apiserver.testing.operator.pod.threads import ThreadSampler, read_proc_file
+from apiserver.testing.operator.pod.threads import ThreadSampler
 from kvcluster.support.process import guard
+from kvcluster.support.process.child import Child
+from kvcluster.support.process.inspection import read_usage
 from kvcluster.support.process.listening import listen_tcp
 
 if TYPE_CHECKING:
@@ -100,23 +100,14 @@ class OperatorProcess:
         if (executable := shutil.which(arguments[0], path=variables.get("PATH"))) is None:
             raise OperatorStartError(f"the operator cannot be started: there is no executable {arguments[0]!r}")
         self._cpu_waits_s: dict[str, float] = {}
-        with log.open("ab") as output:
-
-            def start(guarding: Sequence[str], pass_fds: Sequence[int] = ()) -> subprocess.Popen[bytes]:
-                return subprocess.Popen(
-                    guarding, bufsize=0, stdin=subprocess.PIPE, stdout=output, stderr=output, process_group=0, pass_fds=pass_fds
-                )  # fmt: skip
-
-            self._process = start(guard.COMMAND) if namespaces is None else namespaces.spawn(start)
-        self._threads = ThreadSampler(self._process.pid)
-        assert self._process.stdin is not None
-        with suppress(BrokenPipeError):  # `exit_code` reports it
-            self._process.stdin.write(guard.encode_order(executable, arguments, variables, LEFTOVERS if clock else ()))
+        self._guard = Child(guard.COMMAND, log=log) if namespaces is None else namespaces.spawn(log)
+        self._threads = ThreadSampler(self._guard.pid)
+        self._guard.tell(guard.encode_order(executable, arguments, variables, LEFTOVERS if clock else ()))
 
     @property
     def exit_code(self) -> int | None:
         """The exit code, which is 128 + N after signal N; None while the process is running."""
-        return self._process.poll()
+        return self._guard.exit_code
 
     @property
     def has_lost_port(self) -> bool:
@@ -143,21 +134,19 @@ class OperatorProcess:
     def read_usage(self) -> ProcessUsage:
         """Returns the CPU time and the memory of the operator, without its guard. All are zero without Linux's /proc."""
         pids = []
-        ticks = pages = 0
+        cpu_s, rss_bytes = 0.0, 0
         for pid in self._threads.list_descendants():
-            with suppress(IndexError):  # the process has exited
-                fields = read_proc_file(f"/proc/{pid}/stat").rpartition(b") ")[2].split()
-                pages += int(fields[21])
-                ticks += sum(map(int, fields[11:15]))  # utime, stime, cutime and cstime
+            if usage := read_usage(pid):
                 pids.append(pid)
-        return ProcessUsage(tuple(pids), ticks / os.sysconf("SC_CLK_TCK"), pages * mmap.PAGESIZE)
+                cpu_s += usage.cpu_s + usage.children_cpu_s
+                rss_bytes += usage.rss_bytes
+        return ProcessUsage(tuple(pids), cpu_s, rss_bytes)
 
     def kill(self) -> None:
         """Kills the process and its descendants with SIGKILL, and waits for them. This method is idempotent."""
-        assert self._process.stdin is not None
-        self._process.stdin.close()
-        self._process.terminate()  # a fork of this process may hold the pipe too
-        self._process.wait()
+        self._guard.close_lifeline()
+        self._guard.send_signal(signal.SIGTERM)  # a fork of this process may hold the lifeline too
+        self._guard.join()
 
 
 def read_all_lines(log: Path) -> list[str]:

@@ -1,5 +1,7 @@
 """Samples the threads of a guard's descendants in Linux's /proc. On other systems it finds none. Source: proc(5).
 
+psutil tells the state of a thread, but neither its children nor how long it has waited for a CPU.
+
 Each run takes many samples per second, and an operator in Go has a dozen threads. Most samples find it idle. A process
 that has not run has started no thread or child, and has finished no wait for a CPU. So its CPU clock, which costs one
 system call, tells whether the files with these facts need to be read again.
@@ -13,10 +15,13 @@ import time
 from contextlib import suppress
 from typing import NamedTuple
 
+from kvcluster.support.process.inspection import Thread
+
 
 class _Thread(NamedTuple):
     schedstat: bytes
     children: list[int]
+    state: Thread
 
 
 class ThreadSampler:
@@ -30,11 +35,11 @@ class ThreadSampler:
     def is_any_runnable(self) -> bool:
         """Returns whether a thread runs, or waits for a CPU or a disk."""
         # A thread that has been woken may not have run yet, so the states are always read.
-        sleeping = set(self._threads)
-        if any(map(_is_runnable, sleeping)):
+        known = self._threads
+        if any(thread.state.is_runnable() for thread in known.values()):
             return True
         self._refresh()
-        return any(map(_is_runnable, self._threads.keys() - sleeping))
+        return any(self._threads[directory].state.is_runnable() for directory in self._threads.keys() - known.keys())
 
     def read_total_waits_s(self) -> dict[str, float]:
         """Returns for each thread how long it has waited for a CPU since its start."""
@@ -66,7 +71,8 @@ class ThreadSampler:
                 # one without running: it adopts orphans. Without scheduler statistics, any thread may have run.
                 is_unmeasured = schedstat[:1] in (b"", b"0")
                 if thread is None or thread.schedstat != schedstat or is_unmeasured or thread_id == str(pid):
-                    thread = _Thread(schedstat, [*map(int, read_proc_file(f"{directory}/children").split())])
+                    children = [*map(int, read_proc_file(f"{directory}/children").split())]
+                    thread = _Thread(schedstat, children, Thread(int(thread_id)) if thread is None else thread.state)
                 self._threads[directory] = thread
                 pids += thread.children
 
@@ -76,10 +82,6 @@ class ThreadSampler:
         with suppress(OSError):  # the process has exited
             return os.listdir(f"/proc/{pid}/task")
         return []
-
-
-def _is_runnable(directory: str) -> bool:
-    return read_proc_file(f"{directory}/stat").rpartition(b") ")[2].startswith((b"R", b"D"))
 
 
 def _read_cpu_ns(pid: int) -> int | None:

@@ -1,0 +1,71 @@
+"""Each rule about processes and directories has one function in kvcluster/support/process. These tests find other ways."""
+
+from __future__ import annotations
+
+import re
+from functools import cache
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+PROCESS = "kvcluster/support/process/"
+
+
+@cache
+def read_sources() -> dict[str, str]:
+    paths = [path for top in ("kvcluster", "apiserver") for path in sorted((ROOT / top).rglob("*.py"))]
+    return {str(path.relative_to(ROOT)): path.read_text() for path in paths}
+
+
+def find(pattern: str, *, outside: tuple[str, ...]) -> list[str]:
+    """Returns the files that match the pattern, except those whose paths begin with one of `outside`."""
+    search = re.compile(pattern, re.MULTILINE).search
+    return [path for path, text in read_sources().items() if search(text) and not path.startswith(outside)]
+
+
+def test_one_function_builds_the_command_line_of_python():
+    """Any other command line, also that of `multiprocessing`, imports files from the working directory."""
+    interpreter = r"(?<!Path\()(?<!dirname\()sys\.(executable|orig_argv)|[\[(]\s*\"python3?\",\s*\"-"
+    libraries = r"^\s*(import|from) multiprocessing|ProcessPoolExecutor"
+    assert find(f"{interpreter}|{libraries}", outside=(PROCESS + "interpreter.py",)) == []
+
+
+def test_only_a_named_plugin_extends_the_import_path():
+    allowed = (PROCESS + "interpreter.py", "apiserver/cli/scheduling.py")
+    assert find(r"sys\.path\.(insert|append|extend)", outside=allowed) == []
+
+
+def test_long_running_processes_are_children_daemons_or_workers():
+    """The nodes start the processes of pods, which have a lifecycle of their own."""
+    allowed = (PROCESS + "child.py", "apiserver/real_nodes/")
+    assert find(r"subprocess\.Popen\(|create_subprocess_(exec|shell)\(", outside=allowed) == []
+
+
+def test_only_a_parent_or_the_check_of_the_identity_sends_signals():
+    assert find(r"os\.kill(pg)?\(", outside=(PROCESS, "apiserver/real_nodes/runtimes/isolation/")) == []
+
+
+def test_one_module_identifies_and_measures_processes():
+    """The guard and the supervisors of pods cannot, because they have only the standard library."""
+    assert find(r"^\s*(import|from) psutil", outside=(PROCESS + "inspection.py",)) == []
+    readers = (PROCESS + "guard.py", "apiserver/real_nodes/runtimes/isolation/usage.py")
+    assert find(r"\}/statm?\"", outside=readers) == []
+
+
+OTHER_DIRECTORIES = {
+    PROCESS + "private_dir.py": "it checks the parent of all temporary directories",
+    "apiserver/cli/kind/commands.py": "the user names it, and `export logs` only replaces files in it",
+    "apiserver/cli/kind/kubeconfig.py": "the parent of a file that the user names",
+    "apiserver/cluster/kubeconfig.py": "the parent of a file that the user names",
+    "apiserver/server/audit/log_file.py": "the parent of a file that the user names",
+    "apiserver/explore/reporting/artifacts.py": "always a new directory with mode 0700",
+    "apiserver/controllers/volume/local_provisioner.py": "volumes, below a directory that has been checked",
+    "apiserver/nodes/pods/atomic_writer.py": "volumes, below a directory that has been checked",
+    "apiserver/real_nodes/": "below the directory of a node or of containerd, which has been checked",
+    "apiserver/sandbox/": "mount points in a pod's own namespace",
+    "apiserver/testing/operator/pod/": "below a private temporary directory",
+}
+"""The modules that create directories without `make_own_dir`, and why these need no check."""
+
+
+def test_each_directory_for_scripts_or_state_gets_the_owner_check():
+    assert find(r"\b(mkdir|makedirs)\(", outside=(PROCESS + "own_dir.py", *OTHER_DIRECTORIES)) == []

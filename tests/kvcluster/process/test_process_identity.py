@@ -1,0 +1,91 @@
+"""A signal goes only to the process that was recorded, whatever has its PID now, and whatever the system tells."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import psutil
+import pytest
+
+from kvcluster.cluster import ClusterError, MemberProcess, ProcessCluster, StateDir, terminate_cluster
+from kvcluster.support.process.child import open_log
+from kvcluster.support.process.inspection import find_identity, is_alive
+from tests.processes import list_modules, run_process
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="replaces /proc")
+
+
+@pytest.fixture
+def stranger() -> Iterator[subprocess.Popen[bytes]]:
+    with run_process(["sleep", "infinity"]) as process:
+        yield process
+
+
+@pytest.fixture
+def without_proc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(psutil, "PROCFS_PATH", str(tmp_path / "nothing"))
+
+
+def record(path: Path, pid: int, identity: str) -> StateDir:
+    directory = StateDir(path)
+    directory.claim()
+    directory.write([MemberProcess("m0", pid, identity, "", "", str(path / "m0.log"))])
+    return directory
+
+
+def test_setting_the_clock_changes_no_identity(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """Linux computes the time of the boot from the clock, so `btime` in /proc/stat moves with it."""
+    pid = os.getpid()
+    identity, created_s = find_identity(pid), psutil.Process(pid).create_time()
+    (tmp_path / str(pid)).symlink_to(f"/proc/{pid}")
+    (tmp_path / "stat").write_text(re.sub(r"btime \d+", "btime 86400", Path("/proc/stat").read_text()))
+    monkeypatch.setattr(psutil, "PROCFS_PATH", str(tmp_path))
+    assert psutil.Process(pid).create_time() != created_s
+    assert find_identity(pid) == identity != ""
+
+
+@pytest.mark.parametrize("identity", ["0.01 s after boot 1", ""], ids=["another identity", "unknown identity"])
+async def test_a_process_that_has_got_the_pid_of_a_member_is_left_alone(tmp_path: Path, stranger, identity: str):
+    assert await terminate_cluster(record(tmp_path, stranger.pid, identity)) == 0
+    assert stranger.poll() is None
+
+
+async def test_a_member_of_unknown_identity_gets_no_signal_and_stays_recorded(tmp_path: Path, stranger):
+    directory = record(tmp_path, stranger.pid, "")
+    with open_log(tmp_path / "m0.log"), pytest.raises(ClusterError, match=rf"no signal.*m0 \(pid {stranger.pid}\)"):
+        await terminate_cluster(directory)
+    assert stranger.poll() is None
+    assert directory.members()
+
+
+async def test_an_identity_that_cannot_be_checked_any_more_permits_no_signal(tmp_path: Path, stranger, request):
+    directory = record(tmp_path, stranger.pid, find_identity(stranger.pid))
+    request.getfixturevalue("without_proc")
+    await terminate_cluster(directory)
+    assert stranger.poll() is None
+
+
+@pytest.mark.usefixtures("without_proc")
+async def test_without_identities_a_cluster_starts_and_its_parent_controls_it(tmp_path: Path, stranger):
+    record(tmp_path / "state", stranger.pid, "")  # from before a reboot
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state") as cluster:
+        assert cluster.members[0].started == ""
+        await cluster.faults.kill("m0")
+        await cluster.start_member("m0")
+        (member,) = cluster.members
+    assert not is_alive(member.pid, "")
+    assert stranger.poll() is None
+
+
+def test_the_clusters_of_the_fixtures_do_not_load_psutil():
+    modules = list_modules(
+        "import sys, kvcluster.testing.fixture, apiserver.testing.fixture, apiserver, kvcluster\n"
+        "with kvcluster.Cluster(), apiserver.LocalCluster():\n"
+        "    print(*sys.modules)"
+    )
+    assert "psutil" not in modules

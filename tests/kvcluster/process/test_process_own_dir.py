@@ -1,0 +1,136 @@
+"""No entry point uses a directory that another user can change, or opens one of its files through a symlink."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from kvcluster.cluster import ClusterError, ProcessCluster, StateDir
+from kvcluster.support.process.own_dir import UnsafePathError, check_own_dir, make_own_dir
+from kvcluster.wal.files import DirFiles
+from tests.waiting import WAIT_S
+
+NOBODY = 65534
+as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a directory away")
+
+
+def make_dir(path: Path, mode: int) -> Path:
+    path.mkdir(parents=True)
+    path.chmod(mode)
+    return path
+
+
+@pytest.mark.parametrize(("mode", "is_safe"), [(0o700, True), (0o755, True), (0o757, False), (0o1777, False)])
+def test_other_users_must_not_be_able_to_write(tmp_path: Path, mode: int, is_safe: bool):
+    directory = make_dir(tmp_path / "state", mode)
+    if is_safe:
+        check_own_dir(directory)
+    else:
+        with pytest.raises(UnsafePathError, match="other users can write to .*state"):
+            check_own_dir(directory)
+
+
+def test_a_parent_that_all_can_write_to_needs_the_sticky_bit(tmp_path: Path):
+    make_own_dir(make_dir(tmp_path / "sticky", 0o1777) / "a/b", checks_parents=True)
+    (tmp_path / "link").symlink_to(make_dir(tmp_path / "open", 0o777))
+    for parent in ("open", "link"):
+        with pytest.raises(UnsafePathError, match="open, and could replace"):
+            make_own_dir(tmp_path / parent / "a/b", checks_parents=True)
+    assert os.listdir(tmp_path / "open") == []
+
+
+@as_root
+def test_a_directory_its_link_or_its_parent_must_not_belong_to_another_user(tmp_path: Path):
+    os.chown(theirs := make_dir(tmp_path / "theirs", 0o755), NOBODY, NOBODY)
+    (link := tmp_path / "link").symlink_to(make_dir(tmp_path / "mine", 0o700))
+    os.lchown(link, NOBODY, NOBODY)
+    for path in (theirs, theirs / "state", link, link / "state"):
+        with pytest.raises(UnsafePathError, match="belongs to another user"):
+            make_own_dir(path, checks_parents=True)
+    make_own_dir(theirs / "data")  # as in a checkout that is mounted into a container
+
+
+@as_root
+def test_a_group_may_write_only_if_it_is_the_users_own(tmp_path: Path):
+    check_own_dir(directory := make_dir(tmp_path / "state", 0o775))
+    os.chown(directory, 0, NOBODY)
+    with pytest.raises(UnsafePathError):
+        check_own_dir(directory)
+
+
+@pytest.mark.parametrize("name", ["cluster.json", "m0.log", "proxy.log", "apiserver.log", "ready.json", "kubeconfig"])
+def test_a_link_in_a_state_directory_is_rejected(tmp_path: Path, name: str):
+    (letter := tmp_path / "letter").write_text("{}")
+    (make_dir(tmp_path / "state", 0o700) / name).symlink_to(letter)
+    with pytest.raises(ClusterError, match=f"{name} is a symlink"):
+        StateDir(tmp_path / "state").claim()
+    assert letter.read_text() == "{}"
+
+
+async def test_a_log_that_has_become_a_link_is_not_written(tmp_path: Path):
+    (letter := tmp_path / "letter").write_text("precious")
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state") as cluster:
+        await cluster.faults.kill("m0")
+        cluster.log_files["m0"].unlink()
+        cluster.log_files["m0"].symlink_to(letter)
+        with pytest.raises(UnsafePathError, match=r"m0\.log is a symlink"):
+            await cluster.start_member("m0")
+    assert letter.read_text() == "precious"
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda files: files.read("log"),
+        lambda files: files.append("log", b"entry"),
+        lambda files: files.truncate("log", 0),
+        lambda files: files.rewrite("log", memoryview(b"entry")),
+    ],
+    ids=["read", "append", "truncate", "rewrite"],
+)
+def test_no_file_of_a_data_directory_is_opened_through_a_link(tmp_path: Path, use):
+    (letter := tmp_path / "letter").write_text("precious")
+    files = DirFiles(tmp_path / "data")
+    (tmp_path / "data/log").symlink_to(letter)
+    with pytest.raises(UnsafePathError):
+        use(files)
+    files.close()
+    assert letter.read_text() == "precious"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    "command",
+    [
+        "kvcluster up --port 0 --state-dir DIR",
+        "kvcluster down --state-dir DIR",
+        "kvcluster up --port 0 --data-dir DIR",
+        "kvcluster serve --data-dir DIR",
+        "apiserver up --detach --state-dir DIR",
+        "apiserver down --state-dir DIR",
+        "apiserver up --port 0 --data-dir DIR",
+        "apiserver up --port 0 --tls --cert-dir DIR --json",
+        "apiserver up --port 0",
+        "apiserver why",
+        "apiserver kind --bin-dir DIR",
+        "apiserver envtest --bin-dir DIR",
+    ],
+)
+def test_each_command_rejects_a_directory_that_other_users_can_write_to(tmp_path: Path, command: str):
+    directory = make_dir(tmp_path / ".kvcluster", 0o777)
+    result = subprocess.run(
+        [sys.executable, "-m", *command.replace("DIR", str(directory)).split()],
+        cwd=tmp_path,
+        env={"PATH": os.environ["PATH"], "HOME": str(tmp_path)},
+        capture_output=True,
+        text=True,
+        timeout=WAIT_S,
+    )
+    assert result.returncode in (1, 2)
+    assert f"other users can write to {directory}" in result.stderr
+    assert "Traceback" not in result.stderr
+    assert os.listdir(directory) == []

@@ -140,12 +140,11 @@ def _build_cluster(
         cluster.name_nodes(options.node_names)
         add_extra_mounts(cluster, options.node_mounts)
         return cluster
-    if options.runtime.extra_mounts:
-        raise UsageError("--extra-mount needs a single-process cluster; omit --processes and --data-dir")
     return SupervisedCluster(
         nodes=options.node_count,
         devices=options.devices,
         runtime=runtime,
+        extra_mounts=options.runtime.extra_mounts,
         members=options.members,
         port=port,
         store_port=options.store_port,

@@ -26,7 +26,7 @@ from apiserver.client import Client, HttpTransport, LoopClock, ServerUnreachable
 from apiserver.cluster.components import keep_running
 from apiserver.cluster.control import COMPONENTS, Control, apply_verb, forward_request, serve_control
 from apiserver.cluster.data_version import record_version
-from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime
+from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime, parse_extra_mounts
 from apiserver.cluster.store_access import HOST, StoreAccess
 from apiserver.config import ApiServerConfig, Cloud
 from apiserver.errors import StatusError
@@ -130,6 +130,7 @@ class SupervisedCluster:
         nodes: int,
         devices: Sequence[str] = (),
         runtime: str = "simulated",
+        extra_mounts: Sequence[str] = (),
         members: int,
         port: int,
         socket_dir: Path,
@@ -145,6 +146,7 @@ class SupervisedCluster:
         DeviceSource(devices)  # raises if the devices are invalid
         self._devices = devices
         self._runtime = check_runtime(runtime)
+        self._extra_mounts = parse_extra_mounts(extra_mounts, runtime)
         self._port = port
         self._scheduler_args = scheduler_args
         self._controllers = ",".join(map(str, add_implied_controllers(controllers, nodes, runtime, server.access)))
@@ -234,6 +236,7 @@ class SupervisedCluster:
                 nodes = ["--first", "0", "--count", str(self._nodes), "--runtime", self._runtime, delays]
                 nodes += ["--host="]  # no TCP address: the API server uses the kubelets' Unix sockets
                 nodes += [f"--devices={source}" for source in self._devices]
+                nodes += [f"--extra-mount={mount.argument}" for mount in self._extra_mounts]
                 self._supervise("nodes", *nodes, f"--control-socket={self._socket('nodes')}")
         except BaseException:
             await self.stop()

@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import base64
 from dataclasses import replace
+from unittest.mock import Mock
 
 import aiohttp
 import pytest
 
 from kvcluster.server import Server
+from kvcluster.server.metering import RequestMeter
+from kvcluster.wire import Grants, ServerIntake
 from kvcluster.wire.intake import SLOW_CHECKS
 
 from .conftest import StartServer, Stubs, dial, grpc_channel
@@ -81,3 +84,25 @@ async def test_stalled_http_requests_wait_and_are_dropped_for_other_clients(
     assert await large == 200
     for writer in writers:
         writer.transport.abort()
+
+
+async def test_time_in_which_a_body_waits_for_the_server_does_not_count_toward_its_timeout():
+    intake = ServerIntake(limit_bytes=1)
+    other = Grants(intake, 1, on_grant=lambda request: None, on_stall=lambda request: None)
+    other.ask("another request", 1)
+    transport = Mock(asyncio.Transport, **{"is_closing.return_value": False})
+    meter = RequestMeter(asyncio.Protocol(), intake, max_message_bytes=LIMIT_BYTES)
+    meter.connection_made(transport)
+    meter.data_received(VALUE)
+    meter.data_received(b"more")
+    transport.pause_reading.assert_called_once()
+    has_waited = False
+    with pytest.raises(TimeoutError):
+        async with meter.receiving_body(LIMIT_BYTES, timeout_s=0.001):
+            await asyncio.wait([asyncio.Future()], timeout=0.01)  # the loop's timers fire in order
+            has_waited = True
+            other.release_all()
+            await asyncio.Future()
+    assert has_waited
+    transport.resume_reading.assert_called_once()
+    assert (intake.size_bytes, intake.granted_bytes) == (0, 0)

@@ -1,8 +1,11 @@
 """Interprets the commands of simulated containers. It is pure: it starts no process, opens no file and reads no clock.
 
+budget        limits the work of all modules below
 syntax        parses a script
 process       the state of a simulated process, and what a run records
-expansion     expands variables, command substitutions and arithmetic
+arithmetic    evaluates `$((…))`
+patterns      matches the patterns of `case`
+expansion     expands the words of a command
 programs      the programs that are understood, such as echo, test and sleep
 interpreter   control flow and the shell's own commands
 
@@ -12,8 +15,21 @@ assumption. The tests compare generated scripts with dash.
 Specification: POSIX.1-2017, "Shell Command Language".
 """
 
+from apiserver.nodes.simulated.shell.budget import MAX_COST, Budget
 from apiserver.nodes.simulated.shell.interpreter import run_command
 from apiserver.nodes.simulated.shell.process import STDOUT, UNKNOWN, Environment, Input, Output, Result
 from apiserver.nodes.simulated.shell.programs import SERVERS, is_standard
 
-__all__ = ["SERVERS", "STDOUT", "UNKNOWN", "Environment", "Input", "Output", "Result", "is_standard", "run_command"]
+__all__ = [
+    "MAX_COST",
+    "SERVERS",
+    "STDOUT",
+    "UNKNOWN",
+    "Budget",
+    "Environment",
+    "Input",
+    "Output",
+    "Result",
+    "is_standard",
+    "run_command",
+]

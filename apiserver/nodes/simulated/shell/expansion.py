@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import ast
-import operator
 import re
 from collections.abc import Callable, Iterable, Iterator
 from glob import escape
 
-from apiserver.nodes.simulated.shell.process import UNKNOWN, LimitError, Process, quote
+from apiserver.nodes.simulated.shell.arithmetic import calculate
+from apiserver.nodes.simulated.shell.process import UNKNOWN, Process, quote
 from apiserver.nodes.simulated.shell.syntax import (
     ALL_ARGUMENTS,
     NAME,
@@ -21,38 +20,10 @@ from apiserver.nodes.simulated.shell.syntax import (
     Word,
 )
 
-INTEGER = re.compile(r"[-+]?(?:0|[1-9][0-9]{0,17})")
-"""The numbers on which all shells agree: they fit in 64 bits, and cannot be octal."""
-MAX_EXPRESSION = 100
-"""The value of a longer arithmetic expression is unknown. The limit protects Python's stack."""
-MAX_FIELDS = 10_000
-"""The words that one expansion may yield. A script that needs more is assumed to run forever."""
-
+_PLAIN_WORD = re.compile(r"[^ \t\n*?\[{~]+")
 _SEPARATORS = re.compile(r"[ \t\n]+")
 _DEPENDS_ON_FILES = re.compile(r"[*?]|\[[^\[]+\]|^~")
 _BRACE_EXPANSION = re.compile(r"\{[^{]*(?:,|\.\.)")
-_ARITHMETIC = re.compile(r"[A-Za-z0-9_ +*/%()<>=!-]+")
-
-
-def _divide(left: int, right: int) -> int:
-    """Rounds toward zero, as C does."""
-    quotient = abs(left) // abs(right)
-    return quotient if (left < 0) == (right < 0) else -quotient
-
-
-_OPERATORS: dict[type[ast.AST], Callable[[int, int], int]] = {
-    ast.Add: operator.add,
-    ast.Sub: operator.sub,
-    ast.Mult: operator.mul,
-    ast.Div: _divide,
-    ast.Mod: lambda left, right: left - right * _divide(left, right),
-    ast.Eq: operator.eq,
-    ast.NotEq: operator.ne,
-    ast.Lt: operator.lt,
-    ast.LtE: operator.le,
-    ast.Gt: operator.gt,
-    ast.GtE: operator.ge,
-}
 
 
 class Expander:
@@ -60,6 +31,7 @@ class Expander:
 
     def __init__(self, process: Process, substitute: Callable[[Process, Commands], str]) -> None:
         self._process = process
+        self._budget = process.run.budget
         self._substitute = substitute
 
     def text(self, word: Word) -> str:
@@ -71,22 +43,34 @@ class Expander:
             self._process.depth -= 1
 
     def pattern(self, word: Word) -> str:
-        """Expands a pattern of `case`, for fnmatch."""
-        return "".join(escape(text) if is_quoted else text for text, is_quoted in self._pieces(word))
+        """Expands a pattern of `case`. A quoted `*` becomes `[*]`."""
+        pieces = []
+        for text, is_quoted in self._pieces(word):
+            self._budget.spend(items=1 + len(text))
+            pieces.append(escape(text) if is_quoted else text)
+        return "".join(pieces)
 
     def fields(self, words: Iterable[Word]) -> list[str]:
         """Expands words, and splits the results of unquoted expansions at white space."""
         fields: list[list[str]] = []  # each as its chunks
         for word in words:
+            if len(word) == 1 and isinstance(word[0], Literal):  # Most words are plain, such as `echo` or `1`.
+                self._budget.spend(items=1, characters=len(word[0].text))
+                if _PLAIN_WORD.fullmatch(word[0].text):
+                    fields.append([word[0].text])
+                    continue
             if word == ALL_ARGUMENTS:
                 arguments = self._process.arguments[1:]
-                self._process.run.spend(characters=sum(map(len, arguments)), items=len(arguments) + 1)
+                self._budget.spend(characters=sum(map(len, arguments)), items=len(arguments) + 1)
                 fields += [[argument] for argument in arguments]
                 continue
             is_open = False  # whether the next piece continues the last field
             for text, is_quoted in self._pieces(word):
-                chunks = [text] if is_quoted else _SEPARATORS.split(text)
-                self._process.run.spend(items=len(chunks) - 1)
+                chunks = [text]
+                if not is_quoted:
+                    self._budget.spend(characters=3 * len(text))  # Three regular expressions search the text.
+                    chunks = _SEPARATORS.split(text)
+                    self._budget.spend(items=len(chunks))
                 for index, chunk in enumerate(chunks):
                     is_open = is_open and index == 0
                     if not (chunk or is_quoted):
@@ -97,13 +81,11 @@ class Expander:
                     fields[-1].append(chunk)
                     if not is_quoted and (_DEPENDS_ON_FILES.search(chunk) or _BRACE_EXPANSION.search(chunk)):
                         fields[-1].append(UNKNOWN)
-        if len(fields) > MAX_FIELDS:
-            raise LimitError
         return ["".join(chunks) for chunks in fields]
 
     def _pieces(self, word: Word) -> Iterator[tuple[str, bool]]:
         """Yields the expanded parts of a word, and whether each is quoted."""
-        self._process.run.spend(items=len(word))
+        self._budget.spend(items=1 + len(word))
         for part in word:
             match part:
                 case Literal():
@@ -111,8 +93,9 @@ class Expander:
                 case Substitution():
                     text = self._substitute(self._process, part.body).rstrip("\n")
                 case Arithmetic():
-                    text = self._calculate(self.text(part.expression).strip())
+                    text = calculate(self._process, self.text(part.expression).strip())
                 case OtherParameter():
+                    self._budget.spend(characters=len(part.text))
                     self._process.run.assume(f"the expansion {quote(part.text)} succeeds")
                     text = UNKNOWN
                 case Parameter():
@@ -124,18 +107,19 @@ class Expander:
                     text = value
             if not (part.is_quoted or isinstance(part, Literal)) and "IFS" in self._process.variables:
                 text += UNKNOWN  # Only the default separators are understood.
-            self._process.run.spend(characters=len(text))
+            self._budget.spend(characters=len(text))
             yield text, part.is_quoted
 
     def _parameter(self, parameter: Parameter) -> str | Word:
         """Returns the value, or the word that replaces it."""
         process, name = self._process, parameter.name
         value = self._look_up(name)
+        self._budget.spend(items=1)
         is_doubtful = value == UNKNOWN and name not in process.variables and NAME.fullmatch(name)
         if is_doubtful and parameter.operator.endswith(("-", "=")):  # The script expects that it may not be set.
             process.run.assume(f"${name} is not set")
             value = None
-        elif value and not value.strip(UNKNOWN):
+        elif value and self._is_unknown(value):
             if parameter.operator.endswith("?") or (is_doubtful and "nounset" in process.options):
                 process.run.assume(f"${name} is set")
             return UNKNOWN
@@ -153,6 +137,13 @@ class Expander:
                 raise process.abort(f"{name}: parameter not set")
         return value or ""
 
+    def _is_unknown(self, value: str) -> bool:
+        """Returns whether no part of a value is known, so that the value may be empty."""
+        if not value.startswith(UNKNOWN):
+            return False
+        self._budget.spend(characters=len(value))
+        return not value.lstrip(UNKNOWN)
+
     def _look_up(self, name: str) -> str | None:
         process = self._process
         if name.isdigit():
@@ -163,45 +154,10 @@ class Expander:
             case "#":
                 return str(len(process.arguments) - 1)
             case "@" | "*":
+                self._budget.spend(entries=len(process.arguments), characters=sum(map(len, process.arguments)))
                 return " ".join(process.arguments[1:])
             case "!":
                 return next(reversed(process.jobs), UNKNOWN)
             case "$" | "-":
                 return UNKNOWN
         return process.variable(name)
-
-    def _calculate(self, expression: str) -> str:
-        """Evaluates `$((expression))`. For the operators in _OPERATORS, Python's grammar agrees with the shell's."""
-        is_understood = _ARITHMETIC.fullmatch(expression) and "++" not in expression and "--" not in expression
-        if len(expression) > MAX_EXPRESSION or not is_understood:
-            return self._unknown_value(expression)
-        try:
-            return str(self._evaluate(ast.parse(expression, mode="eval").body))
-        except ZeroDivisionError:
-            raise self._process.abort("division by zero") from None
-        except (SyntaxError, ValueError):
-            return self._unknown_value(expression)
-
-    def _unknown_value(self, expression: str) -> str:
-        """The expression may assign to its variables, as `i += 1` does, so they become unknown too."""
-        self._process.run.assume(f"the expansion {quote(f'$(({expression}))')} succeeds")
-        for name in re.findall(r"[A-Za-z_]\w*", expression):
-            self._process.variables[name] = UNKNOWN
-        return UNKNOWN
-
-    def _evaluate(self, node: ast.expr) -> int:
-        """Raises ValueError if the value is unknown."""
-        match node:
-            case ast.Constant(int(number)):
-                text = str(number)
-            case ast.Name(name):
-                text = self._process.variable(name) or "0"
-            case ast.UnaryOp(ast.USub(), operand):
-                text = str(-self._evaluate(operand))
-            case ast.BinOp(left, sign, right) | ast.Compare(left, [sign], [right]) if type(sign) in _OPERATORS:
-                text = str(int(_OPERATORS[type(sign)](self._evaluate(left), self._evaluate(right))))
-            case _:
-                text = UNKNOWN
-        if not INTEGER.fullmatch(text):
-            raise ValueError(text)
-        return int(text)

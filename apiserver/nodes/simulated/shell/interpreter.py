@@ -6,14 +6,17 @@ its own time, and their outputs are sorted at the end.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
-from fnmatch import fnmatchcase
+from contextlib import contextmanager, nullcontext
 from functools import partial
+from itertools import takewhile
 from math import inf
 
-from apiserver.nodes.simulated.shell import syntax
-from apiserver.nodes.simulated.shell.expansion import INTEGER, Expander
+from apiserver.nodes.simulated.shell import patterns, syntax
+from apiserver.nodes.simulated.shell.arithmetic import INTEGER
+from apiserver.nodes.simulated.shell.budget import Budget, LimitError
+from apiserver.nodes.simulated.shell.expansion import Expander
 from apiserver.nodes.simulated.shell.process import (
     STDERR,
     STDIN,
@@ -24,7 +27,6 @@ from apiserver.nodes.simulated.shell.process import (
     Environment,
     ExitError,
     Input,
-    LimitError,
     Process,
     Result,
     Run,
@@ -34,13 +36,11 @@ from apiserver.nodes.simulated.shell.programs import is_standard, run_program
 from apiserver.nodes.simulated.shell.syntax import NAME, InvalidSyntaxError, Parser, UnsupportedError
 
 MAX_SCRIPT = 32 * 1024
-"""A longer script is not understood, because parsing it would block the event loop."""
+"""A longer script is not understood, because the parser copies a word each time that it extends the word."""
 MAX_DEPTH = 24
 """Commands and calls that are nested more deeply are not understood. The limit protects Python's stack."""
 MAX_ITERATIONS = 2000
 """A `while` loop that has not ended after this many iterations is assumed to be infinite, and writes nothing more."""
-MAX_PATTERN = 100
-"""A longer pattern of `case` is not evaluated, because compiling it would block the event loop."""
 
 _SHELLS = {"sh": Dialect.ANY, "dash": Dialect.DASH, "ash": Dialect.BUSYBOX, "bash": Dialect.BASH, "zsh": Dialect.BASH}
 _SH_OF_IMAGE = {"busybox": Dialect.BUSYBOX, "alpine": Dialect.BUSYBOX, "debian": Dialect.DASH, "ubuntu": Dialect.DASH}
@@ -71,7 +71,9 @@ class _LoopJumpError(Exception):
         self.is_break = is_break
 
 
-def run_command(words: Sequence[str], environment: Environment, stdin: Input, failing: str = "") -> Result:
+def run_command(
+    words: Sequence[str], environment: Environment, stdin: Input, failing: str = "", budget: Budget | None = None
+) -> Result:
     """Returns what a command does, without running anything.
 
     Args:
@@ -79,17 +81,21 @@ def run_command(words: Sequence[str], environment: Environment, stdin: Input, fa
         environment: What is known about the container.
         stdin: The standard input, which is consumed.
         failing: A key of `Result.guesses`. This unknown command is assumed to fail, and all others to succeed.
+        budget: The work that the run may do; by default MAX_COST. A command that needs more is assumed to run forever.
     """
-    run = Run(environment, failing)
+    run = Run(environment, failing, budget or Budget())
     process = Process(run, stdin)
     try:
+        run.budget.spend(commands=1, entries=2 * len(environment.variables))
+        process.variables.update(environment.variables)
+        process.exported.update(environment.variables)
         _run_to_exit(process, partial(_call, process, list(words)))
-    except UnsupportedError as error:
-        run.assume(f"the rest of the script succeeds, because {error} is not understood")
+    except UnsupportedError as error:  # The last assumption is free, because the budget may be used up.
+        run.assumptions[f"the rest of the script succeeds, because {error} is not understood"] = None
         run.may_serve = True
         process.status = 0
     except LimitError:
-        run.assume("the script runs forever, because it does too much to be interpreted")
+        run.assumptions["the script runs forever, because it does too much to be interpreted"] = None
         process.now_s = inf
     # Background jobs end with the container.
     outputs = [output for output in run.outputs if output.after_s <= process.now_s]
@@ -130,6 +136,7 @@ def _run_child(parent: Process, child: Process, main: Callable[[], object]) -> N
 
 def _run_shell(parent: Process, words: list[str]) -> None:
     """Runs `sh -c SCRIPT`, or a shell that reads its script from stdin."""
+    parent.run.budget.spend(commands=2, items=len(parent.exported))
     shell = Process(parent.run, Input())
     shell.now_s, shell.depth, shell.files = parent.now_s, parent.depth, dict(parent.files)
     shell.variables = {name: parent.variable(name) for name in parent.exported}
@@ -140,6 +147,8 @@ def _run_shell(parent: Process, words: list[str]) -> None:
         shell.dialect = _SH_OF_IMAGE.get(parent.run.environment.image, Dialect.ANY)
 
     operands, stdin = _read_options(shell, words[1:]), shell.files.get(STDIN)
+    if operands == [] and isinstance(stdin, Input):
+        parent.run.budget.spend(characters=len(stdin.text))
     if operands and "command" in shell.options and UNKNOWN not in operands[0]:
         shell.arguments = operands[1:] or shell.arguments
         _run_child(parent, shell, partial(_run_script, shell, operands[0]))
@@ -156,9 +165,10 @@ def _read_options(shell: Process, arguments: list[str]) -> list[str] | None:
 
     The known options apply in any case, so that an unknown one cannot hide a failure, as in `set -fe`.
     """
-    arguments, are_all_known = list(arguments), True
-    while arguments and arguments[0].startswith(("-", "+")):
-        argument = arguments.pop(0)
+    unread, are_all_known = deque(arguments), True
+    while unread and unread[0].startswith(("-", "+")):
+        argument = unread.popleft()
+        shell.run.budget.spend(items=len(argument))
         if argument in ("--", "-"):
             break
         if argument in ("--login", "--noprofile", "--norc"):
@@ -167,8 +177,8 @@ def _read_options(shell: Process, arguments: list[str]) -> list[str] | None:
             return None
         for flag in argument[1:]:
             option = _FLAGS.get(flag)
-            if flag == "o" and arguments:
-                name = arguments.pop(0)
+            if flag == "o" and unread:
+                name = unread.popleft()
                 option = name if name in _OPTIONS else None
             if option is None:
                 are_all_known = False
@@ -181,15 +191,16 @@ def _read_options(shell: Process, arguments: list[str]) -> list[str] | None:
                 shell.options.add(option)
             else:
                 shell.options.discard(option)
-    return arguments if are_all_known else None
+    return list(unread) if are_all_known else None
 
 
 def _run_script(shell: Process, script: str, *, is_complete: bool = True) -> None:
     """Parses and runs one line at a time. Unless the script `is_complete`, the shell then waits for more lines."""
     if len(script) > MAX_SCRIPT:
         raise UnsupportedError(f"a script of more than {MAX_SCRIPT} characters")
-    shell.run.spend(steps=len(script) // 20)  # Parsing 20 characters costs about as much as a command.
-    parser = Parser(script if is_complete else script[: script.rfind("\n") + 1])
+    if shell.dialect is Dialect.BASH and is_complete and not script.endswith(("\n", "\\")):
+        script += "\n"  # Only bash completes the last line, which shows in a here-document that lacks its delimiter.
+    parser = Parser(script if is_complete else script[: script.rfind("\n") + 1], shell.run.budget)
     while True:
         try:
             line = parser.read_line()
@@ -223,15 +234,19 @@ def _substitute(shell: Process, body: syntax.Commands) -> str:
 # Control flow ---------------------------------------------------------------------------------------------------------
 
 
-@contextmanager
-def _testing(shell: Process, *, is_tested: bool = True) -> Iterator[None]:
-    """Suspends `set -e` for a command whose status is tested."""
-    was_tested = shell.is_tested
-    shell.is_tested = was_tested or is_tested
-    try:
-        yield
-    finally:
-        shell.is_tested = was_tested
+class _Testing:
+    """Suspends `set -e` for a command whose status is tested. A class is faster than `contextmanager`."""
+
+    def __init__(self, shell: Process, *, is_tested: bool = True) -> None:
+        self._shell = shell
+        self._was_tested = shell.is_tested
+        self._is_tested = is_tested
+
+    def __enter__(self) -> None:
+        self._shell.is_tested = self._was_tested or self._is_tested
+
+    def __exit__(self, *_: object) -> None:
+        self._shell.is_tested = self._was_tested
 
 
 def _check_errexit(shell: Process) -> None:
@@ -252,10 +267,11 @@ def _run_list(shell: Process, commands: syntax.Commands) -> None:
 
 
 def _run_and_or(shell: Process, and_or: syntax.AndOr) -> None:
+    shell.run.budget.spend(entries=len(and_or.pipelines))
     for number, (operator, pipeline) in enumerate(and_or.pipelines, 1):
         if (operator == "&&" and shell.status) or (operator == "||" and not shell.status):
             continue
-        with _testing(shell, is_tested=pipeline.is_negated or number < len(and_or.pipelines)):
+        with _Testing(shell, is_tested=pipeline.is_negated or number < len(and_or.pipelines)):
             if len(pipeline.stages) == 1:
                 _run(shell, pipeline.stages[0])
             else:
@@ -286,7 +302,7 @@ def _run_pipeline(shell: Process, stages: list[syntax.Command]) -> None:
 
 
 def _run(shell: Process, command: syntax.Command) -> None:
-    shell.run.spend(steps=1, characters=len(shell.variables))  # Many commands copy the variables.
+    shell.run.budget.spend(commands=1)
     if shell.depth >= MAX_DEPTH:
         raise UnsupportedError(f"more than {MAX_DEPTH} levels of nesting")
     shell.depth += 1
@@ -319,7 +335,7 @@ def _run(shell: Process, command: syntax.Command) -> None:
                     _run(shell, inner)
             case syntax.BashCommand(text):
                 if not text.startswith("[["):  # It may assign to its variables.
-                    shell.variables |= dict.fromkeys(NAME.findall(text), UNKNOWN)
+                    shell.forget_variables_in(text)
                 shell.status = shell.run.guess_status(text)
                 _check_errexit(shell)
     finally:
@@ -328,7 +344,7 @@ def _run(shell: Process, command: syntax.Command) -> None:
 
 def _run_if(shell: Process, command: syntax.If) -> None:
     for condition, body in command.branches:
-        with _testing(shell):
+        with _Testing(shell):
             _run_list(shell, condition)
         if shell.status == 0:
             _run_list(shell, body)
@@ -345,14 +361,13 @@ def _run_branch(shell: Process, body: syntax.Commands) -> None:
 def _run_case(shell: Process, command: syntax.Case) -> None:
     expander = Expander(shell, _substitute)
     subject = expander.text(command.subject)
-    for patterns, body in command.branches:
-        for pattern in map(expander.pattern, patterns):
-            shell.run.spend(steps=1, characters=len(subject))
-            is_too_complex = len(pattern) > MAX_PATTERN or "[:" in pattern or "[^" in pattern
-            if pattern != "*" and (UNKNOWN in subject + pattern or is_too_complex):
+    for words, body in command.branches:
+        for pattern in map(expander.pattern, words):
+            shell.run.budget.spend(commands=1, characters=len(subject))
+            if pattern != "*" and (UNKNOWN in subject or UNKNOWN in pattern or not patterns.is_understood(pattern)):
                 is_match = shell.run.guess_status(f"case {subject} in {pattern})") == 0
             else:
-                is_match = fnmatchcase(subject, pattern)
+                is_match = patterns.matches(subject, pattern, shell.run.budget)
             if is_match:
                 _run_branch(shell, body)
                 return
@@ -390,20 +405,21 @@ def _run_while(shell: Process, command: syntax.While) -> None:
     run, status = shell.run, 0
     previous_state = None
     for _ in range(MAX_ITERATIONS):
-        # An iteration that has changed nothing will be repeated forever.
-        state = (dict(shell.variables), shell.arguments, set(shell.options), shell.status)
-        if state == previous_state and run.environment.started_s is None:
-            shell.wait_until(inf)
-        previous_state = state
+        if run.environment.started_s is None:  # An iteration that has changed nothing will be repeated forever.
+            run.budget.spend(items=1, entries=len(shell.variables) + len(shell.arguments))
+            state = (dict(shell.variables), shell.arguments, set(shell.options), shell.status)
+            if state == previous_state:
+                shell.wait_until(inf)
+            previous_state = state
 
-        guesses = run.guesses.total()
-        with _testing(shell):
+        guess_count = run.guess_count
+        with _Testing(shell):
             if not _run_iteration(shell, command.condition):
                 return
         if (shell.status == 0) == command.is_until:
             shell.status = status
             return
-        if run.guesses.total() > guesses:  # The loop waits for something, as `while pgrep job` does.
+        if run.guess_count > guess_count:  # The loop waits for something, as `while pgrep job` does.
             run.assume("a loop with an unknown condition ends")
             shell.status = status
             return
@@ -431,6 +447,7 @@ def _redirected(shell: Process, redirections: list[syntax.Redirection]) -> Itera
 
 def _redirect(shell: Process, redirections: list[syntax.Redirection]) -> None:
     for redirection in redirections:
+        shell.run.budget.spend(commands=1)
         descriptor, operator = redirection.descriptor, redirection.operator
         target = Expander(shell, _substitute).text(redirection.target)
         if operator.startswith(("&", "<<<")) and shell.dialect is not Dialect.BASH:
@@ -455,27 +472,35 @@ def _redirect(shell: Process, redirections: list[syntax.Redirection]) -> None:
 def _run_simple(shell: Process, command: syntax.Simple) -> None:
     shell.last_substitution = 0
     expander = Expander(shell, _substitute)
-    words = expander.fields(command.words[:1])
-    for word in command.words[1:]:
-        is_assignment = isinstance(word[0], syntax.Literal) and "=" in word[0].text
-        if is_assignment and words[:1] in (["export"], ["local"], ["readonly"]):
-            words.append(expander.text(word))
-        else:
-            words += expander.fields([word])
+    words: list[str] = []
+    unread = deque(command.words)
+    while unread and not words:  # An empty variable before the name of the command yields no word.
+        words = expander.fields([unread.popleft()])
+    if words and words[0] in ("export", "local", "readonly"):  # Their assignments are not split.
+        for word in unread:
+            is_assignment = isinstance(word[0], syntax.Literal) and "=" in word[0].text
+            words += [expander.text(word)] if is_assignment else expander.fields([word])
+    else:
+        words += expander.fields(unread)
     if words == ["exec"]:
         _redirect(shell, command.redirections)
         shell.status = 0
         return
 
+    if words and not (command.assignments or command.redirections or "xtrace" in shell.options):
+        _call(shell, words)
+        return
+
+    shell.run.budget.spend(items=2 + len(command.assignments))
     before = {name: shell.variable(name) for name, _ in command.assignments}
-    newly_exported = before.keys() - shell.exported
+    newly_exported = {name for name in before if name not in shell.exported}
     for name, value in command.assignments:
         shell.variables[name] = expander.text(value)
     if words or "allexport" in shell.options:
         shell.exported |= newly_exported
     if words and "xtrace" in shell.options:
         shell.write(f"+ {' '.join(words)}\n", STDERR)
-    with _redirected(shell, command.redirections):
+    with _redirected(shell, command.redirections) if command.redirections else nullcontext():
         if not words:
             shell.status = shell.last_substitution
             return
@@ -487,7 +512,11 @@ def _run_simple(shell: Process, command: syntax.Simple) -> None:
 
 
 def _call(shell: Process, words: list[str]) -> None:
-    """Calls a function, a command of the shell or a program, and sets the status."""
+    """Calls a function, a command of the shell or a program, and sets the status.
+
+    It pays for one pass over the words and their characters, which is all that most commands need.
+    """
+    shell.run.budget.spend(items=len(words), characters=sum(map(len, words)))
     name, arguments = words[0], words[1:]
     program = name.rpartition("/")[2] if is_standard(name) else ""
     wrapped = arguments[1:] if arguments[:1] == ["--"] else arguments
@@ -499,9 +528,10 @@ def _call(shell: Process, words: list[str]) -> None:
         _run_shell(shell, words)
     elif program == "env" and arguments and not arguments[0].startswith("-"):
         child = shell.fork()
-        while arguments and "=" in arguments[0]:
-            _export(child, [arguments.pop(0)])
-        _run_child(shell, child, partial(_exec, child, arguments or ["env"]))
+        assignments = list(takewhile(lambda argument: "=" in argument, arguments))
+        if assignments:
+            _export(child, assignments)
+        _run_child(shell, child, partial(_exec, child, arguments[len(assignments) :] or ["env"]))
     elif program in _WRAPPERS and wrapped and not wrapped[0].startswith("-"):
         child = shell.fork()
         _run_child(shell, child, partial(_exec, child, wrapped))
@@ -515,6 +545,7 @@ def _run_with_timeout(shell: Process, timeout_s: int, words: list[str]) -> None:
     child, deadline_s, outputs = shell.fork(), shell.now_s + timeout_s, shell.run.outputs
     first = len(outputs)
     _run_to_exit(child, partial(_exec, child, words))
+    shell.run.budget.spend(entries=len(outputs) - first)
     outputs[first:] = [output for output in outputs[first:] if output.after_s <= deadline_s]
     shell.now_s, shell.status = min(child.now_s, deadline_s), child.status
     if child.now_s > deadline_s:  # The timeout of BusyBox becomes the command, which SIGTERM then kills.
@@ -587,6 +618,7 @@ def _eval(shell: Process, arguments: list[str]) -> int:
 
 def _source(shell: Process, arguments: list[str], command: str = ".") -> int:
     """Runs unknown commands in this shell. They may set any variable."""
+    shell.run.budget.spend(entries=len(shell.variables))
     shell.has_other_variables = True
     shell.variables = dict.fromkeys(shell.variables, UNKNOWN)
     return run_program(shell, [command, *arguments])
@@ -612,6 +644,7 @@ def _set(shell: Process, arguments: list[str]) -> int:
 def _shift(shell: Process, arguments: list[str]) -> int:
     count = _read_number(shell, "shift", arguments, 1)
     if count < len(shell.arguments):
+        shell.run.budget.spend(entries=len(shell.arguments))
         shell.arguments = [shell.arguments[0], *shell.arguments[1 + count :]]
         return 0
     if shell.dialect is Dialect.DASH:
@@ -630,6 +663,8 @@ def _assign(shell: Process, arguments: list[str]) -> int:
 
 
 def _export(shell: Process, arguments: list[str]) -> int:
+    if arguments in ([], ["-p"]):  # It prints all variables, including those of the image.
+        return run_program(shell, ["export", *arguments])
     shell.exported.update(argument.partition("=")[0] for argument in arguments)
     return _assign(shell, arguments)
 
@@ -667,6 +702,7 @@ def _trap(shell: Process, arguments: list[str]) -> int:
 def _wait(shell: Process, arguments: list[str]) -> int:
     if not set(arguments) <= shell.jobs.keys():
         return run_program(shell, ["wait", *arguments])
+    shell.run.budget.spend(entries=2 * len(arguments or shell.jobs))
     for process_id in arguments or shell.jobs:
         shell.wait_until(shell.jobs[process_id].now_s)
     return shell.jobs[arguments[-1]].status if arguments else 0

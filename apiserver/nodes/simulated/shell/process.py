@@ -11,25 +11,20 @@ from enum import Enum, auto
 from math import inf
 from typing import NamedTuple
 
-from apiserver.nodes.simulated.shell.syntax import Command
+from apiserver.nodes.simulated.shell.budget import Budget
+from apiserver.nodes.simulated.shell.syntax import NAME, Command
 
 UNKNOWN = "\ud800"
 """Stands for text that is not known, such as the output of `./migrate`. No valid string has this lone surrogate."""
 STDIN, STDOUT, STDERR = 0, 1, 2
-MAX_STEPS = 10_000
-"""The commands of one run, which blocks the event loop. A script that needs more is assumed to run forever."""
-MAX_CHARACTERS = 4 * 1024 * 1024
-"""All text that one run expands or writes. A script that needs more is assumed to run forever."""
-CHARACTERS_PER_ITEM = 10
-"""What a part of a word or a copied variable counts towards MAX_CHARACTERS, because even an empty one takes time."""
 MAX_COMMAND_CHARACTERS = 60
 """A longer command is truncated in a message."""
 
 _SET_BY_OTHERS = re.compile(
     r"PATH|HOME|HOSTNAME|TERM|PWD|OLDPWD|PPID|SHLVL|SHELL|E?UID|RANDOM|SECONDS|LINENO|OPTIND|PS[124]|PIPESTATUS|_"
-    r"|(BASH|EPOCH|OSTYPE|FUNCNAME).*|.*_SERVICE_.*|.*_PORT(_.*)?"
+    r"|(BASH|EPOCH|OSTYPE|FUNCNAME).*"
 )
-"""The variables that the shell, the runtime or the kubelet may set, although the pod's spec does not."""
+"""The variables that the shell or the runtime may set, although the pod's spec does not."""
 
 
 class Environment(NamedTuple):
@@ -100,35 +95,28 @@ class BlockedError(Exception):
     """Ends the interpretation of a process that never exits."""
 
 
-class LimitError(Exception):
-    """Ends a run that has reached a limit such as MAX_STEPS."""
-
-
 class Run:
     """What all processes of one command share. `failing` is the one unknown command that is assumed to fail."""
 
-    def __init__(self, environment: Environment, failing: str) -> None:
+    def __init__(self, environment: Environment, failing: str, budget: Budget) -> None:
         self.environment = environment
+        self.budget = budget
         self.failing = failing
         self.outputs: list[Output] = []
         self.assumptions: dict[str, None] = {}
         self.guesses: Counter[str] = Counter()
+        self.guess_count = 0  # the sum of `guesses`
         self.may_serve = False
-        self._steps = 0
-        self._characters = 0
-
-    def spend(self, *, steps: int = 0, characters: int = 0, items: int = 0) -> None:
-        self._steps += steps
-        self._characters += characters + items * CHARACTERS_PER_ITEM
-        if self._steps > MAX_STEPS or self._characters > MAX_CHARACTERS:
-            raise LimitError
 
     def assume(self, clause: str) -> None:
+        self.budget.spend(items=2, characters=len(clause))
         self.assumptions[clause] = None
 
     def guess_status(self, command: str) -> int:
         """Returns the assumed status of a command that is not understood."""
+        self.budget.spend(items=2, characters=len(command))
         self.guesses[command] += 1
+        self.guess_count += 1
         has_failed = command == self.failing
         self.assume(f"{quote(command)} {'fails' if has_failed else 'succeeds'}")
         return int(has_failed)
@@ -147,8 +135,8 @@ class Process:
         self.status = 0
         self.depth = 0
         self.files: dict[int, File] = {STDIN: stdin, STDOUT: STDOUT, STDERR: STDERR}
-        self.variables: dict[str, str | None] = dict(run.environment.variables)  # None after `unset`
-        self.exported = set(self.variables)
+        self.variables: dict[str, str | None] = {}  # None after `unset`
+        self.exported: set[str] = set()
         self.has_other_variables = run.environment.has_other_variables
         # The rest matters only to a shell.
         self.dialect = Dialect.BASH  # The programs in /bin behave as the commands of bash do.
@@ -163,7 +151,8 @@ class Process:
         self.last_substitution = 0  # the status of the last command substitution
 
     def fork(self) -> Process:
-        self.run.spend(items=len(self.variables) + len(self.functions) + sum(map(len, self.hidden)))
+        inherited = (self.variables, self.exported, self.functions, *self.hidden)
+        self.run.budget.spend(commands=3, entries=sum(map(len, inherited)))
         child = copy(self)
         child.files = dict(self.files)
         child.variables = dict(self.variables)
@@ -177,20 +166,27 @@ class Process:
 
     def variable(self, name: str) -> str | None:
         """Returns None if the variable is certainly not set."""
+        self.run.budget.spend(characters=len(name))
         if name in self.variables:
             return self.variables[name]
         if name == "HOSTNAME":
             return self.run.environment.hostname
-        if self.has_other_variables or _SET_BY_OTHERS.fullmatch(name):
+        if self.has_other_variables or _SET_BY_OTHERS.fullmatch(name) or _may_describe_service(name):
             return UNKNOWN
         return None
 
+    def forget_variables_in(self, text: str) -> None:
+        """Makes each variable unknown that is named in a text which may assign to it, such as `i += 1`."""
+        self.run.budget.spend(entries=len(text))
+        self.variables |= dict.fromkeys(NAME.findall(text), UNKNOWN)
+
     def write(self, text: str, descriptor: int = STDOUT) -> None:
-        self.run.spend(characters=len(text))
+        self.run.budget.spend(items=1, characters=len(text))
         file = self.files.get(descriptor)
         if isinstance(file, list):
             file.append(text)
         elif isinstance(file, int) and text:
+            self.run.budget.spend(items=1 + text.count("\n"))  # A log handles each line on its own.
             self.run.outputs.append(Output(self.now_s, file, text))
 
     def wait_until(self, at_s: float) -> None:
@@ -205,9 +201,15 @@ class Process:
         return ExitError()
 
 
+def _may_describe_service(name: str) -> bool:
+    """Returns whether the kubelet may set this variable for a Service, as it sets WEB_SERVICE_HOST and WEB_PORT."""
+    return "_SERVICE_" in name or "_PORT_" in name or name.endswith("_PORT")
+
+
 def quote(command: str) -> str:
     """Formats a command for a message."""
-    line = " ".join(command.replace(UNKNOWN, "…").split())
+    words = command.split(maxsplit=MAX_COMMAND_CHARACTERS)  # Further words are truncated anyway.
+    line = " ".join(words).replace(UNKNOWN, "…")
     if len(line) > MAX_COMMAND_CHARACTERS:
         line = f"{line[:MAX_COMMAND_CHARACTERS]}…"
     return f"`{line}`"

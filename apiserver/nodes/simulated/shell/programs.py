@@ -1,7 +1,8 @@
 """The programs that a simulated container understands, such as echo, test and sleep.
 
 A program is a function that takes its process and its arguments. It returns its status, or None if it does not
-understand these arguments.
+understand these arguments. The caller has paid for one pass over the arguments and their characters; a program pays
+for any further work.
 """
 
 from __future__ import annotations
@@ -10,9 +11,10 @@ import operator
 import re
 import time
 from collections.abc import Callable
+from itertools import takewhile
 from math import inf
 
-from apiserver.nodes.simulated.shell.expansion import INTEGER
+from apiserver.nodes.simulated.shell.arithmetic import INTEGER
 from apiserver.nodes.simulated.shell.process import (
     STDERR,
     STDIN,
@@ -37,12 +39,14 @@ _SHORT_LIVED = frozenset(
     (
         "[", "[[", "test", "echo", "printf", "date", "hostname", "id", "ls", "pwd", "uname", "whoami", "touch", "mkdir",
         "rm", "cp", "mv", "ln", "chmod", "chown", "cd", "env", "printenv", "cat", "seq", "grep", "head", "wc", "read",
+        "export",
     )
 )  # fmt: skip
 """The programs that are no servers, even if their result is unknown."""
 
 _UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _DURATION = re.compile(r"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)([smhd]?)")
+_ECHO_FLAGS = re.compile(r"-[neE]+")
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\"}
 _DATE_FORMAT = re.compile(r"\+(?:[^%\0\ud800-\udfff]|%[YmdHMSFTabeZz%s])*")
 _NUMERIC_TESTS = {
@@ -77,7 +81,8 @@ def is_standard(path: str) -> bool:
     return path.rpartition("/")[0] in ("", "/bin", "/usr/bin", "/usr/local/bin", "/sbin", "/busybox")
 
 
-def _unescape(text: str) -> str:
+def _unescape(process: Process, text: str) -> str:
+    process.run.budget.spend(items=1 + text.count("\\"))
     return re.sub(r"\\(.)", lambda match: _ESCAPES.get(match[1], UNKNOWN), text, flags=re.DOTALL)
 
 
@@ -89,13 +94,13 @@ def _echo(process: Process, arguments: list[str]) -> int:
         if arguments[:1] == ["-n"]:
             options, arguments = "en", arguments[1:]
     else:
-        while arguments and re.fullmatch(r"-[neE]+", arguments[0]):
-            options, arguments = options + arguments[0], arguments[1:]
+        flags = list(takewhile(_ECHO_FLAGS.fullmatch, arguments))
+        options, arguments = "".join(flags), arguments[len(flags) :]
     text = " ".join(arguments)
     if process.dialect is Dialect.ANY and ("e" in options or "\\" in text):
         process.run.assume("`echo` treats backslashes as it does in bash")
     if "e" in options:
-        text = _unescape(text)
+        text = _unescape(process, text)
     process.write(text if "n" in options else f"{text}\n")
     return 0
 
@@ -103,25 +108,27 @@ def _echo(process: Process, arguments: list[str]) -> int:
 def _printf(process: Process, arguments: list[str]) -> int | None:
     if not arguments or arguments[0].startswith("-") or UNKNOWN in arguments[0]:
         return None
+    budget = process.run.budget
+    budget.spend(items=arguments[0].count("%"))
     pieces, values = re.split(r"(%.?)", arguments[0]), arguments[:0:-1]
-    text = ""
+    texts = []
     while True:  # The format is used again until no value is left.
         remaining = len(values)
-        process.run.spend(steps=1, characters=len(arguments[0]))
+        budget.spend(entries=len(pieces), characters=len(arguments[0]))
         for piece in pieces:
             if piece in ("%s", "%d"):
                 if piece == "%d" and values and not INTEGER.fullmatch(values[-1]):
                     return None
                 value = values.pop() if values else ""
-                text += value if piece == "%s" else str(int(value or 0))
+                texts.append(value if piece == "%s" else str(int(value or 0)))
             elif piece == "%%":
-                text += "%"
+                texts.append("%")
             elif piece.startswith("%"):
                 return None
             else:
-                text += _unescape(piece)
+                texts.append(_unescape(process, piece))
         if len(values) in (0, remaining):
-            process.write(text)
+            process.write("".join(texts))
             return 0
 
 
@@ -169,6 +176,7 @@ def _sleep(process: Process, arguments: list[str]) -> int | None:
     if not arguments:
         process.write("sleep: missing operand\n", STDERR)
         return 1
+    process.run.budget.spend(items=len(arguments), characters=2 * sum(map(len, arguments)))
     total_s = 0.0
     for argument in arguments:
         if argument in ("infinity", "inf"):
@@ -229,6 +237,7 @@ def _printenv(process: Process, arguments: list[str]) -> int | None:
 
 
 def _date(process: Process, arguments: list[str]) -> int | None:
+    process.run.budget.spend(commands=1, items=sum(map(len, arguments)))
     match [argument for argument in arguments if argument != "-u"]:
         case []:
             template = "%a %b %e %H:%M:%S UTC %Y"
@@ -263,7 +272,7 @@ def _seq(process: Process, arguments: list[str]) -> int | None:
             numbers = range(first, last + (1 if step > 0 else -1), step)
         case _:
             return None
-    process.run.spend(steps=len(numbers) // 10)  # A number costs about a tenth of a command.
+    process.run.budget.spend(entries=2 * len(numbers))
     process.write("".join(f"{number}\n" for number in numbers))
     return 0
 

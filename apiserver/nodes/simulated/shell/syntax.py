@@ -8,6 +8,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import NamedTuple, NoReturn
 
+from apiserver.nodes.simulated.shell.budget import Budget
+
 MAX_NESTING = 24
 """Commands and expansions that are nested more deeply are not understood. The limit protects Python's stack."""
 
@@ -19,8 +21,12 @@ _FUNCTION = re.compile(rf"({NAME.pattern})[ \t]*\([ \t]*\)|function[ \t]+({NAME.
 _PARAMETER = re.compile(rf"{NAME.pattern}|[0-9?#@*!$-]")
 _BRACED_PARAMETER = re.compile(rf"({NAME.pattern}|[0-9]{{1,3}}|[?#@*!$])(:?[-=+?]|(?=\}}))")
 # The search for the closing brackets is bounded, because it is repeated for each command that lacks them.
-_BASH_COMMAND = re.compile(r"\[\[\s.{0,1000}?\s\]\]|\(\(.{0,1000}?\)\)|\w+\+?=\([^()]*\)", re.DOTALL)
+_MAX_BRACKETED = 1000
+_BASH_COMMAND = re.compile(
+    rf"\[\[\s.{{0,{_MAX_BRACKETED}}}?\s\]\]|\(\(.{{0,{_MAX_BRACKETED}}}?\)\)|\w+\+?=\([^()]*\)", re.DOTALL
+)
 _BASH_ONLY = re.compile(r"\|&|;&|;;&|[<>]?\(")
+_PLAIN_TEXT = re.compile(r"""[^ \t\n;&|()<>}\\'"`$]*""")  # the characters that have no meaning in any word
 _WORD_ENDS = " \t\n;&|()<>"
 _LIST_ENDS = frozenset(("", ")", ";;", "then", "elif", "else", "fi", "do", "done", "esac", "}"))
 
@@ -152,10 +158,12 @@ ALL_ARGUMENTS: Word = (Parameter("@", is_quoted=True),)
 
 
 class Parser:
-    """A recursive descent parser. Its methods raise InvalidSyntaxError and UnsupportedError."""
+    """A recursive descent parser. Its methods raise InvalidSyntaxError, UnsupportedError and LimitError."""
 
-    def __init__(self, text: str, depth: int = 0) -> None:
+    def __init__(self, text: str, budget: Budget, depth: int = 0) -> None:
+        budget.spend(items=1, characters=2 * len(text))
         self._text = text
+        self._budget = budget
         self._at = 0
         self._depth = depth
         self._here_documents: list[Redirection] = []
@@ -187,7 +195,9 @@ class Parser:
         """Skips blanks and a comment. Returns the next operator or word, and "" at the end."""
         self._match(_BLANKS)
         match = _TOKEN.match(self._text, self._at)
-        return match[0] if match else self._text[self._at : self._at + 1]
+        token = match[0] if match else self._text[self._at : self._at + 1]
+        self._budget.spend(items=1, characters=len(token))
+        return token
 
     def _accept(self, token: str) -> bool:
         if self._peek() != token:
@@ -218,6 +228,7 @@ class Parser:
     def _nested(self) -> Iterator[None]:
         if self._depth >= MAX_NESTING:
             raise UnsupportedError(f"more than {MAX_NESTING} levels of nesting")
+        self._budget.spend(items=2)
         self._depth += 1
         yield
         self._depth -= 1
@@ -276,6 +287,9 @@ class Parser:
         return Redirected(command, redirections) if redirections else command
 
     def _compound(self) -> Command | None:
+        self._budget.spend(commands=1)
+        if self._text.startswith(("[[", "(("), self._at):
+            self._budget.spend(characters=min(_MAX_BRACKETED, len(self._text) - self._at))
         if match := self._match(_BASH_COMMAND):
             return BashCommand(match[0])
         if match := self._match(_FUNCTION):
@@ -372,19 +386,21 @@ class Parser:
     def _read_here_documents(self) -> None:
         for redirection in self._here_documents:
             delimiter = "".join(part.text for part in redirection.target if isinstance(part, Literal))
-            text = ""
+            lines = []
             while not self.is_at_end:
-                line = self._text[self._at :].partition("\n")[0]
-                self._at += len(line) + 1
+                self._budget.spend(items=1)
+                end = self._text.find("\n", self._at) + 1 or len(self._text)  # The last line may lack its newline.
+                line, self._at = self._text[self._at : end], end
                 if redirection.operator == "<<-":
                     line = line.lstrip("\t")
-                if line == delimiter:
+                if line.removesuffix("\n") == delimiter:
                     break
-                text += f"{line}\n"
+                lines.append(line)
+            text = "".join(lines)
             if any(part.is_quoted for part in redirection.target):
                 redirection.target = (Literal(text, is_quoted=True),)
             else:
-                redirection.target = Parser(text, self._depth)._parts("", is_quoted=True)
+                redirection.target = Parser(text, self._budget, self._depth)._parts("", is_quoted=True)
         self._here_documents = []
 
     # ------------------------------------------------------------------------------------------------ words
@@ -398,6 +414,7 @@ class Parser:
         """Parses up to one of the characters in `ends`, or the end of the script."""
         parts: list[Part] = []
         while not self.is_at_end and self._text[self._at] not in ends:
+            self._budget.spend(items=2)
             character = self._text[self._at]
             self._at += 1
             if character == "\\":
@@ -416,10 +433,14 @@ class Parser:
                 parts.append(self._backquoted(is_quoted=is_quoted))
             elif character == "$":
                 parts.append(self._dollar(is_quoted=is_quoted))
-            elif parts and isinstance(parts[-1], Literal) and parts[-1].is_quoted == is_quoted:
-                parts[-1] = Literal(parts[-1].text + character, is_quoted)
             else:
-                parts.append(Literal(character, is_quoted))
+                start = self._at - 1
+                self._match(_PLAIN_TEXT)
+                text = self._text[start : self._at]
+                if parts and isinstance(parts[-1], Literal) and parts[-1].is_quoted == is_quoted:
+                    parts[-1] = Literal(parts[-1].text + text, is_quoted)
+                else:
+                    parts.append(Literal(text, is_quoted))
         return tuple(parts)
 
     def _enclosed(self, end: str, *, is_quoted: bool) -> Word:
@@ -429,17 +450,18 @@ class Parser:
         return parts
 
     def _raw_until(self, end: str) -> str:
-        text, found, _ = self._text[self._at :].partition(end)
-        if not found:
+        position = self._text.find(end, self._at)
+        if position < 0:
             raise InvalidSyntaxError(f"missing {end}")
-        self._at += len(text) + len(end)
+        text = self._text[self._at : position]
+        self._at = position + len(end)
         return text
 
     def _backquoted(self, *, is_quoted: bool) -> Substitution:
         text = self._raw_until("`")
         if "\\" in text:
             raise UnsupportedError("a backslash between backquotes")
-        parser = Parser(text, self._depth)
+        parser = Parser(text, self._budget, self._depth)
         body = parser._commands()
         parser._expect("")
         return Substitution(body, is_quoted)
@@ -467,11 +489,14 @@ class Parser:
         return Parameter(match[0], is_quoted) if match else Literal("$", is_quoted)
 
     def _arithmetic(self, *, is_quoted: bool) -> Arithmetic:
-        text = self._raw_until(")")
-        while text.count("(") > text.count(")"):
-            text += ")" + self._raw_until(")")
+        start = self._at
+        unclosed = 1  # the inner one of the two parentheses in "$(("
+        while unclosed:
+            self._budget.spend(items=1)
+            unclosed += self._raw_until(")").count("(") - 1
+        text = self._text[start : self._at - 1]
         if not self._text.startswith(")", self._at):
             raise UnsupportedError('a subshell directly after "$("')
         self._at += 1
         with self._nested():
-            return Arithmetic(Parser(text, self._depth)._parts("", is_quoted=True), is_quoted)
+            return Arithmetic(Parser(text, self._budget, self._depth)._parts("", is_quoted=True), is_quoted)

@@ -94,6 +94,38 @@ def test_many_more_scripts_agree_with_dash():
         compare_with_dash(seed)
 
 
+def test_patterns_match_as_in_dash():
+    random, lines = Random(0), []
+    elements = ("a", "b", "-", "*", "*", "?", "[ab]", "[!a]", "[a-c]", "[]a]", "[!]]", "[a-]", "'*'", "\\?")
+    for _ in range(400):
+        subject = "".join(random.choices("aab-]*?", k=random.randint(0, 4)))
+        pattern = "".join(random.choices(elements, k=random.randint(1, 3)))
+        lines.append(f"case '{subject}' in {pattern}) echo {len(lines)};; esac")
+    for script in ("\n".join(lines[:200]), "\n".join(lines[200:])):
+        result = interpret(script)
+        assert (result.assumptions, stdout_of(result)) == ([], run_dash(script)[1])
+
+
+def test_arithmetic_is_that_of_dash():
+    random = Random(0)
+
+    def expression(depth: int) -> str:
+        if depth == 0:
+            return random.choice(("0", "1", "7", "-3", "0x1f", "n", "unset"))
+        left, right = expression(depth - 1), expression(random.randrange(depth))
+        sign = random.choice(("+", "-", "*", "<", "<=", ">", ">=", "==", "!=", "/ 3 +", "% n *"))
+        return random.choice(("{}", "{}", "({})", "-({})")).format(f"{left} {sign} {right}")
+
+    script = "n=-5\n" + "\n".join(f"echo $(( {expression(3)} ))" for _ in range(200))
+    result = interpret(script)
+    assert (result.assumptions, stdout_of(result)) == ([], run_dash(script)[1])
+
+
+@pytest.mark.parametrize(("program", "expected"), [("dash", "text"), ("ash", "text"), ("bash", "text\n")])
+def test_only_bash_adds_a_newline_to_a_here_document_that_is_cut_off(program, expected):
+    assert stdout_of(shell.run_command([program, "-c", "cat <<END\ntext"], ENVIRONMENT, shell.Input())) == expected
+
+
 @pytest.mark.parametrize("seed", integration_after(1, range(4)))
 def test_a_script_exits_as_if_its_unknown_programs_succeed_and_says_when_that_matters(seed):
     random = Random(seed)
@@ -124,6 +156,7 @@ def test_a_script_exits_as_if_its_unknown_programs_succeed_and_says_when_that_ma
         ("function f { :; }; f", "`sh` has the keyword `function`, which dash lacks"),
         ("set -E", "`sh` has the option errtrace, which dash lacks"),
         ("f() { :; }; unset -f f; f", "`f` succeeds"),
+        ("export", "`export` succeeds"),
     ],
 )
 def test_a_success_that_is_not_certain_names_its_assumption(script, assumption):
@@ -159,7 +192,7 @@ def test_a_less_common_option_or_spelling_does_not_hide_a_failure(arguments):
         'set -- a; while :; do set -- "$@" "$@"; done',
         "f() echo " + "${a:=" * 20 + "$(f)" + "}" * 20 + "; f",
         pytest.param("for i in $(seq 5000); do : " + "$e" * 1000 + "; done", marks=pytest.mark.integration),
-        'a=-e; for i in $(seq 14); do a="$a $a"; done; set $a',
+        'a=-e; for i in $(seq 17); do a="$a $a"; done; set $a',
         "a=[; for i in $(seq 17); do a=$a$a; done; case x in $a) ;; esac",
         "export $(printf 'v%s=1 ' $(seq 1000)); for i in $(seq 2000); do : & done",
     ],

@@ -10,6 +10,7 @@ pod_report          builds the pod's status from the state machine
 status_writer       writes that status to the API server
 container_checks    checks of the image name and runAsNonRoot before a container starts
 environment         the environment variables of a container
+variable_references the expansion of `$(NAME)`, and its limit
 pod_fields          the downward API
 volume_files        the contents of ConfigMap, Secret, downward API and projected volumes; PVC lookup
 atomic_writer       writes those contents to a directory atomically
@@ -21,7 +22,7 @@ Upstream: pkg/kubelet and pkg/kubelet/kuberuntime.
 from apiserver.nodes.pods.actions import ActionFailure, PodAction
 from apiserver.nodes.pods.container_checks import check_user, validate_image_name
 from apiserver.nodes.pods.container_tracker import IMAGE, POD, RESOURCES
-from apiserver.nodes.pods.environment import CONFIG_ERROR, Find, build_environment, expand, expand_sub_path
+from apiserver.nodes.pods.environment import Find, build_environment, expand_sub_path
 from apiserver.nodes.pods.hosts import hostname_of
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
@@ -29,6 +30,14 @@ from apiserver.nodes.pods.probing import PROBE_ERROR, find_port
 from apiserver.nodes.pods.running_containers import MIN_GRACE_S
 from apiserver.nodes.pods.state_machine import CANCELLABLE, PodStateMachine
 from apiserver.nodes.pods.status_writer import StatusWriter
+from apiserver.nodes.pods.variable_references import (
+    CONFIG_ERROR,
+    MAX_EXPANSION,
+    SizeLimit,
+    expand,
+    expand_words,
+    max_expansion_of,
+)
 from apiserver.nodes.pods.volume_files import (
     FILE_KINDS,
     File,

@@ -9,7 +9,7 @@ import re
 
 from apiserver.client import Object
 from apiserver.nodes.pods.actions import ActionFailure
-from apiserver.nodes.pods.environment import CONFIG_ERROR
+from apiserver.nodes.pods.variable_references import CONFIG_ERROR
 from apiserver.nodes.reports import format_pod
 from apiserver.nodes.runtime import RuntimeFailure
 

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from apiserver.client import Object
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
+from apiserver.nodes.pods.variable_references import CONFIG_ERROR, SizeLimit, expand, max_expansion_of, referenced_names
 from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.sandbox.safe_open import read_beneath
@@ -28,10 +29,13 @@ _ENTRY = re.compile(
     r"[ \t]*(?:(?:#.*)?|(?P<name>[^=\s#](?:[^=\n]*[^=\s])?)=(?:'(?P<value>[^']*)'(?:[ \t]+#.*|[ \t]*)|[ \t]+(?:#.*)?))(?:\n|\Z)"
 )
 
-CONFIG_ERROR = "CreateContainerConfigError"
+MAX_SUB_PATH_EXPANSION = 8192
+"""The characters that references may add to one subPathExpr: twice the longest path that Linux accepts."""
+VARIABLE_OVERHEAD = 10
+"""What a variable counts besides its name and its value: "=", a zero byte and a pointer, as for execve."""
+
 Find = Callable[[str, str, str], Awaitable[Object | None]]
 """A callback that returns the object for a resource, namespace and name, or None if it does not exist."""
-_REFERENCE = re.compile(r"\$\$|\$\(([^()]*)\)")
 _SOURCES = {
     "configMapKeyRef": ("configmaps", "configmap", "ConfigMap"),
     "configMapRef": ("configmaps", "configmap", "ConfigMap"),
@@ -40,23 +44,14 @@ _SOURCES = {
 }
 
 
-def expand(template: str, variables: Mapping[str, str]) -> str:
-    """Replaces `$(NAME)`; unknown names stay as they are."""
-
-    def replace(match: re.Match[str]) -> str:
-        return "$" if match[1] is None else variables.get(match[1], match[0])
-
-    return _REFERENCE.sub(replace, template)
-
-
 def expand_sub_path(mount: Object, variables: Mapping[str, str]) -> str:
     """Returns the subPath of a volumeMount, or "" for the whole volume. Raises RuntimeFailure if it is invalid."""
     path = mount.get("subPath") or ""
     if mount.get("subPathExpr"):
-        names = set(_REFERENCE.findall(mount["subPathExpr"])) - {""}
+        names = referenced_names(mount["subPathExpr"])
         if missing := sorted(name for name in names if not variables.get(name)):
             raise RuntimeFailure(CONFIG_ERROR, f"missing value for {', '.join(missing)}")
-        path = expand(mount["subPathExpr"], variables)
+        path = expand(mount["subPathExpr"], variables, SizeLimit(MAX_SUB_PATH_EXPANSION))
     if path.startswith("/"):
         raise RuntimeFailure(CONFIG_ERROR, f"error SubPath `{path}` must not be an absolute path")
     if ".." in path.split("/"):
@@ -73,20 +68,29 @@ async def build_environment(
 ) -> dict[str, str]:
     """Builds a container's environment from the `services` of all namespaces and the pod's `volumes` directories.
 
-    Raises RuntimeFailure if a referenced object, file or key does not exist.
+    Raises RuntimeFailure if a referenced object, file or key does not exist, or if the references to variables and
+    to objects together exceed the container's share of MAX_EXPANSION.
     """
     variables = service_variables(downward.pod, services)
+    limit = SizeLimit(max_expansion_of(downward.pod))
     for source in container.get("envFrom") or ():
         kind = "configMapRef" if "configMapRef" in source else "secretRef"
         data = await _data(downward.pod, kind, source[kind], find)
-        variables |= {f"{source.get('prefix') or ''}{name}": value for name, value in (data or {}).items()}
+        for key, stored in (data or {}).items():
+            name, text = f"{source.get('prefix') or ''}{key}", _decode(kind, stored)
+            limit.add(len(name) + len(text) + VARIABLE_OVERHEAD)
+            variables[name] = text
     for variable in container.get("env") or ():
-        reference = (variable.get("valueFrom") or {}).get("fileKeyRef")
-        if reference is not None:
-            value = _from_file(reference, volumes)
+        source = variable.get("valueFrom")
+        if not source:
+            variables[variable["name"]] = expand(variable.get("value") or "", variables, limit)
+            continue
+        if source.get("fileKeyRef") is not None:
+            value = _from_file(source["fileKeyRef"], volumes)
         else:
-            value = await _value(downward, container, variable, variables, find)
+            value = await _value(downward, container, variable, find)
         if value is not None:
+            limit.add(len(value))
             variables[variable["name"]] = value
     return variables
 
@@ -107,12 +111,8 @@ def _from_file(reference: Object, volumes: Mapping[str, Path]) -> str | None:
     return value
 
 
-async def _value(
-    downward: DownwardApiSource, container: Object, variable: Object, variables: Mapping[str, str], find: Find
-) -> str | None:
-    source = variable.get("valueFrom")
-    if not source:
-        return expand(variable.get("value") or "", variables)
+async def _value(downward: DownwardApiSource, container: Object, variable: Object, find: Find) -> str | None:
+    source = variable["valueFrom"]
     try:
         if "fieldRef" in source:
             return field_value(downward, source["fieldRef"]["fieldPath"])
@@ -127,7 +127,7 @@ async def _value(
         raise RuntimeFailure(CONFIG_ERROR, f"the source {kind} of variable {variable['name']} is not supported")
     data = await _data(downward.pod, kind, reference, find)
     if data is None or reference["key"] in data:
-        return None if data is None else data[reference["key"]]
+        return None if data is None else _decode(kind, data[reference["key"]])
     if reference.get("optional"):
         return None
     location = f"{_SOURCES[kind][2]} {downward.pod['metadata']['namespace']}/{reference['name']}"
@@ -135,7 +135,7 @@ async def _value(
 
 
 async def _data(pod: Object, kind: str, reference: Object, find: Find) -> dict[str, str] | None:
-    """Returns the data of a ConfigMap or Secret, or None if it is optional and missing."""
+    """Returns the data of a ConfigMap or Secret as it is stored, or None if it is optional and missing."""
     resource, singular, _ = _SOURCES[kind]
     source = await find(resource, pod["metadata"]["namespace"], reference["name"])
     if source is None:
@@ -143,9 +143,13 @@ async def _data(pod: Object, kind: str, reference: Object, find: Find) -> dict[s
             return None
         raise RuntimeFailure(CONFIG_ERROR, f'{singular} "{reference["name"]}" not found')
     data: dict[str, str] = source.get("data") or {}
-    if singular == "secret":
-        return {name: b64decode(value).decode("utf-8", "replace") for name, value in data.items()}
     return data
+
+
+def _decode(kind: str, stored: str) -> str:
+    """Returns the text of one value of a ConfigMap or Secret."""
+    is_secret = _SOURCES[kind][0] == "secrets"
+    return b64decode(stored).decode("utf-8", "replace") if is_secret else stored
 
 
 def service_variables(pod: Object, services: Iterable[Object]) -> dict[str, str]:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
 from functools import lru_cache
 from math import inf
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from apiserver.client import Object
@@ -30,11 +31,12 @@ from apiserver.nodes.simulated.annotations import (
     seconds_of,
 )
 from apiserver.nodes.simulated.command_outcomes import (
+    COMMAND,
     ENDLESS,
     Exit,
-    command_of,
-    predict_container,
-    predict_probe_failure,
+    Predictions,
+    find_probe_failure,
+    predict_pod,
 )
 from apiserver.nodes.simulated.image_names import is_missing, not_found
 from apiserver.nodes.simulated.shell import SERVERS
@@ -56,6 +58,7 @@ class Behavior(NamedTuple):
         is_ready: The result of its readiness probe.
         once_for: The rule that makes the container exit only once. With None, `end` applies to every run.
         assumptions: The guesses on which `end` rests, as clauses. There are none if a rule or an annotation sets `end`.
+        predictions: What its command, its probes and its hooks do. No rule changes them.
     """
 
     end: Exit
@@ -65,6 +68,7 @@ class Behavior(NamedTuple):
     is_ready: bool = True
     once_for: Hashable = None
     assumptions: tuple[str, ...] = ()
+    predictions: Predictions = MappingProxyType({})
 
 
 class Override(NamedTuple):
@@ -125,17 +129,23 @@ def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container
     """
     spec = pod["spec"]
     unknown = ENDLESS if (spec.get("restartPolicy") or "Always") == "Always" else QUICK_EXIT
-    behaviors = {container["name"]: _behavior_of(pod, container, unknown) for container in spec["containers"]}
+    predictions = predict_pod(pod)
+    behaviors: dict[str, Behavior] = {}
+
+    def add(container: Object, unknown_exit: Exit) -> None:
+        name = container["name"]
+        if name in predictions:
+            behaviors[name] = _behavior_of(container, predictions[name], unknown_exit)
+        else:
+            behaviors[name] = _behavior_of_image(container.get("image", ""), unknown_exit)
+
+    for container in spec["containers"]:
+        add(container, unknown)
     main = tuple(behaviors)
     for container in spec.get("initContainers") or ():
-        behaviors[container["name"]] = _behavior_of(
-            pod, container, ENDLESS if container.get("restartPolicy") == "Always" else SUCCESS
-        )
+        add(container, ENDLESS if container.get("restartPolicy") == "Always" else SUCCESS)
     for container in spec.get("ephemeralContainers") or ():
-        behaviors[container["name"]] = _behavior_of(pod, container, ENDLESS)
-    for container in (*spec["containers"], *(spec.get("initContainers") or ())):
-        if predict_probe_failure(pod, container, "readiness") is not None:
-            behaviors[container["name"]] = behaviors[container["name"]]._replace(is_ready=False)
+        add(container, ENDLESS)
     annotations = pod["metadata"].get("annotations")
     if annotations and any(name.startswith(PREFIX) for name in annotations):
         behaviors |= {name: _apply_annotations(pod, behaviors[name], is_server=unknown is ENDLESS) for name in main}
@@ -147,17 +157,19 @@ def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container
     return behaviors
 
 
-def _behavior_of(pod: Object, container: Object, unknown: Exit) -> Behavior:
-    """Returns the behavior that follows from the image and the command. `unknown` is the exit of an unknown program."""
-    if not command_of(container):
-        return _behavior_of_image(container.get("image", ""), unknown)
-    prediction = predict_container(pod, container)
-    end, assumptions = prediction.end, prediction.assumptions
-    if prediction.may_serve and end.after_s < unknown.after_s:
-        end = unknown
-        if unknown is ENDLESS:
-            assumptions = (*assumptions, "the container keeps running")
-    return Behavior(end, pull_failure=_find_pull_failure(container.get("image", "")), assumptions=assumptions)
+def _behavior_of(container: Object, predictions: Predictions, unknown: Exit) -> Behavior:
+    """Returns the behavior that follows from the image and the commands. `unknown` is the exit of an unknown program."""
+    behavior = _behavior_of_image(container.get("image", ""), unknown)
+    if COMMAND in predictions:
+        prediction = predictions[COMMAND]
+        end, assumptions = prediction.end, prediction.assumptions
+        if prediction.may_serve and end.after_s < unknown.after_s:
+            end = unknown
+            if unknown is ENDLESS:
+                assumptions = (*assumptions, "the container keeps running")
+        behavior = behavior._replace(end=end, assumptions=assumptions)
+    is_ready = find_probe_failure(container, predictions, "readiness") is None
+    return behavior._replace(is_ready=is_ready, predictions=predictions)
 
 
 @lru_cache(maxsize=1024)  # called for each change of a pod

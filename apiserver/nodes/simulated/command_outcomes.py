@@ -7,24 +7,52 @@
     ["sleep 5"]                    cannot start, because no program has this name
     ./migrate                      unknown: it is assumed to succeed, or to be a server
 
-The package `shell` interprets the command. This module tells it what is known about the container.
+The package `shell` interprets the command. This module tells it what is known about the container, and divides
+one budget of work among all commands of a pod: those of its containers, probes and hooks.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from math import inf
 from typing import NamedTuple
 
 from apiserver.client import Object
-from apiserver.nodes.pods import DownwardApiSource, expand, field_value, hostname_of
-from apiserver.nodes.runtime import short_name
-from apiserver.nodes.simulated.shell import UNKNOWN, Environment, Input, Output, Result, is_standard, run_command
+from apiserver.nodes.pods import (
+    CONFIG_ERROR,
+    DownwardApiSource,
+    SizeLimit,
+    expand,
+    expand_words,
+    field_value,
+    hostname_of,
+    max_expansion_of,
+)
+from apiserver.nodes.runtime import RuntimeFailure, short_name
+from apiserver.nodes.simulated.shell import (
+    MAX_COST,
+    UNKNOWN,
+    Budget,
+    Environment,
+    Input,
+    Output,
+    Result,
+    is_standard,
+    run_command,
+)
 
 MAX_ALTERNATIVES = 8
 """How many unknown conditions of a failing script are tried with the opposite status. Each try interprets the script."""
+MAX_EPHEMERAL_COST = MAX_COST // 4
+"""The budget of a pod's ephemeral containers. It is separate, so that adding one changes no other prediction."""
 
+COMMAND = "command"
+PROBES = ("startupProbe", "readinessProbe", "livenessProbe")
+HOOKS = ("postStart", "preStop")
+
+_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _CONDITIONS = ("test ", "[", "((", "case ", "grep ", "pgrep ", "cmp ")
 """The commands that ask a question, so that a failure is as normal as a success. All other programs succeed."""
 _IMAGES_WITHOUT_VARIABLES = frozenset(("busybox", "alpine", "debian", "ubuntu"))
@@ -47,6 +75,8 @@ class Exit(NamedTuple):
 ENDLESS = Exit(inf)
 START_ERROR = Exit(0.0, 128, "StartError")
 """The exit that a runtime reports if it does not find the program."""
+TOO_LARGE = Exit(0.0, 128, CONFIG_ERROR)
+"""The exit of a command in which the expansion of `$(NAME)` exceeds its limit."""
 
 
 class Prediction(NamedTuple):
@@ -57,12 +87,47 @@ class Prediction(NamedTuple):
         assumptions: What was not known, as clauses such as "`./migrate` succeeds".
         may_serve: Whether it succeeds after an unknown program, which could also be a server that never exits.
         failing: The one unknown condition that is assumed to fail, or "".
+        cost: What the prediction has spent of its budget.
     """
 
     end: Exit
-    assumptions: tuple[str, ...]
-    may_serve: bool
-    failing: str
+    assumptions: tuple[str, ...] = ()
+    may_serve: bool = False
+    failing: str = ""
+    cost: int = 0
+
+
+Predictions = Mapping[str, Prediction]
+"""The prediction for each command that a container has, by its role: COMMAND, or one of PROBES and HOOKS."""
+
+
+class _Variable(NamedTuple):
+    """An entry of `env`. Only a value that `is_template` can refer to other variables; one from `valueFrom` cannot."""
+
+    name: str
+    value: str
+    is_template: bool = False
+
+
+class _ContainerFacts(NamedTuple):
+    """All that the predictions for a container depend on. It is the key of a cache, so nothing is expanded yet.
+
+    Attributes:
+        commands: The role and the words of each command.
+        has_entrypoint: Whether the words of COMMAND are only the arguments of the image's entrypoint.
+        max_expansion: The container's share of MAX_EXPANSION.
+    """
+
+    commands: tuple[tuple[str, tuple[str, ...]], ...]
+    has_entrypoint: bool
+    image: str
+    variables: tuple[_Variable, ...]
+    has_other_variables: bool
+    hostname: str
+    max_expansion: int
+
+
+# What the spec tells --------------------------------------------------------------------------------------------------
 
 
 def command_of(container: Object) -> tuple[str, ...]:
@@ -71,92 +136,198 @@ def command_of(container: Object) -> tuple[str, ...]:
 
 
 def environment_of(pod: Object, container: Object, started_s: float | None = None) -> Environment:
-    """Returns what the pod's spec tells about a container. The values of ConfigMaps and Secrets are unknown."""
-    variables: dict[str, str] = {}
+    """Returns what the pod's spec tells about a container. The values of ConfigMaps and Secrets are unknown.
+
+    Raises RuntimeFailure if the expansion of the variables is too large.
+    """
+    return _build_environment(_read_facts(pod, container), started_s)
+
+
+def expand_command(pod: Object, container: Object, variables: Mapping[str, str]) -> list[str]:
+    """Returns a container's command and args with `$(NAME)` replaced. Raises RuntimeFailure if they are too large."""
+    return expand_words(command_of(container), variables, SizeLimit(max_expansion_of(pod)))
+
+
+def _commands_of(container: Object) -> tuple[tuple[str, tuple[str, ...]], ...]:
+    """Returns the role and the words of each command that a container has."""
+    handlers = {role: container.get(role) for role in PROBES} | (container.get("lifecycle") or {})
+    commands = [(COMMAND, command_of(container))]
+    for role in (*PROBES, *HOOKS):
+        action = (handlers.get(role) or {}).get("exec") or {}
+        commands.append((role, tuple(action.get("command") or ())))
+    return tuple((role, words) for role, words in commands if words)
+
+
+def _read_facts(pod: Object, container: Object) -> _ContainerFacts:
+    variables = []
     for variable in container.get("env") or ():
-        source = variable.get("valueFrom") or {}
+        name, source = variable["name"], variable.get("valueFrom") or {}
         path = (source.get("fieldRef") or {}).get("fieldPath")
         if path in _FIXED_FIELDS:
-            variables[variable["name"]] = field_value(DownwardApiSource(pod, "", "", {}), path)
+            variables.append(_Variable(name, field_value(DownwardApiSource(pod, "", "", {}), path)))
         elif source:
-            variables[variable["name"]] = UNKNOWN
+            variables.append(_Variable(name, UNKNOWN))
         else:
-            variables[variable["name"]] = expand(variable.get("value") or "", variables)
+            variables.append(_Variable(name, variable.get("value") or "", is_template=True))
     image = short_name(container.get("image", ""))
-    has_other_variables = bool(container.get("envFrom")) or image not in _IMAGES_WITHOUT_VARIABLES
-    hostname = UNKNOWN if pod["spec"].get("hostNetwork") else hostname_of(pod)
-    return Environment(image, variables, has_other_variables, hostname, started_s)
+    return _ContainerFacts(
+        commands=_commands_of(container),
+        has_entrypoint=not container.get("command"),
+        image=image,
+        variables=tuple(variables),
+        has_other_variables=bool(container.get("envFrom")) or image not in _IMAGES_WITHOUT_VARIABLES,
+        hostname=UNKNOWN if pod["spec"].get("hostNetwork") else hostname_of(pod),
+        max_expansion=max_expansion_of(pod),
+    )
 
 
-def predict_container(pod: Object, container: Object) -> Prediction:
-    """Predicts a container's command. The container must have one."""
-    if container.get("command") and _is_command_line(container["command"][0]):
-        return Prediction(START_ERROR, (), may_serve=False, failing="")
-    environment = environment_of(pod, container)
-    return predict(_expand(command_of(container), environment.variables), environment)
+def _build_environment(facts: _ContainerFacts, started_s: float | None = None) -> Environment:
+    limit = SizeLimit(facts.max_expansion)
+    variables: dict[str, str] = {}
+    for name, value, is_template in facts.variables:
+        variables[name] = expand(value, variables, limit) if is_template else value
+    return Environment(facts.image, variables, facts.has_other_variables, facts.hostname, started_s)
+
+
+def _forget_unused_values(facts: _ContainerFacts) -> _ContainerFacts:
+    """Makes the hostname and the variables unknown that no command names, directly or through another variable."""
+    # A name such as `app.mode` is not searched for, so it counts as used.
+    unused: dict[str, list[str]] = {}
+    texts = [word for _, words in facts.commands for word in words]
+    for name, value, _ in facts.variables:
+        if _NAME.fullmatch(name):
+            unused.setdefault(name, []).append(value)
+        else:
+            texts.append(value)
+
+    hostname = UNKNOWN
+    while texts:
+        text = " ".join(texts)
+        texts = []
+        if "hostname" in text.lower():
+            hostname = facts.hostname
+        if unused:
+            for name in set(_NAME.findall(text)):
+                texts += unused.pop(name, ())
+
+    variables = [_Variable(each.name, UNKNOWN) if each.name in unused else each for each in facts.variables]
+    return facts._replace(variables=tuple(variables), hostname=hostname)
+
+
+# Predictions ----------------------------------------------------------------------------------------------------------
+
+
+def predict_pod(pod: Object) -> dict[str, Predictions]:
+    """Predicts all commands of a pod. The keys are the names of the containers that have any command."""
+    spec = pod["spec"]
+    predictions: dict[str, Predictions] = {}
+    for containers, max_cost in (
+        ((*(spec.get("initContainers") or ()), *spec["containers"]), MAX_COST),
+        (spec.get("ephemeralContainers") or (), MAX_EPHEMERAL_COST),
+    ):
+        facts = {container["name"]: _read_facts(pod, container) for container in containers if _commands_of(container)}
+        if facts:
+            predictions.update(zip(facts, _predict_containers(tuple(facts.values()), max_cost), strict=True))
+    return predictions
+
+
+@lru_cache(maxsize=32)  # called several times for each change of a pod
+def _predict_containers(containers: tuple[_ContainerFacts, ...], max_cost: int) -> tuple[Predictions, ...]:
+    # The pods of a workload differ in their names. They share their predictions unless a command can see the difference.
+    return _predict_within_budget(tuple(map(_forget_unused_values, containers)), max_cost)
+
+
+@lru_cache(maxsize=1024)
+def _predict_within_budget(containers: tuple[_ContainerFacts, ...], max_cost: int) -> tuple[Predictions, ...]:
+    """Predicts the commands of these containers one after the other, for at most `max_cost` together.
+
+    Half of the budget is reserved for the commands in equal shares, so that an endless loop in the first container does
+    not hide `exit 1` in the second. A command may spend all that is left, except the shares of the commands after it.
+    """
+    commands_left = sum(len(facts.commands) for facts in containers)
+    reserved_share = max_cost // (2 * commands_left)
+    cost_left = max_cost
+    all_predictions = []
+    for facts in containers:
+        try:
+            environment = _build_environment(facts)
+        except RuntimeFailure:
+            all_predictions.append({role: Prediction(TOO_LARGE) for role, _ in facts.commands})
+            commands_left -= len(facts.commands)
+            continue
+        predictions = {}
+        limit_of_probes = SizeLimit(facts.max_expansion)
+        for role, words in facts.commands:
+            commands_left -= 1
+            budget = Budget(cost_left - commands_left * reserved_share)
+            if role in HOOKS:  # The kubelet expands no references in a hook.
+                predictions[role] = predict(words, environment, budget)
+            elif _is_command_line(words[0]) and not (role == COMMAND and facts.has_entrypoint):
+                predictions[role] = Prediction(START_ERROR)
+            else:
+                limit = limit_of_probes if role in PROBES else SizeLimit(facts.max_expansion)
+                try:
+                    predictions[role] = predict(expand_words(words, environment.variables, limit), environment, budget)
+                except RuntimeFailure:
+                    predictions[role] = Prediction(TOO_LARGE)
+            cost_left -= budget.spent
+        all_predictions.append(predictions)
+    return tuple(all_predictions)
 
 
 def _is_command_line(program: str) -> bool:
     """Returns whether the name of a program includes its arguments, as in the mistake `command: ["sleep 5"]`."""
-    words = program.split()
+    words = program.split(maxsplit=1)
     is_windows_path = "\\" in program.partition(" ")[0]  # such as C:\Program Files\app.exe
     return len(words) > 1 and is_standard(words[0]) and not is_windows_path
 
 
-def predict_probe_failure(pod: Object, container: Object, kind: str) -> Exit | None:
-    """Returns the exit of an exec probe that fails or times out without any assumption, or None for any other probe.
-
-    `kind` is "startup", "readiness" or "liveness".
-    """
-    probe = container.get(f"{kind}Probe") or {}
-    words = (probe.get("exec") or {}).get("command")
-    if not words:
-        return None
-    end, assumptions, _, _ = predict_container(pod, {**container, "command": words, "args": ()})
-    has_failed = end.exit_code != 0 or end.after_s > (probe.get("timeoutSeconds") or 1)
-    return end if has_failed and not assumptions else None
-
-
-def predict(words: Sequence[str], environment: Environment) -> Prediction:
-    """Predicts a program with its arguments."""
-    # The pods of a workload differ in their names. They share one prediction unless the command can see the difference.
-    text = " ".join((*words, *environment.variables.values()))
-    variables = tuple((name, value) for name, value in environment.variables.items() if name in text)
-    hostname = environment.hostname if "hostname" in text.lower() else UNKNOWN
-    return _predict(tuple(words), environment.image, variables, environment.has_other_variables, hostname)
-
-
-@lru_cache(maxsize=1024)  # called for each change of a pod
-def _predict(
-    words: tuple[str, ...], image: str, variables: tuple[tuple[str, str], ...], has_other_variables: bool, hostname: str
-) -> Prediction:
-    environment = Environment(image, dict(variables), has_other_variables, hostname)
-    result, failing = _run(words, environment), ""
+def predict(words: Sequence[str], environment: Environment, budget: Budget | None = None) -> Prediction:
+    """Predicts a program with its arguments. All interpretations of the program share `budget`."""
+    budget = budget or Budget()
+    result, failing = _run(words, environment, budget), ""
     if result.exit_code:
         # The failure may come from a condition, as in `if grep -q error log; then exit 1; fi`. The script fails only
         # if the opposite assumption does not help. It does not help to repeat a failing command forever.
         conditions = [command for command in result.guesses if command.startswith(_CONDITIONS)]
         for command in conditions[:MAX_ALTERNATIVES]:
-            alternative = _run(words, environment, command)
+            alternative = _run(words, environment, budget, command)
+            if budget.is_used_up and not alternative.guesses[command]:
+                break  # The alternative has not even reached its condition, so it shows nothing.
             is_stuck = alternative.after_s == inf and alternative.guesses[command] > 1
             if alternative.exit_code == 0 and not is_stuck:
                 result, failing = alternative, command
                 break
     end = Exit(result.after_s, result.exit_code)
-    return Prediction(end, tuple(result.assumptions), result.may_serve and not result.exit_code, failing)
+    return Prediction(end, tuple(result.assumptions), result.may_serve and not result.exit_code, failing, budget.spent)
 
 
-def predict_output(pod: Object, container: Object, started_s: float) -> list[Output]:
-    """Returns what a container writes, if it has started at `started_s`, in seconds since the epoch."""
-    environment = environment_of(pod, container, started_s)
-    words = _expand(command_of(container), environment.variables)
-    return _run(words, environment, predict_container(pod, container).failing).outputs if words else []
+def find_probe_failure(container: Object, predictions: Predictions, kind: str) -> Exit | None:
+    """Returns the exit of an exec probe that fails or times out without any assumption, or None for any other probe.
+
+    `kind` is "startup", "readiness" or "liveness".
+    """
+    prediction = predictions.get(f"{kind}Probe")
+    if prediction is None or prediction.assumptions:
+        return None
+    end, timeout_s = prediction.end, container[f"{kind}Probe"].get("timeoutSeconds") or 1
+    return end if end.exit_code != 0 or end.after_s > timeout_s else None
 
 
-def _expand(words: Sequence[str], variables: Mapping[str, str]) -> tuple[str, ...]:
-    """Replaces `$(NAME)`, as the kubelet does."""
-    return tuple(expand(word, variables) for word in words)
+def predict_output(
+    pod: Object, container: Object, prediction: Prediction, started_s: float, budget: Budget
+) -> list[Output]:
+    """Returns what a container's command writes until `budget` is used up.
+
+    `prediction` is that of the command, and `started_s` its start in seconds since the epoch.
+    """
+    try:
+        environment = environment_of(pod, container, started_s)
+        words = expand_command(pod, container, environment.variables)
+    except RuntimeFailure:
+        return []
+    return _run(words, environment, budget, prediction.failing).outputs
 
 
-def _run(words: Sequence[str], environment: Environment, failing: str = "") -> Result:
-    return run_command(words, environment, Input(UNKNOWN), failing)
+def _run(words: Sequence[str], environment: Environment, budget: Budget, failing: str = "") -> Result:
+    return run_command(words, environment, Input(UNKNOWN), failing, budget)

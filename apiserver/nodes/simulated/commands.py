@@ -12,6 +12,7 @@ import asyncio
 import logging
 import re
 from collections import Counter
+from contextlib import suppress
 from copy import deepcopy
 from math import inf
 
@@ -40,6 +41,11 @@ STDIN_IDLE_S = 1.0
 
 Such a command takes this much longer; a client that pauses for longer loses the rest.
 """
+MAX_PARTIAL_INPUT_COST = shell.MAX_COST // 4
+"""The budget for interpreting a command again and again while its input arrives.
+
+When it is used up, the command is only interpreted once its input is complete, or has been idle for STDIN_IDLE_S.
+"""
 REAL_PODS_HINT = 'pods really run with `--runtime process`, or with runtime="process" in Python'
 _IMAGES_WITHOUT_PROGRAMS = re.compile(r"(?:^|/)pause(?:[:@]|$)|distroless/(?!.*debug)")
 
@@ -61,10 +67,15 @@ async def run_command(
     if not command:
         raise RejectedError(400, "you must specify at least one command for the container")
     spec, has_terminal = find_container(pod, container), request.query.get("tty") == "1"
-    environment = environment_of(pod, spec, clock.now_s())
-    result = shell.run_command(command, environment, shell.Input(is_complete=not has_stdin))
+    try:
+        environment = environment_of(pod, spec, clock.now_s())
+    except RuntimeFailure as error:
+        raise RejectedError(400, error.message) from None
+    budget = shell.Budget(MAX_PARTIAL_INPUT_COST if has_stdin else shell.MAX_COST)
+    result = shell.run_command(command, environment, shell.Input(is_complete=not has_stdin), budget=budget)
     has_programs = not _IMAGES_WITHOUT_PROGRAMS.search(spec.get("image", ""))
-    if has_programs and (problem := _find_problem(result)):
+    is_postponed = has_stdin and budget.is_used_up
+    if has_programs and not is_postponed and (problem := _find_problem(result)):
         raise RejectedError(400, problem)
     if has_terminal and has_stdin and result.after_s == inf:
         raise RejectedError(400, f"simulated pods have no interactive terminal; {REAL_PODS_HINT}")
@@ -72,7 +83,9 @@ async def run_command(
     async def interpret() -> InterpretedCommand:
         if not has_programs and command[0] != "/pause":
             raise RuntimeFailure("", f'exec: "{command[0]}": executable file not found in $PATH')
-        return InterpretedCommand(command, environment, clock, has_stdin=has_stdin, has_terminal=has_terminal)
+        return InterpretedCommand(
+            command, environment, None if is_postponed else result, budget, clock, has_terminal=has_terminal
+        )
 
     return await serve_command(request, interpret)
 
@@ -102,22 +115,32 @@ class InterpretedCommand:
 
     The interpreter cannot be suspended. So when input arrives, the command is interpreted again with all input so far.
     The result starts with the same output as before, and only the rest is sent.
+
+    Args:
+        command: The program and its arguments.
+        environment: What is known about the container.
+        first_result: The result without any input, or None if `budget` was too small for it.
+        budget: What is left for interpretations with partial input.
+        clock: The cluster's clock.
+        has_terminal: Whether the client has asked for a terminal.
     """
 
     def __init__(
-        self, command: list[str], environment: shell.Environment, clock: TimerClock, *, has_stdin: bool, has_terminal: bool
+        self, command: list[str], environment: shell.Environment, first_result: shell.Result | None, budget: shell.Budget,
+        clock: TimerClock, *, has_terminal: bool,
     ) -> None:  # fmt: skip
         self.stdout = asyncio.StreamReader()
         self.stderr = None if has_terminal else asyncio.StreamReader()
         self._command = command
         self._environment = environment
+        self._budget = budget
         self._clock = clock
         self._stdin = bytearray()
-        self._is_complete = not has_stdin
+        self._is_complete = False
         self._changed = asyncio.Event()
         self._sent: Counter[int] = Counter()  # the bytes of stdout and of stderr
         self._elapsed_s = 0.0
-        self._running = asyncio.ensure_future(self._run())
+        self._running = asyncio.ensure_future(self._run(first_result))
 
     async def write(self, data: bytes) -> None:
         if len(self._stdin) <= MAX_INTERPRETED_BYTES:
@@ -139,15 +162,10 @@ class InterpretedCommand:
         self._running.cancel()
         await asyncio.wait({self._running})
 
-    async def _run(self) -> int:
+    async def _run(self, first_result: shell.Result | None) -> int:
         try:
+            result = first_result or await self._interpret()
             while True:
-                self._changed.clear()
-                if len(self._stdin) > MAX_INTERPRETED_BYTES:
-                    message = f"the input is longer than {MAX_INTERPRETED_BYTES} bytes; {REAL_PODS_HINT}"
-                    raise RuntimeFailure("", message)
-                stdin = shell.Input(self._stdin.decode("utf-8", "surrogateescape"), self._is_complete)
-                result = shell.run_command(self._command, self._environment, stdin)
                 if problem := _find_problem(result):
                     raise RuntimeFailure("", problem)
                 await self._send(result.outputs)
@@ -155,10 +173,30 @@ class InterpretedCommand:
                     await self._sleep_until(result.after_s)
                     return result.exit_code
                 await self._changed.wait()
+                result = await self._interpret()
         finally:
             self.stdout.feed_eof()
             if self.stderr is not None:
                 self.stderr.feed_eof()
+
+    async def _interpret(self) -> shell.Result:
+        """Interprets the command with all input so far. Raises RuntimeFailure if the input is too long."""
+        if not self._is_complete and not self._budget.is_used_up:
+            result = shell.run_command(self._command, self._environment, self._take_input(), budget=self._budget)
+            if not self._budget.is_used_up:
+                return result
+        with suppress(TimeoutError):
+            while not self._is_complete:
+                self._changed.clear()
+                async with asyncio.timeout(STDIN_IDLE_S):
+                    await self._changed.wait()
+        return shell.run_command(self._command, self._environment, self._take_input())
+
+    def _take_input(self) -> shell.Input:
+        self._changed.clear()
+        if len(self._stdin) > MAX_INTERPRETED_BYTES:
+            raise RuntimeFailure("", f"the input is longer than {MAX_INTERPRETED_BYTES} bytes; {REAL_PODS_HINT}")
+        return shell.Input(self._stdin.decode("utf-8", "surrogateescape"), self._is_complete)
 
     async def _send(self, outputs: list[shell.Output]) -> None:
         """Sends each output at its time, unless it was sent before."""

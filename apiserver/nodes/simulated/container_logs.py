@@ -26,8 +26,8 @@ from apiserver.client import Object, TimerClock
 from apiserver.nodes.reports import LogQuery, RejectedError, waiting_error
 from apiserver.nodes.simulated.annotations import ASSUMING
 from apiserver.nodes.simulated.behaviors import Behavior
-from apiserver.nodes.simulated.command_outcomes import command_of, predict_container, predict_output
-from apiserver.nodes.simulated.shell import UNKNOWN
+from apiserver.nodes.simulated.command_outcomes import COMMAND, predict_output
+from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
 from apiserver.objects.meta import format_micro_time, parse_time
 
 LOGS = "nodes.kvcluster/logs"
@@ -163,9 +163,9 @@ class ContainerLogs:
                 log.annotated = ""
                 log.total = 0
             elif last_exit is not None and last_exit is not terminated:
-                log.previous = deque(self._lines_of_run(pod, container, last_exit), maxlen=MAX_LINES)
+                log.previous = deque(self._lines_of_run(pod, container, last_exit, MAX_COST // 2), maxlen=MAX_LINES)
             log.run = run
-            log.pending = deque(self._lines_of_run(pod, container, current))
+            log.pending = deque(self._lines_of_run(pod, container, current, MAX_COST))
         if terminated is None:
             log.release(max(self._clock.now_s(), parse_time(started)))
         else:
@@ -180,24 +180,43 @@ class ContainerLogs:
         log.is_closed = terminated is not None
         log.wake()
 
-    def _lines_of_run(self, pod: Object, name: str, state: Object) -> Iterator[LogLine]:
-        """Yields the lines of one run of a container, whose `state` is that of `running` or `terminated`."""
-        container, started_s = find_container(pod, name), parse_time(state["startedAt"])
-        if not command_of(container) or predict_container(pod, container).assumptions:
+    def _lines_of_run(self, pod: Object, name: str, state: Object, max_cost: int) -> Iterator[LogLine]:
+        """Yields the lines of one run of a container, whose `state` is that of `running` or `terminated`.
+
+        The commands of the pod's containers share `max_cost` equally. But a command that is known to exit gets at least
+        what its prediction has cost, so that its output is not cut off.
+        """
+        behaviors, started_s = self._find_behaviors(pod), parse_time(state["startedAt"])
+        prediction = behaviors[name].predictions.get(COMMAND)
+        if prediction is None or prediction.assumptions:
             yield LogLine(started_s, f"{name} started")
-        if assumptions := self._find_behaviors(pod)[name].assumptions:
+        if assumptions := behaviors[name].assumptions:
             yield LogLine(started_s, ASSUMING + _join(assumptions))
-        end_s, unfinished = _end_of(state), LogLine(started_s, "")
-        for output in predict_output(pod, container, started_s):
-            time_s = started_s + output.after_s
-            if time_s > end_s:
-                break
-            *messages, rest = (unfinished.message + output.text.replace(UNKNOWN, "<unknown>")).split("\n")
-            for message in messages[-MAX_LINES:]:
-                yield LogLine(time_s, message)
-            unfinished = LogLine(time_s, rest, end="")
-        if unfinished.message:
-            yield unfinished
+        if prediction is None:
+            return
+        budget_limit = max_cost // sum(COMMAND in behavior.predictions for behavior in behaviors.values())
+        if prediction.end.after_s < inf:
+            budget_limit = max(budget_limit, prediction.cost)
+        outputs = predict_output(pod, find_container(pod, name), prediction, started_s, Budget(budget_limit))
+        yield from _split_into_lines(outputs, started_s, _end_of(state))
+
+
+def _split_into_lines(outputs: list[Output], started_s: float, end_s: float) -> Iterator[LogLine]:
+    """Yields the lines that a command has written from `started_s` to `end_s`."""
+    unfinished: list[str] = []  # the pieces of a line that has no newline yet
+    time_s = started_s
+    for output in outputs:
+        if started_s + output.after_s > end_s:
+            break
+        time_s = started_s + output.after_s
+        *line_ends, rest = output.text.replace(UNKNOWN, "<unknown>").split("\n")
+        for line_end in line_ends:
+            yield LogLine(time_s, "".join(unfinished) + line_end)
+            unfinished = []
+        if rest:
+            unfinished.append(rest)
+    if unfinished:
+        yield LogLine(time_s, "".join(unfinished), end="")
 
 
 def _end_of(state: Object) -> float:

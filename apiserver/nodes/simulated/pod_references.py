@@ -26,6 +26,7 @@ from apiserver.nodes.pods import (
 from apiserver.nodes.reports import ClaimRejectedError, claim_statuses, read_claims
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated.attachments import Attachments, is_exclusive
+from apiserver.nodes.simulated.command_outcomes import expand_command
 from apiserver.nodes.simulated.device_driver import SLICES
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.objects.placement import claim_devices
@@ -61,13 +62,15 @@ class PodReferenceChecker:
     async def check_env_references(self, pod: Object, container: Object, on_change: Callable[[], object]) -> None:
         """Resolves the environment.
 
-        Raises RuntimeFailure if an object is missing, and calls `on_change` when it appears.
+        Raises RuntimeFailure if an object is missing, and calls `on_change` when it appears. Also raises it if the
+        expansion of `$(NAME)` is too large.
         """
         mounts = [mount for mount in container.get("volumeMounts") or () if "subPathExpr" in mount]
         services = (await self._client.list_all("services"))[0] if mounts else ()
         env = [_stub_file_key_ref(variable) for variable in container.get("env") or ()]
         find = self._finder(pod, on_change)
         variables = await build_environment(_downward_source(pod), {**container, "env": env}, services, find)
+        expand_command(pod, container, variables)
         for mount in mounts:
             expand_sub_path(mount, variables)
 

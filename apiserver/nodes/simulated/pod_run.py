@@ -48,7 +48,14 @@ from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
 from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, validate_annotations
-from apiserver.nodes.simulated.command_outcomes import START_ERROR, Exit, environment_of, predict, predict_probe_failure
+from apiserver.nodes.simulated.command_outcomes import (
+    START_ERROR,
+    Exit,
+    Predictions,
+    environment_of,
+    expand_command,
+    find_probe_failure,
+)
 from apiserver.nodes.simulated.image_names import not_found
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
@@ -348,15 +355,16 @@ class PodRun:
     def _report_containers(self, now_s: float) -> None:
         """Reports the containers and their probe results to the state machine."""
         self.state_machine.on_runtime_change(self._sandboxes, list(self._containers.values()), now_s)
-        pod = self.state_machine.pod
         for name, tracker in self.state_machine.trackers.items():
             if tracker.is_running:
-                is_ready = self._behaviors[name].is_ready
-                if is_ready and any(_find_probe_failure(pod, tracker.spec, probe.kind) for probe in tracker.probes):
+                is_ready, predictions = self._behaviors[name].is_ready, self._behaviors[name].predictions
+                if is_ready and any(
+                    _find_probe_failure(tracker.spec, predictions, probe.kind) for probe in tracker.probes
+                ):
                     continue  # The state machine runs the probe and gets the error.
                 tracker.set_probe_results(is_ready=is_ready)
                 if not is_ready and name not in self._unready:
-                    failure = _find_exec_failure(pod, tracker.spec, "readiness")
+                    failure = _find_exec_failure(tracker.spec, predictions, "readiness")
                     message = UNHEALTHY if failure is None else f"Readiness probe failed: {failure.message}"
                     self._record("Warning", "Unhealthy", message, name)
                 (self._unready.discard if is_ready else self._unready.add)(name)
@@ -377,6 +385,7 @@ class PodRun:
                 spec = self.state_machine.trackers[action.name].spec
                 try:
                     check_user(self.state_machine.pod, spec, IMAGE_USER)
+                    _check_expansion(self.state_machine.pod, spec)
                 except RuntimeFailure as error:
                     self.state_machine.finish(action, now_s, ActionFailure(error.reason, error.message))
                     return
@@ -388,7 +397,7 @@ class PodRun:
                 self._start(action, now_s)
             case "probe":
                 spec = self.state_machine.trackers[action.name].spec
-                result = _find_probe_failure(self.state_machine.pod, spec, action.detail)
+                result = _find_probe_failure(spec, self._behaviors[action.name].predictions, action.detail)
             case "stop":
                 self._stop(action, now_s)
             case "hook":
@@ -476,8 +485,8 @@ class PodRun:
         """
         container = self.state_machine.trackers[action.name].spec
         handler, end = container["lifecycle"][action.detail], SUCCESS
-        if words := (handler.get("exec") or {}).get("command"):
-            end = predict(words, environment_of(self.state_machine.pod, container)).end
+        if prediction := self._behaviors[action.name].predictions.get(action.detail):
+            end = prediction.end
         if "sleep" in handler:
             end = Exit(float(handler["sleep"].get("seconds") or 0))
         timeout_s = action.time_s or inf
@@ -531,14 +540,20 @@ class PodRun:
         self._context.recorder.event(self.state_machine.pod, type, reason, message, field_path=path)
 
 
-def _find_probe_failure(pod: Object, container: Object, kind: str) -> ActionFailure | None:
+def _check_expansion(pod: Object, container: Object) -> None:
+    """Raises RuntimeFailure if `$(NAME)` makes the container's variables or its command too large, as on a real node."""
+    if container.get("env") or container.get("command") or container.get("args"):
+        expand_command(pod, container, environment_of(pod, container).variables)
+
+
+def _find_probe_failure(container: Object, predictions: Predictions, kind: str) -> ActionFailure | None:
     """Returns the failure of a probe that cannot succeed, whatever the image contains, or None."""
-    return _find_unknown_port(container, kind) or _find_exec_failure(pod, container, kind)
+    return _find_unknown_port(container, kind) or _find_exec_failure(container, predictions, kind)
 
 
-def _find_exec_failure(pod: Object, container: Object, kind: str) -> ActionFailure | None:
+def _find_exec_failure(container: Object, predictions: Predictions, kind: str) -> ActionFailure | None:
     """Returns the failure of a probe whose command is known to fail, or None."""
-    end = predict_probe_failure(pod, container, kind)
+    end = find_probe_failure(container, predictions, kind)
     if end is None:
         return None
     if end == START_ERROR:

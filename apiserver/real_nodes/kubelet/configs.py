@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from apiserver.client import Object
-from apiserver.nodes.pods import IMAGE, POD, RESOURCES, ActionFailure, expand
+from apiserver.nodes.pods import IMAGE, POD, RESOURCES, ActionFailure, SizeLimit, expand_words, max_expansion_of
 from apiserver.nodes.pods.hosts import ClusterDns, hostname_of
 from apiserver.nodes.runtime import (
     ContainerConfig,
@@ -105,15 +105,19 @@ def container_config(
     memory: str,
     device_config: ContainerDevices,
 ) -> ContainerConfig:
-    """Builds a container's configuration. `image` is the image ID, and `memory` is the node's allocatable memory."""
+    """Builds a container's configuration. `image` is the image ID, and `memory` is the node's allocatable memory.
+
+    Raises RuntimeFailure if the expansion of the command and its arguments is too large.
+    """
     security = security_of(pod, container)
+    limit = SizeLimit(max_expansion_of(pod))
     return ContainerConfig(
         container["name"],
         image,
         f"{container['name']}/{attempt}.log",
         attempt,
-        command=[expand(word, env) for word in container.get("command") or ()],
-        args=[expand(word, env) for word in container.get("args") or ()],
+        command=expand_words(container.get("command") or (), env, limit),
+        args=expand_words(container.get("args") or (), env, limit),
         working_dir=container.get("workingDir") or "",
         env=list(env.items()),
         mounts=[*mounts, *device_config.mounts],

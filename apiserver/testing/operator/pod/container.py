@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping, Sequence
 
 from apiserver.client import Object, Objects, is_deleting
-from apiserver.nodes.pods import FILE_KINDS, expand
+from apiserver.nodes.pods import FILE_KINDS, MAX_EXPANSION, SizeLimit, expand_words
 
 ACCOUNT_DIR = "/var/run/secrets/kubernetes.io/serviceaccount"
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
@@ -72,7 +72,7 @@ def find_arguments(container: Object, executable: str, variables: Mapping[str, s
         first = next((index for index, word in enumerate(words) if word.startswith("--")), len(words))
     else:
         first = 1
-    return [expand(word, variables) for word in words[first:]]
+    return expand_words(words[first:], variables, SizeLimit(MAX_EXPANSION))
 
 
 def omit_leader_election(arguments: Sequence[str]) -> list[str]:

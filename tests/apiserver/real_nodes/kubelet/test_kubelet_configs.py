@@ -8,9 +8,11 @@ from base64 import b64encode
 import pytest
 
 from apiserver.client import Object
+from apiserver.nodes.pods import variable_references
 from apiserver.nodes.pods.hosts import ClusterDns
-from apiserver.nodes.runtime import DnsConfig, PullSecret, SecurityProfile
-from apiserver.real_nodes.kubelet.configs import dns_config, oom_score, security_of
+from apiserver.nodes.runtime import DnsConfig, PullSecret, RuntimeFailure, SecurityProfile
+from apiserver.real_nodes.devices.manager import ContainerDevices
+from apiserver.real_nodes.kubelet.configs import container_config, dns_config, oom_score, security_of
 from apiserver.real_nodes.kubelet.images import pull_policy, pull_secrets
 from tests.apiserver.nodes.pods.test_pods_environment import POD
 
@@ -44,6 +46,13 @@ ZONES = ["prod.svc.cluster.local", "svc.cluster.local", "cluster.local", "lan"]
 )
 def test_the_dns_policy_determines_the_resolver(spec: Object, expected: DnsConfig):
     assert dns_config({**POD, "spec": spec}, ClusterDns("10.96.0.10"), MACHINE) == expected
+
+
+def test_the_command_and_its_arguments_share_the_limit_of_expansion(monkeypatch):
+    monkeypatch.setattr(variable_references, "MAX_EXPANSION", 1000)
+    container = {"name": "web", "command": ["echo", "$(TEXT)"], "args": ["$(TEXT)"]}
+    with pytest.raises(RuntimeFailure, match="exceeds the limit of 1000 characters"):
+        container_config(POD, container, 0, "image", {"TEXT": "a" * 600}, [], "1Gi", ContainerDevices())
 
 
 def test_the_security_context_of_the_container_precedes_that_of_the_pod():

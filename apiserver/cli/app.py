@@ -95,7 +95,7 @@ control_socket_option = option(
 
 
 @app.command(cls=CommandWithSections, sections=help_sections.UP)
-@with_flags("options", UpOptions)
+@with_flags("options", UpOptions, without=("assume-success",))
 @option("--detach", is_flag=True, help="Run in the background: return when the nodes are Ready.")
 @state_dir_option
 @log_level_option
@@ -136,6 +136,9 @@ def run(context: click.Context, command: tuple[str, ...], options: UpOptions, lo
 
     The cluster has TLS, RBAC, a free port and a temporary kubeconfig, and stops when the command exits. The command
     gets all signals, and its exit code is passed on. After a failure, the objects that are not ready are printed.
+
+    Simulated pods run no programs. So a Job or a `helm test` fails if its exit code is unknown, unless you pass
+    --assume-success. All that was assumed is printed at the end.
     """
     from apiserver.cli.run import run_with_cluster
 
@@ -682,6 +685,11 @@ def controllers_(
     help="Host address at which the API server reaches the kubelets of real nodes over HTTPS. Default: 127.0.0.1.",
 )
 @option("--rules", type=PATH, help="File with behavior rules for simulated pods, such as examples/slow_pods.yaml.")
+@option(
+    "--assume-success/--no-assume-success",
+    default=True,
+    help="Whether a simulated pod that runs to completion, such as that of a Job, succeeds if its exit code is unknown.",
+)
 @devices_option
 @control_socket_option
 @feature_gates_option
@@ -694,6 +702,7 @@ def nodes(
     runtime: RuntimeOptions,
     host: str | None,
     rules: Path | None,
+    assume_success: bool,
     devices: tuple[str, ...],
     control_socket: Path | None,
     feature_gates: str,
@@ -715,6 +724,7 @@ def nodes(
             control_socket,
             log_level,
             extra_mounts=runtime.extra_mounts,
+            assume_success=assume_success,
             feature_gates=feature_gates,
             delays=delays,
         )

@@ -53,7 +53,7 @@ UP = {
 
 RUN = {
     **UP,
-    "Common options": "nodes apply kubernetes-version runtime kubeconfig port log-level help",
+    "Common options": "nodes apply kubernetes-version runtime assume-success kubeconfig port log-level help",
     "Data and processes": "data-dir from-snapshot members processes",
     "Tests and scripts": "test-api time delays seed",
 }
@@ -69,7 +69,7 @@ SERVE = {
 
 NODES = {
     "Common options": "kubeconfig count first runtime log-level help",
-    "Simulated nodes": "rules devices delays",
+    "Simulated nodes": "rules devices delays assume-success",
     "Real nodes": "runtime-socket extra-mount host",
     "The cluster": "feature-gates control-socket",
 }

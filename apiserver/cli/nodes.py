@@ -40,6 +40,7 @@ def run_nodes(
     devices: Sequence[str], control_socket: Path | None, log_level: str,
     *,
     extra_mounts: Sequence[str] = (),
+    assume_success: bool = True,
     feature_gates: str = "",
     delays: Delays = "fast",
 ) -> int:  # fmt: skip
@@ -84,6 +85,7 @@ def run_nodes(
                     version=features.version,
                     feature_gates=features.overrides,
                     delays=delays,
+                    assume_success=assume_success,
                 )
                 if rules is not None:
                     try:

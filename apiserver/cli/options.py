@@ -75,6 +75,13 @@ class UpOptions(NamedTuple):
         ),
     ] = ()
     runtime: RuntimeOptions = RuntimeOptions()
+    assume_success: Annotated[
+        bool,
+        Flag(
+            "Let a simulated pod that runs to completion, such as that of a Job or of `helm test`, succeed if its exit code "
+            "is unknown. Default: such a pod fails."
+        ),
+    ] = False
     members: Annotated[int, Flag("Number of members of the etcd-compatible store: 1 or 3.", alias="replicas")] = 1
     processes: Annotated[bool, Flag("Run each component in its own process.")] = False
     data_dir: Annotated[

@@ -13,6 +13,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from textwrap import indent
 
 from apiserver.cli.background import RUN_DIR_VARIABLE
 from apiserver.cli.clients import KNOWN_ERRORS
@@ -21,7 +22,7 @@ from apiserver.cli.running import fail
 from apiserver.cli.up import PROCESSES_STOP_S, RunningCluster, run_cluster
 from apiserver.client import Client
 from apiserver.cluster.kubeconfig import build_client_variables
-from apiserver.diagnosis.assumptions import describe_assumptions
+from apiserver.diagnosis.assumptions import describe_assumptions, fetch_assumptions
 from kvcluster.cli.wrapped_command import check_command, run_wrapped
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
@@ -50,10 +51,12 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
         outcome = f"{os.path.basename(command[0])} exited with code {code}"
         with suppress(OSError):  # a full disk behind stderr must not replace the command's exit code
             if code == 0:
-                if assumptions := await describe_assumptions(running.client):
-                    echo(f"apiserver: {outcome}. {assumptions.rstrip()}", file=sys.stderr)
+                if assumptions := describe_assumptions(await fetch_assumptions(running.client)):
+                    echo(f"apiserver: {outcome}. {assumptions}", file=sys.stderr)
             elif code != 128 + signal.SIGINT:
                 await _print_diagnosis(running.client, outcome)
+                if assumptions := describe_assumptions(await fetch_assumptions(running.client)):
+                    echo(indent(assumptions, "  "), file=sys.stderr)
         return code
 
     # As with --json, the cluster takes a free port and a temporary kubeconfig, and prints nothing about its start.
@@ -89,7 +92,6 @@ async def _print_diagnosis(client: Client, outcome: str) -> None:
         lines.append(f"and {len(report.lines) - MAX_LINES} more")
     if summary := report.summarize():
         lines.append(summary)
-    lines += (await describe_assumptions(client)).splitlines()
     echo(f"apiserver: {outcome}. The state of the cluster:", file=sys.stderr)
     for line in lines:
         echo(f"  {line}", file=sys.stderr)

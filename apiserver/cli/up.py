@@ -45,7 +45,7 @@ from apiserver.nodes.simulated import DeviceSource
 from apiserver.objects.kinds import Catalog, catalog_of
 from apiserver.scheduler import PluginError
 from apiserver.server.registry import find_unreadable
-from apiserver.testing.aio import AsyncLocalCluster, add_extra_mounts
+from apiserver.testing.aio import AsyncLocalCluster, add_extra_mounts, fail_unknown_outcomes
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.cli.running import STOP_S, UsageError
 from kvcluster.client import TlsConfig
@@ -139,6 +139,8 @@ def _build_cluster(
         )  # fmt: skip
         cluster.name_nodes(options.node_names)
         add_extra_mounts(cluster, options.node_mounts)
+        if not options.assume_success:
+            fail_unknown_outcomes(cluster)
         return cluster
     return SupervisedCluster(
         nodes=options.node_count,
@@ -155,6 +157,7 @@ def _build_cluster(
         cloud=options.cloud,
         data_dir=options.data_dir and options.data_dir.absolute(),
         snapshot=options.from_snapshot,
+        assume_success=options.assume_success,
     )
 
 
@@ -296,6 +299,7 @@ def _remove_stale_ready_file(path: Path) -> None:
 
 def run_up(options: UpOptions, log_level: str, *, is_version_given: bool) -> int:
     """Runs `apiserver up`. Returns the exit code."""
+    options = options._replace(assume_success=True)  # operators create Jobs that nobody wants to run here
     return run_cluster(options, log_level, lambda running: _serve(running, options), is_version_given=is_version_given)
 
 

@@ -34,6 +34,7 @@ from apiserver.controllers.catalog import CLOUD_AGENT, Factory, as_restarted
 from apiserver.controllers.controller import Resumption
 from apiserver.features import using_features
 from apiserver.nodes.simulated import DeviceSource, NodeSpec
+from apiserver.nodes.simulated.assumptions import AssumptionRecord, Assumptions
 from apiserver.nodes.simulated.node_specs import idle_after_start_s
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
@@ -72,6 +73,8 @@ class ComponentSettings(NamedTuple):
     node_names: Sequence[str] = ()
     """The names of the nodes, if they are not node-0, node-1, and so on."""
     extra_mounts: Sequence[ExtraMount] = ()
+    assume_success: bool = True
+    """Whether a simulated pod that runs to completion succeeds if its outcome is unknown."""
 
     def build_node_specs(self) -> list[NodeSpec]:
         """Returns the configuration of each simulated node of a new cluster."""
@@ -92,19 +95,22 @@ class ComponentState(NamedTuple):
         dormant: The components for which the store has no work.
         initial_nodes: The UID of each Node of the initial state, by name.
         root_ca: The certificate that the store has in each namespace, if its publisher is dormant.
+        assumptions: What the simulated nodes have assumed so far.
     """
 
     node_specs: Sequence[NodeSpec] | None = None
     dormant: frozenset[str] = frozenset()
     initial_nodes: Mapping[str, str] = MappingProxyType({})
     root_ca: str = ""
+    assumptions: Assumptions = Assumptions()
 
     def add_changes(self, before: ComponentState, after: ComponentState) -> ComponentState:
         """Returns the state for a store that has also got the changes from `before` to `after`."""
         old_nodes = {spec.name for spec in before.node_specs or ()}
         new_nodes = [spec for spec in after.node_specs or () if spec.name not in old_nodes]
         node_specs = None if self.node_specs is None else [*self.node_specs, *new_nodes]
-        return self._replace(node_specs=node_specs, dormant=self.dormant & after.dormant)
+        assumptions = self.assumptions.merge(after.assumptions.since(before.assumptions))
+        return self._replace(node_specs=node_specs, dormant=self.dormant & after.dormant, assumptions=assumptions)
 
 
 @dataclass(eq=False)
@@ -120,6 +126,8 @@ class BuiltinComponents:
     fleet: Fleet | None = field(default=None, init=False)
     """The simulated nodes; None while they are dormant. `find_nodes` wakes them."""
     real_nodes: RealNodes | None = field(default=None, init=False)
+    assumptions: AssumptionRecord = field(default_factory=AssumptionRecord, init=False)
+    """What the simulated nodes have assumed. It is kept here, so that it outlives a restart of the nodes."""
     _manager: ControllerManager | None = field(default=None, init=False)
     _state: ComponentState = field(default=ComponentState(), init=False)
     _prepared_s: float = field(default=0.0, init=False)
@@ -134,6 +142,8 @@ class BuiltinComponents:
         """
         self._prepared_s = self.clock.monotonic_s()
         self._is_restored = saved is not None
+        if saved is not None:
+            self.assumptions = AssumptionRecord(saved.assumptions)
         with using_features(self.server.registry.features):
             self._state = await (self._prepare_new() if saved is None else self._prepare_restored(saved))
         await self.server.registry.catch_up()  # these writes must wake nothing
@@ -213,7 +223,7 @@ class BuiltinComponents:
         if self._dormant:
             await self.server.registry.catch_up()
         node_specs = self._state.node_specs if self.fleet is None else self.fleet.node_specs()
-        return self._state._replace(node_specs=node_specs, dormant=self._dormant)
+        return self._state._replace(node_specs=node_specs, dormant=self._dormant, assumptions=self.assumptions.read())
 
     # -- waking ---------------------------------------------------------------------------------------------------------
 
@@ -334,6 +344,8 @@ class BuiltinComponents:
             version=features.version,
             feature_gates=features.overrides,
             delays=self.server.config.delays,
+            assume_success=self.settings.assume_success,
+            assumptions=self.assumptions,
         )
         return self.fleet
 

@@ -5,6 +5,7 @@
                                              "pause"}; alarms: a line for each store alarm and each full disk;
                                              down: such as ["m0 is paused"]; lostQuorum: a message, or "";
                                              mayBeSlow: whether that message rests only on timeouts
+    GET  /kvcluster/assumptions              what the simulated nodes have assumed (`Assumptions.to_json`)
     POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a store member, a node, or a device of
                                              a simulated node, such as "node-0/gpu-3". "leader" and "follower" are
                                              store members, and the response has the member's name
@@ -30,6 +31,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from apiserver.errors import StatusError, bad_request, method_not_allowed, no_such_resource, service_unavailable
+from apiserver.nodes.simulated.assumptions import AssumptionRecord, Assumptions
 from apiserver.objects.meta import decode_json, encode
 from apiserver.protocols.method_calls import ApiMethod, call_method
 from apiserver.server.auth import LOOPBACK_USER
@@ -92,6 +94,10 @@ class Control(ABC):
                     "canChange": self.can_change,
                     "stopped": self._stopped,
                 }
+            case ["assumptions"]:
+                if request.method != "GET":
+                    raise method_not_allowed()
+                result = (await self.read_assumptions()).to_json()
             case ["advance"] if request.method == "POST":
                 arguments = decode_json(request.body or b"{}").obj
                 if not arguments:
@@ -120,6 +126,10 @@ class Control(ABC):
     @abstractmethod
     async def members(self) -> Sequence[MemberStatus]:
         """Returns the status of the store's members."""
+
+    async def read_assumptions(self) -> Assumptions:
+        """Returns what the cluster's simulated nodes have assumed. Raises NotFound if it does not manage the nodes."""
+        raise no_such_resource()
 
     @property
     def advance(self) -> ApiMethod:
@@ -168,6 +178,7 @@ class LocalControl(Control):
         store: The embedded store; None if the store is external.
         clock: The virtual clock; None with the real clock.
         find_nodes: Returns the currently running nodes, or None if there are none.
+        assumptions: What the simulated nodes have assumed.
     """
 
     def __init__(
@@ -177,8 +188,10 @@ class LocalControl(Control):
         clock: VirtualClock | None,
         components: Components,
         find_nodes: Callable[[], Fleet | RealNodes | None],
+        assumptions: AssumptionRecord,
     ) -> None:
         super().__init__(clock)
+        self._assumptions = assumptions
         self._members = members
         self._store = store
         self._components = components
@@ -186,6 +199,9 @@ class LocalControl(Control):
 
     async def members(self) -> Sequence[MemberStatus]:
         return await self._members()
+
+    async def read_assumptions(self) -> Assumptions:
+        return self._assumptions.read()
 
     async def change(self, name: str, verb: str) -> None:
         store, running = self._store, self._components
@@ -219,6 +235,11 @@ class NodeControl(Control):
 
     async def members(self) -> Sequence[MemberStatus]:
         return ()
+
+    async def read_assumptions(self) -> Assumptions:
+        from apiserver.nodes.simulated import Fleet  # noqa: PLC0415 - API server processes need no nodes
+
+        return self._nodes.assumptions.read() if isinstance(self._nodes, Fleet) else Assumptions()
 
     async def change(self, name: str, verb: str) -> None:
         from apiserver.nodes.simulated import Fleet  # noqa: PLC0415 - API server processes need no nodes

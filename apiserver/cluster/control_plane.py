@@ -140,4 +140,11 @@ class ControlPlane:
         from apiserver.cluster.control import LocalControl
 
         front = self._front
-        return LocalControl(front.members, front.store, self._virtual_clock, self.supervisor, lambda: self.nodes)
+        return LocalControl(
+            front.members,
+            front.store,
+            self._virtual_clock,
+            self.supervisor,
+            lambda: self.nodes,
+            self.builtin.assumptions,
+        )

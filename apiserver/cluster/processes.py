@@ -17,6 +17,7 @@ import asyncio
 import logging
 import signal
 import ssl
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from functools import partial
@@ -31,6 +32,7 @@ from apiserver.cluster.store_access import HOST, StoreAccess
 from apiserver.config import ApiServerConfig, Cloud
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import DeviceSource
+from apiserver.nodes.simulated.assumptions import Assumptions
 from apiserver.objects.meta import decode_json
 from apiserver.server import Credentials
 from apiserver.server.auth import LOOPBACK_USER
@@ -122,6 +124,7 @@ class SupervisedCluster:
         server: The API server's settings; `port` overrides its port.
         data_dir: The data directory, which persists the store's data and the API server's certificates and keys across
             restarts. With None, the data is in memory.
+        assume_success: Whether a simulated pod that runs to completion succeeds if its outcome is unknown.
     """
 
     def __init__(
@@ -141,7 +144,10 @@ class SupervisedCluster:
         cloud: Cloud = "simulated",
         data_dir: Path | None = None,
         snapshot: Path | None = None,
+        assume_success: bool = True,
     ) -> None:
+        self._assume_success = assume_success
+        self._starts: Counter[str] = Counter()  # how often each process was started
         self._nodes = nodes
         DeviceSource(devices)  # raises if the devices are invalid
         self._devices = devices
@@ -237,6 +243,8 @@ class SupervisedCluster:
                 nodes += ["--host="]  # no TCP address: the API server uses the kubelets' Unix sockets
                 nodes += [f"--devices={source}" for source in self._devices]
                 nodes += [f"--extra-mount={mount.argument}" for mount in self._extra_mounts]
+                if not self._assume_success:
+                    nodes.append("--no-assume-success")
                 self._supervise("nodes", *nodes, f"--control-socket={self._socket('nodes')}")
         except BaseException:
             await self.stop()
@@ -311,6 +319,7 @@ class SupervisedCluster:
     def _spawn(self, name: str, *arguments: str) -> Component:
         child = Component(name, arguments, Path(self._directory.name) / f"{name}.log")
         self._children.append(child)
+        self._starts[name] += 1
         return child
 
     async def _wait_url(self, server: Component) -> str:
@@ -358,6 +367,17 @@ class SupervisedCluster:
             return False
         finally:
             await transport.close()
+
+    async def read_assumptions(self) -> Assumptions:
+        """Returns the record of the process of the nodes. Raises ServiceUnavailable if that process does not respond."""
+        if not self._nodes or self._runtime != "simulated":
+            return Assumptions()
+        request = Request("GET", "/kvcluster/assumptions", {}, {}, b"", LOOPBACK_USER)
+        response = await forward_request(self._socket("nodes"), request)
+        assumptions = Assumptions.from_json(decode_json(response.whole_body).obj)
+        if self._starts["nodes"] > 1:
+            return assumptions._replace(gap="the process of the nodes was restarted, and has lost its earlier record")
+        return assumptions
 
     def pid_of(self, name: str) -> int:
         """Returns the PID of "apiserver", "scheduler", "controllers", "nodes", or a store member (m0, m1, m2).
@@ -465,6 +485,9 @@ class ProcessControl(Control):
 
     async def members(self) -> Sequence[MemberStatus]:
         return await self._cluster.store.status()
+
+    async def read_assumptions(self) -> Assumptions:
+        return await self._cluster.read_assumptions()
 
     async def change(self, name: str, verb: str) -> None:
         cluster = self._cluster

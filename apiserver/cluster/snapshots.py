@@ -24,7 +24,7 @@ class ClusterSnapshot(NamedTuple):
     Attributes:
         store: The keys of the store, with their leases.
         server: What the API server knows besides the store.
-        components: The simulated nodes, and which components are still dormant.
+        components: The simulated nodes, what they have assumed, and which components are still dormant.
         clock: The time of the virtual clock; None with the real clock.
         pod_rules: The active rules of simulated pods. Only a baseline has them.
         down_nodes: The simulated nodes that have failed or were removed. Only a baseline has them.

@@ -1,75 +1,61 @@
-"""Lists the simulated containers whose outcome is only assumed, for the report on a failed test and for `apiserver run`.
-
-The node writes its assumptions into the container's log (nodes/simulated/container_logs.py), where this module reads them.
-"""
+"""Fetches and formats the record of what simulated nodes have assumed (nodes/simulated/assumptions.py)."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import aclosing, suppress
-
-from apiserver.client import Client, Object, key_of
-from apiserver.diagnosis.crashes import is_simulated
+from apiserver.client import Client
 from apiserver.errors import ServerUnreachableError, StatusError
-from apiserver.nodes.simulated.annotations import ASSUMING
+from apiserver.nodes.simulated.assumptions import Assumption, Assumptions, Outcome, name_program
 from kvcluster.support.terminal import sanitize_line
 from kvcluster.support.timing.timeouts import response_timeout
 
+__all__ = ["Assumptions", "describe_assumptions", "fetch_assumptions"]
+
 MAX_LINES = 20
-"""The containers that are listed, those of the newest pods first. Further ones are counted, so that the report stays short."""
+"""The assumptions that a report lists by default. Further ones are counted, so that the report stays short."""
 TIMEOUT_S = 5.0
-"""The time for all requests. The cluster of a failed test may be down, and the report should not wait for it."""
-FIRST_LINES = 2
-"""The assumptions are in one of the first lines of a log."""
+"""The timeout of the request. The cluster may hang after a failure, and the report should not wait for it."""
+HEADING = "Only assumed, because simulated pods run nothing (--runtime cri runs real images):"
+_PREDICATES = {
+    Outcome.UNKNOWN: "has an unknown outcome, so the pod has failed (see --assume-success)",
+    Outcome.COMPLETES: "succeeds",
+    Outcome.SUCCEEDS: "succeeds",
+    Outcome.FAILS: "fails",
+    Outcome.KEEPS_RUNNING: "keeps running",
+}
 
 
-async def describe_assumptions(client: Client) -> str:
-    """Returns a heading and a line for each container, or "" if nothing was assumed.
-
-    The replicas of a workload get one line. Logs that cannot be read are counted. No error is raised, so that this function
-    cannot change the result of a test.
-    """
-    lines: list[str] = []
-    unread = 0
-    with suppress(StatusError, ServerUnreachableError, TimeoutError):
+async def fetch_assumptions(client: Client) -> Assumptions:
+    """Returns the record of the cluster. If it cannot be read, the result's `gap` says why, and no error is raised."""
+    try:
         async with response_timeout(TIMEOUT_S):
-            pods, _ = await client.list_all("pods")
-            containers: dict[tuple[str, str], Object] = {}
-            for pod in sorted(pods, key=lambda pod: pod["metadata"]["creationTimestamp"], reverse=True):
-                owner = (pod["metadata"].get("ownerReferences") or [pod["metadata"]])[0]
-                for name in _find_candidates(pod):
-                    containers.setdefault((owner["uid"], name), pod)
-            unread = len(containers)
-            for (_, name), pod in containers.items():
-                with suppress(StatusError):  # for example, the pod has been deleted meanwhile
-                    if assumptions := await _read_assumptions(client, pod, name):
-                        lines.append(f"pod {key_of(pod)}, container {name}: {assumptions}")
-                    unread -= 1
-    if len(lines) > MAX_LINES:
-        lines[MAX_LINES:] = [f"and {len(lines) - MAX_LINES} more"]
-    if unread:
-        lines.append(f"perhaps more: the logs of {unread} of {len(containers)} containers could not be read")
+            return Assumptions.from_json(await client.raw("/kvcluster/assumptions"))
+    except (StatusError, ServerUnreachableError, TimeoutError) as error:
+        reason = str(error) or f"no response within {TIMEOUT_S:g} s"
+        return Assumptions(gap=f"the record cannot be read: {reason}")
+
+
+def describe_assumptions(assumptions: Assumptions, *, max_lines: int | None = MAX_LINES) -> str:
+    """Returns a heading and a line for each assumption, without a final newline; "" if nothing was assumed.
+
+    Args:
+        assumptions: The content of a record.
+        max_lines: How many assumptions to list, those about pods that run to completion first. None lists all.
+    """
+    listed = sorted(assumptions.pods, key=_rank)[:max_lines]
+    lines = []
+    for assumption in listed:
+        subject = f"pod {assumption.namespace}/{assumptions.pods[assumption]}, container {assumption.container}"
+        lines.append(f"{subject}: {name_program(assumption)} {_PREDICATES[assumption.outcome]}")
+    if unlisted := len(assumptions.pods) - len(listed):
+        lines.append(f"and {unlisted} more")
+    if dropped := sum(assumptions.dropped.values()):
+        lines.append(f"and {dropped} that the record has dropped, because it was full")
+    if assumptions.gap:
+        lines.append(f"perhaps more: {assumptions.gap}")
     if not lines:
         return ""
-    heading = "Only assumed, because simulated pods run nothing (see --runtime process):"
-    return "\n  ".join([heading, *lines]) + "\n"
+    return "\n  ".join([HEADING, *map(sanitize_line, lines)])
 
 
-def _find_candidates(pod: Object) -> Iterator[str]:
-    """Yields the simulated containers that have a command or have exited. The others simply run."""
-    for field in ("initContainer", "container"):
-        specs = {spec["name"]: spec for spec in pod["spec"].get(f"{field}s") or ()}
-        for status in (pod.get("status") or {}).get(f"{field}Statuses") or ():
-            spec = specs.get(status["name"], {})
-            if is_simulated(status) and (spec.get("command") or spec.get("args") or "terminated" in status["state"]):
-                yield status["name"]
-
-
-async def _read_assumptions(client: Client, pod: Object, container: str) -> str:
-    log = client.logs(pod["metadata"]["name"], pod["metadata"]["namespace"], container=container)
-    async with aclosing(log):
-        for _ in range(FIRST_LINES):
-            line = await anext(log, "")
-            if line.startswith(ASSUMING):
-                return sanitize_line(line.removeprefix(ASSUMING))
-    return ""
+def _rank(assumption: Assumption) -> tuple[int, bool]:
+    return list(Outcome).index(assumption.outcome), assumption.is_plain_server

@@ -16,7 +16,7 @@ from apiserver.client import Client, Object
 from apiserver.diagnosis.crashes import Crash, is_simulated
 from apiserver.diagnosis.verdicts import Problem
 from apiserver.errors import ServerUnreachableError, StatusError
-from apiserver.nodes.simulated.annotations import ASSUMING
+from apiserver.nodes.simulated.annotations import FROM_NODE
 from kvcluster.support.terminal import sanitize_line
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
@@ -146,7 +146,7 @@ async def _read_last_line(client: Client, pod: Object, crash: Crash) -> str:
                 last = " ".join(_COLOR.sub("", line).split()) or last
     except (StatusError, ServerUnreachableError, TimeoutError):
         return ""
-    is_from_simulation = last == f"{crash.container} started" or last.startswith(ASSUMING)
+    is_from_simulation = last == f"{crash.container} started" or last.startswith(FROM_NODE)
     if last.startswith(_LOG_UNAVAILABLE) or (is_simulated(crash.terminated) and is_from_simulation):
         return ""  # the node wrote this line, not the container
     return sanitize_line(last if len(last) <= MAX_LINE_CHARS else f"{last[:MAX_LINE_CHARS]}…")

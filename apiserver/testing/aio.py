@@ -57,6 +57,7 @@ from apiserver.errors import not_found
 from apiserver.features import KubernetesVersion
 from apiserver.features.delays import DELAY_TABLES, Delays
 from apiserver.nodes.simulated import Devices, DeviceSource
+from apiserver.nodes.simulated.assumptions import Assumptions
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server import Credentials, InProcessTransport, Listener
@@ -728,6 +729,10 @@ class AsyncLocalCluster:
             return None
         return self._plane.nodes
 
+    def read_assumptions(self) -> Assumptions:
+        """Returns what the simulated nodes have assumed about containers, including those of deleted pods."""
+        return self._started_plane.builtin.assumptions.read()
+
     async def members(self) -> Sequence[MemberStatus]:
         """Queries the status of the store's members. This also works with `etcd_servers`.
 
@@ -952,3 +957,8 @@ class AsyncLocalCluster:
 def add_extra_mounts(cluster: AsyncLocalCluster, mounts: Sequence[ExtraMount]) -> None:
     """Adds mounts to a cluster that has not started. Unlike those of `extra_mounts`, they can be for a single node."""
     cluster._settings = cluster._settings._replace(extra_mounts=(*cluster._settings.extra_mounts, *mounts))
+
+
+def fail_unknown_outcomes(cluster: AsyncLocalCluster) -> None:
+    """Makes a cluster that has not started fail each pod that runs to completion, if the pod's outcome is unknown."""
+    cluster._settings = cluster._settings._replace(assume_success=False)

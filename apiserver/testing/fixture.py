@@ -120,8 +120,11 @@ def _describe(kube: LocalCluster, context: str) -> str:
 
     changes = kube.history().about(context, MAX_CHANGES)
     requests = kube.requests.tail(MAX_REQUESTS)
-    assumptions = thread_of(kube).run(lambda: describe_assumptions(backend_of(kube).client()))
-    report = _describe_unready(kube, context) + assumptions + f"Changes:\n{changes}"
+    report = _describe_unready(kube, context)
+    record = thread_of(kube).run(backend_of(kube).read_assumptions)
+    if assumptions := describe_assumptions(record.without_plain_servers()):
+        report += f"{assumptions}\n"
+    report += f"Changes:\n{changes}"
     has_requests = "\n" in requests  # a table with rows has several lines
     if has_requests:
         report += f"\nLast requests:\n{requests}"

@@ -5,6 +5,7 @@ Upstream: pkg/cmd/kind in kind.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import platform
@@ -207,7 +208,11 @@ def delete_clusters(clusters: Clusters, names: Sequence[str], is_all: bool, kube
 def _delete(clusters: Clusters, name: str, kubeconfig: str) -> None:
     with _failing_to(f'delete cluster "{name}"'):
         cluster = clusters.find(name)
-        clusters.stop(name)  # first, so that a broken kubeconfig leaves no process behind
+        try:
+            if assumptions := _describe_assumptions(cluster, has_log=clusters.find_log(name) is not None):
+                _say(assumptions)
+        finally:
+            clusters.stop(name)  # before the kubeconfig is changed, so that a broken one leaves no process behind
         if cluster is not None:
             _say(f"Deleted nodes: {_quote(cluster.nodes)}")
         for path in kubeconfigs.remove_cluster(kubeconfigs.list_files(kubeconfig), name):
@@ -299,7 +304,7 @@ def export_kubeconfig(clusters: Clusters, name: str, kubeconfig: str, internal: 
 @_name_option()
 @click.pass_obj
 def export_logs(clusters: Clusters, output_dir: str, name: str) -> None:
-    """Write the cluster's log, and the output of `apiserver why`, to OUTPUT_DIR or to a temporary directory."""
+    """Write the cluster's log, its assumptions and the output of `apiserver why` to OUTPUT_DIR or a temporary directory."""
     log = clusters.find_log(name)
     if log is None:
         raise KindError(f'unknown cluster "{name}"')
@@ -309,15 +314,53 @@ def export_logs(clusters: Clusters, output_dir: str, name: str) -> None:
     echo(directory)
     write_private_file(directory / log.name, read_own_file(log))
     write_private_file(directory / "kind-version.txt", _describe_version())
-    write_private_file(directory / "why.txt", _diagnose(clusters.find(name)))
+    cluster = clusters.find(name)
+    write_private_file(directory / "why.txt", _diagnose(cluster))
+    if assumptions := _describe_assumptions(cluster, has_log=True, is_complete=True):
+        write_private_file(directory / "assumptions.txt", f"{assumptions}\n")
+
+
+def _describe_assumptions(cluster: ClusterInfo | None, *, has_log: bool, is_complete: bool = False) -> str:
+    """Returns what the nodes of a cluster have assumed; "" if nothing.
+
+    Args:
+        cluster: The cluster, if it runs.
+        has_log: Whether the cluster has a log. If it has one and does not run, its process has died or is starting.
+        is_complete: Whether to list all assumptions, and not only as many as fit on a screen.
+    """
+    if cluster is None:
+        return "The cluster does not run, so what its nodes may have assumed is unknown." if has_log else ""
+    if cluster.runtime != "simulated":
+        return ""
+
+    from apiserver.client import Client, HttpTransport, load_kubeconfig  # noqa: PLC0415 - aiohttp is slow to load
+    from apiserver.diagnosis import assumptions  # noqa: PLC0415 - as above
+
+    async def fetch(kubeconfig: Path) -> assumptions.Assumptions:
+        transport = HttpTransport.from_kubeconfig(load_kubeconfig(kubeconfig))
+        try:
+            return await assumptions.fetch_assumptions(Client(transport))
+        finally:
+            await transport.close()
+
+    with _write_kubeconfig(cluster) as path:
+        record = asyncio.run(fetch(path))
+    return assumptions.describe_assumptions(record, max_lines=None if is_complete else assumptions.MAX_LINES)
+
+
+@contextmanager
+def _write_kubeconfig(cluster: ClusterInfo) -> Iterator[Path]:
+    """Yields a temporary file with the administrator's kubeconfig."""
+    with PrivateDir() as private:
+        path = Path(private, "kubeconfig")
+        write_private_file(path, yaml.safe_dump(cluster.kubeconfig))
+        yield path
 
 
 def _diagnose(cluster: ClusterInfo | None) -> bytes:
     if cluster is None:
         return b"the cluster does not run\n"
-    with PrivateDir() as private:
-        path = Path(private, "kubeconfig")
-        write_private_file(path, yaml.safe_dump(cluster.kubeconfig))
+    with _write_kubeconfig(cluster) as path:
         command = python_command("apiserver", "why", f"--kubeconfig={path}")
         try:
             return subprocess.run(

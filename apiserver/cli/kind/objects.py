@@ -22,6 +22,7 @@ from apiserver.controllers.initial_objects import CLASS_NAME, CLASSES, IS_DEFAUL
 from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.errors import ignoring
 from apiserver.features import RELEASES
+from apiserver.nodes.simulated.annotations import SIMULATE
 
 STORAGE = "local-path-storage"
 DEPLOYMENTS, DAEMON_SETS = "apps/v1/deployments", "apps/v1/daemonsets"
@@ -178,7 +179,9 @@ def _build_workload(name: str, namespace: str, labels: Mapping[str, str], contai
         "serviceAccountName": name,
         **spec,
     }
+    # The annotation states the outcome, so that the record of assumptions has only the user's own pods.
+    pod_metadata = {"labels": labels, "annotations": {SIMULATE: "keep-running"}}
     return {
         "metadata": {"name": name, "namespace": namespace, "labels": labels},
-        "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod_spec}},
+        "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": pod_metadata, "spec": pod_spec}},
     }

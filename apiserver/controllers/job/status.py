@@ -17,6 +17,7 @@ from apiserver.controllers.job.policies import match_success
 from apiserver.controllers.workload.pods import restarts
 from apiserver.features import is_enabled
 from apiserver.objects.meta import format_time, parse_time, set_condition
+from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
 
 Event = tuple[str, str, str]
 """An Event to record: (type, reason, message)."""
@@ -59,6 +60,11 @@ def set_outcome_condition(job: Object, state: JobState, now_s: float) -> None:
 def _find_failure(job: Object, state: JobState, now_s: float) -> tuple[str, str] | None:
     """Returns (reason, message) if the Job has failed, else None."""
     spec = job["spec"]
+    for pod in state.pods:
+        # With the default backoffLimit, the retries would take ten minutes, and Helm would report only its timeout.
+        status = pod.get("status") or {}
+        if status.get("phase") == "Failed" and status.get("reason") == OUTCOME_UNKNOWN:
+            return OUTCOME_UNKNOWN, status.get("message", "")
     if state.fail_message:
         return "PodFailurePolicy", state.fail_message
     limit = spec.get("backoffLimit", 6)

@@ -107,6 +107,13 @@ class PodStateMachine:
         self.reason, self.message = rejection.reason, f"Pod was rejected: {rejection.message}"
         self._context.record("Warning", rejection.reason, rejection.message)
 
+    def fail(self, failure: ActionFailure, now_s: float) -> None:
+        """Stops all containers and fails the pod, whatever its restartPolicy is. Does nothing if the pod is terminating."""
+        if not self.is_terminating:
+            self.reason, self.message = failure.reason, failure.message
+            self._context.record("Warning", failure.reason, failure.message)
+            self._terminate(now_s + self._running.grace_s)
+
     def retry(self) -> None:
         """Cancels all backoffs. Called after a change that may have removed the cause of earlier failures."""
         self._not_before_s.clear()

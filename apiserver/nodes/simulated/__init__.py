@@ -13,6 +13,7 @@ device_handle     fails, recovers or removes a device in tests
 pod_runs          tracks the pods that have pending work
 pod_run           a fake container runtime for one pod
 behaviors         container behavior, from images (image_names), commands (command_outcomes), annotations and rules
+assumptions       the record of what was assumed about containers
 shell             interprets commands and shell scripts, without running anything
 pod_rules         fault injection for pods, from tests and rule files
 pod_references    checks the objects that a pod references, and prepares its devices

@@ -18,7 +18,9 @@ START_AFTER = "nodes.kvcluster/start-after-seconds"
 TERMINATE_AFTER = "nodes.kvcluster/terminate-after-seconds"
 TERMINATION_CODE = "nodes.kvcluster/terminate-exit-code"
 
-ASSUMING = "simulated node: assuming that "
+FROM_NODE = "simulated node: "
+"""Starts a line in the log of a container that the node has written, and not the container."""
+ASSUMING = f"{FROM_NODE}assuming that "
 """Starts a line in the log of a container whose exit is a guess, because no annotation or rule sets it."""
 
 

@@ -4,7 +4,10 @@
 
 An unknown command runs forever if the pod's restartPolicy is Always. Otherwise the pod is meant to complete, like that
 of a Job, and the command succeeds after one second. Unknown init containers succeed at once. A Behavior
-lists such assumptions, and the container's log shows them.
+names such an assumed outcome, which the node records (assumptions.py).
+
+A node that may not assume success fails a pod that is meant to complete, if the exit code of one of its main containers is
+unknown. It still assumes the outcome of init containers, sidecars and servers.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ from apiserver.nodes.simulated.annotations import (
     exit_code_of,
     seconds_of,
 )
+from apiserver.nodes.simulated.assumptions import Outcome
 from apiserver.nodes.simulated.command_outcomes import (
     COMMAND,
     ENDLESS,
@@ -40,6 +44,7 @@ from apiserver.nodes.simulated.command_outcomes import (
 )
 from apiserver.nodes.simulated.image_names import is_missing, not_found
 from apiserver.nodes.simulated.shell import SERVERS
+from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
 
 SUCCESS = Exit(0.0)
 QUICK_EXIT = Exit(1.0)
@@ -59,6 +64,7 @@ class Behavior(NamedTuple):
         once_for: The rule that makes the container exit only once. With None, `end` applies to every run.
         assumptions: The guesses on which `end` rests, as clauses. There are none if a rule or an annotation sets `end`.
         predictions: What its command, its probes and its hooks do. No rule changes them.
+        assumed: The outcome that `end` stands for if it is a guess; None if it is certain, or a rule or an annotation sets it.
     """
 
     end: Exit
@@ -69,6 +75,7 @@ class Behavior(NamedTuple):
     once_for: Hashable = None
     assumptions: tuple[str, ...] = ()
     predictions: Predictions = MappingProxyType({})
+    assumed: Outcome | None = None
 
 
 class Override(NamedTuple):
@@ -122,10 +129,13 @@ SIMULATIONS: dict[str, Callable[[Object], Override]] = {
 """The values of the annotation nodes.kvcluster/simulate."""
 
 
-def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container[object] = ()) -> dict[str, Behavior]:
+def find_behaviors(
+    pod: Object, rules: Iterable[ScopedOverride], done: Container[object] = (), *, assume_success: bool = True
+) -> dict[str, Behavior]:
     """Returns the behavior of each container by name.
 
     `rules` are ordered oldest first. `done` has the (rule, container) pairs whose one-time exit has happened.
+    `assume_success` is whether a pod that is meant to complete succeeds if its outcome is unknown.
     """
     spec = pod["spec"]
     unknown = ENDLESS if (spec.get("restartPolicy") or "Always") == "Always" else QUICK_EXIT
@@ -154,7 +164,35 @@ def find_behaviors(pod: Object, rules: Iterable[ScopedOverride], done: Container
         for name in [rule.container] if rule.container else main:
             if name in behaviors and (rule.key, name) not in done:
                 behaviors[name] = behaviors[name]._replace(**_fields(rule))
+    if unknown is not ENDLESS:
+        for container in spec["containers"]:
+            if container.get("restartPolicy") != "Always":  # which overrides the pod's policy, and makes it a server
+                name = container["name"]
+                behaviors[name] = _decide_completion(behaviors[name], assume_success=assume_success)
     return behaviors
+
+
+def _decide_completion(behavior: Behavior, *, assume_success: bool) -> Behavior:
+    """Returns the behavior of a container whose exit code decides whether its pod succeeds."""
+    if behavior.assumed is Outcome.SUCCEEDS:
+        if assume_success:
+            return behavior._replace(assumed=Outcome.COMPLETES)
+        unknown_after_s = behavior.end.after_s
+    elif behavior.assumed is Outcome.KEEPS_RUNNING and COMMAND in behavior.predictions and not assume_success:
+        # A script that is too long to interpret would otherwise run until the suite times out. A server is never abandoned.
+        unknown_after_s = behavior.predictions[COMMAND].abandoned_s
+    else:
+        return behavior
+    if unknown_after_s == inf:
+        return behavior
+    return behavior._replace(end=Exit(unknown_after_s, 1, OUTCOME_UNKNOWN), assumed=Outcome.UNKNOWN)
+
+
+def _name_outcome(end: Exit) -> Outcome:
+    """Returns the outcome for an exit that rests on an assumption."""
+    if end.after_s == inf:
+        return Outcome.KEEPS_RUNNING
+    return Outcome.FAILS if end.exit_code else Outcome.SUCCEEDS
 
 
 def _behavior_of(container: Object, predictions: Predictions, unknown: Exit) -> Behavior:
@@ -167,7 +205,8 @@ def _behavior_of(container: Object, predictions: Predictions, unknown: Exit) -> 
             end = unknown
             if unknown is ENDLESS:
                 assumptions = (*assumptions, "the container keeps running")
-        behavior = behavior._replace(end=end, assumptions=assumptions)
+        assumed = _name_outcome(end) if assumptions else None
+        behavior = behavior._replace(end=end, assumptions=assumptions, assumed=assumed)
     is_ready = find_probe_failure(container, predictions, "readiness") is None
     return behavior._replace(is_ready=is_ready, predictions=predictions)
 
@@ -178,8 +217,10 @@ def _behavior_of_image(image: str, unknown: Exit) -> Behavior:
     pull_failure = _find_pull_failure(image)
     # An init container has to exit, even if its image is that of a server.
     if unknown is ENDLESS or (unknown is not SUCCESS and short_name(image) in SERVERS):
-        return Behavior(ENDLESS, pull_failure=pull_failure)
-    return Behavior(unknown, pull_failure=pull_failure, assumptions=(f"the entrypoint of {image} succeeds",))
+        is_certain = short_name(image) == "pause"  # all that this image does is to wait
+        return Behavior(ENDLESS, pull_failure=pull_failure, assumed=None if is_certain else Outcome.KEEPS_RUNNING)
+    assumptions = (f"the entrypoint of {image} succeeds",)
+    return Behavior(unknown, pull_failure=pull_failure, assumptions=assumptions, assumed=Outcome.SUCCEEDS)
 
 
 @lru_cache(maxsize=1024)  # as above
@@ -200,7 +241,7 @@ def _apply_annotations(pod: Object, behavior: Behavior, *, is_server: bool) -> B
         end = end._replace(exit_code=exit_code_of(pod))
     on_term = Exit(term_s or 0.0, exit_code_of(pod, TERMINATED.exit_code, TERMINATION_CODE))
     if end is not behavior.end:
-        behavior = behavior._replace(assumptions=())
+        behavior = behavior._replace(assumptions=(), assumed=None)
     return behavior._replace(end=end, on_term=on_term, start_s=seconds_of(pod, START_AFTER) or 0.0)
 
 
@@ -213,7 +254,9 @@ def _annotation_overrides(pod: Object) -> Iterator[ScopedOverride]:
 def _fields(rule: ScopedOverride) -> Mapping[str, Any]:
     """Returns the Behavior fields that a rule changes. If several rules set the exit, the last one wins."""
     fields, is_once = rule.override
-    return {**fields, "once_for": rule.key if is_once else None, "assumptions": ()} if "end" in fields else fields
+    if "end" not in fields:
+        return fields
+    return {**fields, "once_for": rule.key if is_once else None, "assumptions": (), "assumed": None}
 
 
 def validate_annotations(pod: Object) -> Iterator[str]:

@@ -88,6 +88,7 @@ class Prediction(NamedTuple):
         may_serve: Whether it succeeds after an unknown program, which could also be a server that never exits.
         failing: The one unknown condition that is assumed to fail, or "".
         cost: What the prediction has spent of its budget.
+        abandoned_s: The time after its start at which a limit has ended the interpretation; inf if none has.
     """
 
     end: Exit
@@ -95,6 +96,7 @@ class Prediction(NamedTuple):
     may_serve: bool = False
     failing: str = ""
     cost: int = 0
+    abandoned_s: float = inf
 
 
 Predictions = Mapping[str, Prediction]
@@ -299,7 +301,8 @@ def predict(words: Sequence[str], environment: Environment, budget: Budget | Non
                 result, failing = alternative, command
                 break
     end = Exit(result.after_s, result.exit_code)
-    return Prediction(end, tuple(result.assumptions), result.may_serve and not result.exit_code, failing, budget.spent)
+    may_serve = result.may_serve and not result.exit_code
+    return Prediction(end, tuple(result.assumptions), may_serve, failing, budget.spent, result.abandoned_s)
 
 
 def find_probe_failure(container: Object, predictions: Predictions, kind: str) -> Exit | None:

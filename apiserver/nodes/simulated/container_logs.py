@@ -24,7 +24,8 @@ from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock
 from apiserver.nodes.reports import LogQuery, RejectedError, waiting_error
-from apiserver.nodes.simulated.annotations import ASSUMING
+from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE
+from apiserver.nodes.simulated.assumptions import Outcome, build_assumption, explain_unknown_outcome
 from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.command_outcomes import COMMAND, predict_output
 from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
@@ -190,6 +191,11 @@ class ContainerLogs:
         prediction = behaviors[name].predictions.get(COMMAND)
         if prediction is None or prediction.assumptions:
             yield LogLine(started_s, f"{name} started")
+        if behaviors[name].assumed is Outcome.UNKNOWN:
+            # The predicted output is left out, because it may end with a line such as "all tests have passed".
+            assumption = build_assumption(pod, find_container(pod, name), Outcome.UNKNOWN)
+            yield LogLine(started_s, FROM_NODE + explain_unknown_outcome(assumption))
+            return
         if assumptions := behaviors[name].assumptions:
             yield LogLine(started_s, ASSUMING + _join(assumptions))
         if prediction is None:

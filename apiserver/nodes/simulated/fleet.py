@@ -37,6 +37,7 @@ from apiserver.nodes.pods import ActionFailure, Sources
 from apiserver.nodes.registration import NODES
 from apiserver.nodes.reports import RejectedError, find_rejection
 from apiserver.nodes.simulated.addresses import MAX_NODES
+from apiserver.nodes.simulated.assumptions import AssumptionRecord
 from apiserver.nodes.simulated.attachments import Attachments
 from apiserver.nodes.simulated.container_logs import ContainerLogs
 from apiserver.nodes.simulated.devices import DeviceSource
@@ -87,6 +88,9 @@ class Fleet:
         version: The Kubernetes version to behave like, which should be that of the API server.
         feature_gates: The feature gates that differ from the defaults of that version.
         delays: With "realistic", pods take a moment to start and to stop.
+        assume_success: Whether a pod that runs to completion, such as that of a Job, succeeds if its outcome is
+            unknown. Otherwise it fails.
+        assumptions: The record to which the nodes add what they assume. The default is a new one.
 
     Raises:
         ValueError: `count` is negative, or exceeds the available addresses.
@@ -111,6 +115,8 @@ class Fleet:
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
         delays: Delays = "fast",
+        assume_success: bool = True,
+        assumptions: AssumptionRecord | None = None,
     ) -> None:
         if not 0 <= count <= MAX_NODES - first:
             raise ValueError(f"the number of nodes is {count}; it must be between 0 and {MAX_NODES - first}")
@@ -129,14 +135,17 @@ class Fleet:
         self.node_specs = self._nodes.node_specs
         self.find_down, self.keep_down = self._nodes.find_down, self._nodes.keep_down
         self._recorder = EventRecorder(client, component="kubelet", clock=self._clock)
-        self.rules = PodRules(self._rule_changed, self._check_running, self._pods.list, faults)
+        self.rules = PodRules(
+            self._rule_changed, self._check_running, self._pods.list, faults, assume_success=assume_success
+        )
+        self.assumptions = assumptions or AssumptionRecord()
         self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume_resize)
         self._sources = Sources(client, self._clock)
         self._attachments = Attachments(self._pods)
         references = PodReferenceChecker(client, self._sources, self._attachments)
         context = RunContext(
             client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
-            self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays],
+            self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
         )  # fmt: skip
         self._runs = PodRuns(context, Random(seed).random, self.rules.find_behaviors)
         self._pods.store.add_index(

@@ -379,6 +379,7 @@ class PodRules:
         check: Called before a rule is added. It may raise.
         list_pods: Returns the pods that are bound to nodes.
         faults: The cluster's faults, with which unused rules are reported. With None, all rules are optional.
+        assume_success: Whether a pod that runs to completion succeeds if its outcome is unknown.
     """
 
     def __init__(
@@ -387,7 +388,10 @@ class PodRules:
         check: Callable[[], None],
         list_pods: Callable[[], Iterable[Object]],
         faults: FaultRules | None,
+        *,
+        assume_success: bool = True,
     ) -> None:
+        self._assume_success = assume_success
         self._on_change = on_change
         self._check = check
         self.list_pods = list_pods
@@ -453,7 +457,7 @@ class PodRules:
         rules = [
             ScopedOverride(rule, rule.action, rule.pods.container) for rule in self._rules if rule.pods.covers(pod)
         ]
-        return find_behaviors(pod, rules, done)
+        return find_behaviors(pod, rules, done, assume_success=self._assume_success)
 
 
 def _validate_exit_code(exit_code: int) -> int:

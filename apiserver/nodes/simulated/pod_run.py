@@ -47,6 +47,13 @@ from apiserver.nodes.reports import ResizeRejection, preserve_timestamps
 from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
+from apiserver.nodes.simulated.assumptions import (
+    Assumption,
+    AssumptionRecord,
+    Outcome,
+    build_assumption,
+    explain_unknown_outcome,
+)
 from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, validate_annotations
 from apiserver.nodes.simulated.command_outcomes import (
     START_ERROR,
@@ -61,6 +68,7 @@ from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement import should_restart
+from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
 
 RUNTIME = "simulated"
 STATUS_FIELDS = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
@@ -96,6 +104,7 @@ class RunContext(NamedTuple):
     # Returns why the node rejects a pod.
     find_rejection: Callable[[Object], ActionFailure | None]
     delays: DelayTable
+    assumptions: AssumptionRecord
 
 
 RELEVANT_METADATA = ("generation", "deletionTimestamp", "deletionGracePeriodSeconds")
@@ -339,6 +348,13 @@ class PodRun:
             message = annotation_of(self.state_machine.pod, TERMINATION_MESSAGE)
             if reason == START_ERROR.reason:
                 message = _describe_missing_program(self.state_machine.trackers[container.name].spec["command"])
+            assumed = self._behaviors[container.name].assumed
+            has_exited_by_itself = now_s >= container.started_s + self._behaviors[container.name].end.after_s
+            if assumed is not None and has_exited_by_itself:
+                assumption = self._record_assumption(container.name, assumed)
+                if reason == OUTCOME_UNKNOWN:
+                    message = explain_unknown_outcome(assumption)
+                    self.state_machine.fail(ActionFailure(reason, message), now_s)
             self._containers[container.id] = container._replace(
                 state="exited", finished_s=now_s, exit_code=exit_code, reason=reason, message=message
             )
@@ -357,6 +373,7 @@ class PodRun:
         self.state_machine.on_runtime_change(self._sandboxes, list(self._containers.values()), now_s)
         for name, tracker in self.state_machine.trackers.items():
             if tracker.is_running:
+                self._record_running(name)
                 is_ready, predictions = self._behaviors[name].is_ready, self._behaviors[name].predictions
                 if is_ready and any(
                     _find_probe_failure(tracker.spec, predictions, probe.kind) for probe in tracker.probes
@@ -534,6 +551,23 @@ class PodRun:
             status["containerStatuses"] = self._node.devices.with_health(statuses)
         preserve_timestamps(status, written)
         return status
+
+    def _record_running(self, name: str) -> None:
+        """Records the assumption about a running container, unless that is the exit code which it will soon have.
+
+        Such an exit code is recorded at the exit, because until then a test can still state it with a rule.
+        """
+        behavior = self._behaviors[name]
+        decides_pod = behavior.assumed in (Outcome.COMPLETES, Outcome.UNKNOWN)
+        exits_soon = behavior.end.after_s < (LONG_S if decides_pod else SHORT_S)
+        if behavior.assumed is not None and not exits_soon:
+            self._record_assumption(name, Outcome.KEEPS_RUNNING)
+
+    def _record_assumption(self, name: str, outcome: Outcome) -> Assumption:
+        pod = self.state_machine.pod
+        assumption = build_assumption(pod, self.state_machine.trackers[name].spec, outcome)
+        self._context.assumptions.add(assumption, pod["metadata"]["name"])
+        return assumption
 
     def _record(self, type: str, reason: str, message: str, container: str = "") -> None:
         path = self.state_machine.path_of(container) if container else ""

@@ -13,6 +13,12 @@ from apiserver.objects.meta import Object
 RESTART_ALL = "RestartAllContainers"
 """The action of a rule that restarts all containers of the pod, starting with the init containers."""
 
+OUTCOME_UNKNOWN = "OutcomeUnknown"
+"""The status reason of a pod that a simulated node has failed, because the node cannot know its exit code.
+
+Kubernetes has no such reason. Another attempt would end in the same way, so neither the node nor a Job retries the pod.
+"""
+
 
 def find_rule(container: Object, exit_code: int) -> str:
     """Returns the action of the matching restart rule: "Restart", RESTART_ALL, or "" if no rule matches."""

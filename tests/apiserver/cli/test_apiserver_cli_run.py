@@ -84,8 +84,9 @@ def test_a_successful_command_is_followed_only_by_what_was_assumed(home: Path, p
     script = f"""
         kubectl run check --image=busybox --restart=Never --command -- {program}
         kubectl wait pod/check --for=jsonpath={{.status.phase}}=Succeeded --timeout={WAIT_S}s
+        kubectl delete pod check
     """
-    with wrap(home, *KUBERNETES, "--", "sh", "-ec", script) as wrapper:
+    with wrap(home, *KUBERNETES, "--assume-success", "--", "sh", "-ec", script) as wrapper:
         _, err = wrapper.communicate(timeout=WAIT_S)
     assert wrapper.returncode == 0
     if program == "true":

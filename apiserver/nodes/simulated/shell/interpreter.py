@@ -96,12 +96,13 @@ def run_command(
         process.status = 0
     except LimitError:
         run.assumptions["the script runs forever, because it does too much to be interpreted"] = None
+        run.abandoned_s = min(run.abandoned_s, process.now_s)
         process.now_s = inf
     # Background jobs end with the container.
     outputs = [output for output in run.outputs if output.after_s <= process.now_s]
     outputs.sort(key=lambda output: output.after_s)
     exit_code = 0 if process.now_s == inf else process.status
-    return Result(process.now_s, exit_code, outputs, list(run.assumptions), run.guesses, run.may_serve)
+    return Result(process.now_s, exit_code, outputs, list(run.assumptions), run.guesses, run.may_serve, run.abandoned_s)
 
 
 # Processes ------------------------------------------------------------------------------------------------------------
@@ -427,6 +428,7 @@ def _run_while(shell: Process, command: syntax.While) -> None:
             return
         status = shell.status
     run.assume(f"a loop that has run {MAX_ITERATIONS} times runs forever")
+    run.abandoned_s = min(run.abandoned_s, shell.now_s)
     shell.wait_until(inf)
 
 

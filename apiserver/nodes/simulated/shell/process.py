@@ -62,6 +62,7 @@ class Result(NamedTuple):
         assumptions: What was not known, as clauses such as "`./migrate` succeeds".
         guesses: How often the status of each command was assumed.
         may_serve: Whether an unknown program has run, which could also be a server that never exits.
+        abandoned_s: The time at which a limit has ended the interpretation, so that the rest is unknown; else inf.
     """
 
     after_s: float
@@ -70,6 +71,7 @@ class Result(NamedTuple):
     assumptions: list[str]
     guesses: Counter[str]
     may_serve: bool
+    abandoned_s: float = inf
 
 
 @dataclass
@@ -107,6 +109,7 @@ class Run:
         self.guesses: Counter[str] = Counter()
         self.guess_count = 0  # the sum of `guesses`
         self.may_serve = False
+        self.abandoned_s = inf
 
     def assume(self, clause: str) -> None:
         self.budget.spend(items=2, characters=len(clause))

@@ -233,18 +233,10 @@ def test_a_log_has_the_output_so_far_and_what_was_assumed():
         assert log("known") == "hello you\nbye"
         assert log("guessed") == "c started\nsimulated node: assuming that `./migrate` succeeds\ndone\n"
         assert log("decided") == "c started\n"
-        report = thread_of(kube).run(lambda: describe_assumptions(backend_of(kube).client()))
-        assert report.splitlines()[1:] == ["  pod default/guessed, container c: `./migrate` succeeds"]
-
-
-def test_newer_containers_that_assume_nothing_do_not_hide_an_assumption():
-    with LocalCluster(time="manual") as kube:
-        kube.apply(command_pod("guessed", "./migrate"))
-        kube.advance(5)
-        kube.apply([command_pod(f"known-{number}", "sleep 3600") for number in range(25)])
-        kube.settle()
-        report = thread_of(kube).run(lambda: describe_assumptions(backend_of(kube).client()))
-        assert report.splitlines()[1:] == ["  pod default/guessed, container c: `./migrate` succeeds"]
+        report = describe_assumptions(thread_of(kube).run(backend_of(kube).read_assumptions))
+        assert report.splitlines()[1:] == [
+            "  pod default/guessed, container c: `sh -c ./migrate && echo done` succeeds"
+        ]
 
 
 async def test_a_followed_log_gets_the_lines_of_a_loop(client):

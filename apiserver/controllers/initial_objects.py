@@ -16,6 +16,8 @@ from apiserver.objects.placement import LOCAL_PROVISIONER
 ROOT_CA = "kube-root-ca.crt"
 CLASSES = "storage.k8s.io/v1/storageclasses"
 IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
+KIND_PROVISIONER = "rancher.io/local-path"
+"""The provisioner of kind's StorageClass. In its place, volume/local_provisioner.py rejects the same PVCs."""
 IS_PROVISIONED_LOCALLY = "nodes.kvcluster/provisioned-locally"
 """The annotation of a StorageClass whose provisioner does not run, so that volume/local_provisioner.py takes its place."""
 CLASS_NAME = "standard"

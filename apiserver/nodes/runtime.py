@@ -284,8 +284,11 @@ class Image(NamedTuple):
 
 def full_name(name: str) -> str:
     """Returns the fully qualified image name, such as "docker.io/library/web:latest" for "web"."""
-    first, slash, _ = name.partition("/")
-    if not slash or not (first == "localhost" or "." in first or ":" in first):
+    first, slash, rest = name.partition("/")
+    is_docker_hub = bool(slash) and first in ("docker.io", "index.docker.io")
+    if is_docker_hub:
+        name = f"docker.io/{rest}" if "/" in rest else f"docker.io/library/{rest}"
+    elif not slash or not (first == "localhost" or "." in first or ":" in first):
         name = f"docker.io/{name}" if slash else f"docker.io/library/{name}"
     return name if "@" in name or ":" in name.rpartition("/")[2] else name + ":latest"
 

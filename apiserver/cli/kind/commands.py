@@ -385,7 +385,7 @@ def load() -> None:
 @click.pass_obj
 def load_docker_image(clusters: Clusters, images: Sequence[str], name: str, nodes: Sequence[str]) -> None:
     """Accept images of the local Docker."""
-    _skip_loading(clusters, name, nodes, images)
+    _load_names(_find_load_target(clusters, name, nodes), nodes, images)
 
 
 @load.command(name="image-archive")
@@ -395,10 +395,12 @@ def load_docker_image(clusters: Clusters, images: Sequence[str], name: str, node
 @click.pass_obj
 def load_image_archive(clusters: Clusters, archives: Sequence[str], name: str, nodes: Sequence[str]) -> None:
     """Accept archives of images."""
-    _skip_loading(clusters, name, nodes, archives)
+    cluster = _find_load_target(clusters, name, nodes)
+    _load_names(cluster, nodes, _read_image_names(archives))
 
 
-def _skip_loading(clusters: Clusters, name: str, nodes: Sequence[str], images: Sequence[str]) -> None:
+def _find_load_target(clusters: Clusters, name: str, nodes: Sequence[str]) -> ClusterInfo:
+    """Returns the cluster that `load` names. Raises KindError if the cluster or one of the nodes does not exist."""
     cluster = clusters.find(name)
     if cluster is None:
         raise KindError(f'no nodes found for cluster "{name}"')
@@ -407,7 +409,42 @@ def _skip_loading(clusters: Clusters, name: str, nodes: Sequence[str], images: S
             raise KindError(f'unknown node: "{node}"')
     if cluster.runtime not in NO_IMAGES:
         raise KindError("kvcluster's stand-in for kind cannot load images for --runtime cri; see `apiserver image`")
-    _say(f"Not loaded: {', '.join(images)}. {NO_IMAGES[cluster.runtime]}")
+    return cluster
+
+
+def _read_image_names(archives: Sequence[str]) -> list[str]:
+    """Returns the names of the images in these archives. Raises KindError."""
+    from apiserver.real_nodes.runtimes.cri.archives import ArchiveError, read_names  # noqa: PLC0415 - slow to load
+
+    try:
+        return [image for archive in archives for image in read_names(Path(archive))]
+    except ArchiveError as error:
+        raise KindError(f"failed to load image: {error}") from error
+
+
+def _load_names(cluster: ClusterInfo, nodes: Sequence[str], images: Sequence[str]) -> None:
+    """Handles `load` for a cluster that runs no images. Simulated nodes remember the names, for the pull policy Never."""
+    if cluster.runtime != "simulated":
+        _say(f"Not loaded: {', '.join(images)}. {NO_IMAGES[cluster.runtime]}")
+        return
+
+    from apiserver.cli.clients import connect  # noqa: PLC0415 - the client is slow to load
+    from apiserver.errors import ServerUnreachableError, StatusError  # noqa: PLC0415 - as above
+    from apiserver.nodes.simulated.node_images import add_loaded_images  # noqa: PLC0415 - as above
+
+    targets = [node for node in ",".join(nodes).split(",") if node] or cluster.nodes
+
+    async def add_names(kubeconfig: Path) -> None:
+        async with connect(kubeconfig) as client:
+            for node in targets:
+                await add_loaded_images(client, node, images)
+
+    try:
+        with _write_kubeconfig(cluster) as path:
+            asyncio.run(add_names(path))
+    except (StatusError, ServerUnreachableError) as error:
+        raise KindError(f"failed to load image: {error}") from error
+    _say(f"Only the names are loaded: {', '.join(images)}. {NO_IMAGES[cluster.runtime]}")
 
 
 @kind.command(name="build", hidden=True, context_settings={"ignore_unknown_options": True, "allow_extra_args": True})

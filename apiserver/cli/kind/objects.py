@@ -18,11 +18,18 @@ from apiserver.cli.options import UpOptions
 from apiserver.client import Client, Object, wait_for
 from apiserver.cluster.system_pods import CONTROL_PLANE_ROLE
 from apiserver.cluster.system_pods import NAMESPACE as SYSTEM
-from apiserver.controllers.initial_objects import CLASS_NAME, CLASSES, IS_DEFAULT, IS_PROVISIONED_LOCALLY
+from apiserver.controllers.initial_objects import (
+    CLASS_NAME,
+    CLASSES,
+    IS_DEFAULT,
+    IS_PROVISIONED_LOCALLY,
+    KIND_PROVISIONER,
+)
 from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.errors import ignoring
 from apiserver.features import RELEASES
 from apiserver.nodes.simulated.annotations import SIMULATE
+from apiserver.nodes.simulated.node_images import add_loaded_images
 
 STORAGE = "local-path-storage"
 DEPLOYMENTS, DAEMON_SETS = "apps/v1/deployments", "apps/v1/daemonsets"
@@ -36,6 +43,8 @@ CONTROL_PLANE_TAINT = {"key": CONTROL_PLANE_ROLE, "effect": "NoSchedule"}
 KIND_IMAGE_TAG = "v20251212-v0.29.0-alpha-105-g20ccfc88"
 COREDNS_IMAGE = "registry.k8s.io/coredns/coredns:v1.12.1"
 """That of kubeadm 1.34."""
+PAUSE_IMAGE = "registry.k8s.io/pause:3.10"
+"""The sandbox image, which every node of kind has before any `kind load`."""
 DNS_ADDRESS_INDEX = 10
 """kubeadm gives the Service kube-dns the tenth address of the Services' network."""
 NODE_NAME = re.compile(r"(?=.{1,63}$)([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.|$))+")
@@ -54,6 +63,8 @@ async def imitate_kind(client: Client, config: ClusterConfig, options: UpOptions
     client = client.with_user_agent("kubeadm/kvcluster")
     for node in config.nodes:
         await _mark_node(client, node, config)
+        if options.runtime.kind == "simulated":
+            await add_loaded_images(client, node.name, [PAUSE_IMAGE])
 
     # The controller for volumes creates a StorageClass of this name once, before or after this point.
     while True:
@@ -104,7 +115,7 @@ async def _mark_node(client: Client, node: Node, config: ClusterConfig) -> None:
 def _build_storage_class() -> Object:
     return {
         "metadata": {"name": CLASS_NAME, "annotations": {IS_DEFAULT: "true", IS_PROVISIONED_LOCALLY: "true"}},
-        "provisioner": "rancher.io/local-path",
+        "provisioner": KIND_PROVISIONER,
         "volumeBindingMode": "WaitForFirstConsumer",
         "reclaimPolicy": "Delete",
     }

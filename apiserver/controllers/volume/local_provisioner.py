@@ -19,7 +19,7 @@ from pathlib import Path
 
 from apiserver.client import Object, is_deleting, split_key
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, patch_status
-from apiserver.controllers.initial_objects import CLASSES, IS_PROVISIONED_LOCALLY, build_default_class
+from apiserver.controllers.initial_objects import CLASSES, IS_PROVISIONED_LOCALLY, KIND_PROVISIONER, build_default_class
 from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS
 from apiserver.controllers.volume.expander import needs_expansion
 from apiserver.controllers.volume.protection import CLAIMS, VOLUMES
@@ -117,6 +117,9 @@ class LocalVolumeController(Controller):
             message = "volumeAttributesClassName needs a CSI driver, but this provisioner creates hostPath volumes"
             self._recorder.event(claim, "Warning", "ProvisioningFailed", message)
             return
+        if storage_class["provisioner"] == KIND_PROVISIONER and (problem := _find_local_path_problem(claim)):
+            self._recorder.event(claim, "Warning", "ProvisioningFailed", problem)
+            return
         volume = _build_volume(claim, storage_class, self._directory or _SIMULATED_DIR)
         node = self._nodes.get((claim["metadata"].get("annotations") or {}).get(SELECTED_NODE) or "")
         if node is not None and is_external_node(node):
@@ -163,6 +166,23 @@ class LocalVolumeController(Controller):
 
 def _name_for(claim: Object) -> str:
     return f"pvc-{claim['metadata']['uid']}"
+
+
+def _find_local_path_problem(claim: Object) -> str:
+    """Returns the message with which kind's provisioner rejects a PVC, or "".
+
+    Upstream: provisioner.go in rancher/local-path-provisioner, and canProvision in sig-storage-lib-external-provisioner.
+    """
+    spec = claim["spec"]
+    if spec.get("volumeMode") == "Block":
+        return f"{KIND_PROVISIONER} does not support block volume provisioning"
+    if spec.get("selector") is not None:
+        cause = "claim.Spec.Selector is not supported"
+    elif not set(spec["accessModes"]) <= {"ReadWriteOnce", "ReadWriteOncePod"}:
+        cause = "NodePath only supports ReadWriteOnce and ReadWriteOncePod (1.22+) access modes"
+    else:
+        return ""
+    return f'failed to provision volume with StorageClass "{storage_class_of(claim)}": {cause}'
 
 
 def _build_volume(claim: Object, storage_class: Object, directory: Path) -> Object:

@@ -16,7 +16,13 @@ from typing import TYPE_CHECKING
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.nodes.reports.admit import Rejection, ResizeRejection, find_rejection, find_resize_rejection
+    from apiserver.nodes.reports.admit import (
+        Rejection,
+        ResizeRejection,
+        find_forbidden_sysctl,
+        find_rejection,
+        find_resize_rejection,
+    )
     from apiserver.nodes.reports.device_claims import ClaimRejectedError, claim_statuses, read_claims
     from apiserver.nodes.reports.log_query import LogQuery, RejectedError, read_log_query, waiting_error
     from apiserver.nodes.reports.node_conditions import build_node_conditions, is_healthy, kubelet_version
@@ -53,6 +59,7 @@ else:
             "apiserver.nodes.reports.admit": [
                 "Rejection",
                 "ResizeRejection",
+                "find_forbidden_sysctl",
                 "find_rejection",
                 "find_resize_rejection",
             ],

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from apiserver.features import current_features
 from apiserver.objects.meta import Object
 from apiserver.objects.placement import (
     DEFERRED,
@@ -20,6 +21,7 @@ from apiserver.objects.placement import (
     parse_resource_list,
     pod_requests,
 )
+from apiserver.objects.placement.sysctls import is_safe_sysctl
 
 
 class Rejection(NamedTuple):
@@ -59,6 +61,17 @@ def find_rejection(pod: Object, others: Iterable[Object], allocatable: Mapping[s
         if requested and is_known and used.get(resource, 0) + requested > available.get(resource, 0):
             details = f"requested: {requested}, used: {used.get(resource, 0)}, capacity: {available.get(resource, 0)}"
             return Rejection(f"OutOf{resource}", f"Node didn't have enough resource: {resource}, {details}")
+    return None
+
+
+def find_forbidden_sysctl(pod: Object) -> Rejection | None:
+    """Returns the rejection of a pod with an unsafe sysctl by a kubelet without --allowed-unsafe-sysctls, or None."""
+    for sysctl in (pod["spec"].get("securityContext") or {}).get("sysctls") or ():
+        name = sysctl["name"]
+        if "/" in name.partition(".")[0]:  # In the form net/ipv4/conf/eth0.1/rp_filter, the two separators are swapped.
+            name = name.translate(str.maketrans("./", "/."))
+        if not is_safe_sysctl(name, int(current_features().release.split(".")[1])):
+            return Rejection("SysctlForbidden", f'forbidden sysctl: "{name}" not allowlisted')
     return None
 
 

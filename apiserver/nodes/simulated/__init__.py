@@ -15,6 +15,7 @@ pod_run           a fake container runtime for one pod
 behaviors         container behavior, from images (image_names), commands (command_outcomes), annotations and rules
 assumptions       the record of what was assumed about containers
 shell             interprets commands and shell scripts, without running anything
+node_images       the images that a node has, for `imagePullPolicy: Never`
 pod_rules         fault injection for pods, from tests and rule files
 pod_references    checks the objects that a pod references, and prepares its devices
 attachments       attaches a ReadWriteOnce volume to one node at a time

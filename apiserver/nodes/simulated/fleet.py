@@ -35,13 +35,14 @@ from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features
 from apiserver.features.delays import DELAY_TABLES, Delays
 from apiserver.nodes.pods import ActionFailure, Sources
 from apiserver.nodes.registration import NODES
-from apiserver.nodes.reports import RejectedError, find_rejection
+from apiserver.nodes.reports import RejectedError, find_forbidden_sysctl, find_rejection
 from apiserver.nodes.simulated.addresses import MAX_NODES
 from apiserver.nodes.simulated.assumptions import AssumptionRecord
 from apiserver.nodes.simulated.attachments import Attachments
 from apiserver.nodes.simulated.container_logs import ContainerLogs
 from apiserver.nodes.simulated.devices import DeviceSource
 from apiserver.nodes.simulated.node_handle import NodeHandle
+from apiserver.nodes.simulated.node_images import read_loaded_images
 from apiserver.nodes.simulated.node_specs import NodeSpec
 from apiserver.nodes.simulated.nodes import RenewLeases, SimulatedNodes, renew_none
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
@@ -146,8 +147,9 @@ class Fleet:
         context = RunContext(
             client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
+            nodes,
         )  # fmt: skip
-        self._runs = PodRuns(context, Random(seed).random, self.rules.find_behaviors)
+        self._runs = PodRuns(context, Random(seed).random, self.rules.find_behaviors, self._pods.owned_by)
         self._pods.store.add_index(
             _NODE_INDEX, lambda pod: () if is_mirror(pod) else (pod["spec"].get("nodeName") or "",)
         )
@@ -260,6 +262,9 @@ class Fleet:
         before, now = ((version.get("status") or {}).get("allocatable") for version in (old, node))
         if before != now:
             self._sizes.retry(node["metadata"]["name"])
+        if read_loaded_images(old) != read_loaded_images(node):
+            for pod in self._pods_on(node["metadata"]["name"]):
+                self._runs.retry_pulls(pod)
 
     def _node_health_changed(self, name: str) -> None:
         """Stops or resumes simulating a node's pods when the node fails or recovers."""
@@ -278,7 +283,9 @@ class Fleet:
         return self._pods.store.by_index(_NODE_INDEX, node)
 
     def _find_rejection(self, pod: Object) -> ActionFailure | None:
-        """Kubelet admission: rejects a pod whose host port is taken, or that bypassed the scheduler and does not fit."""
+        """Kubelet admission: rejects an unsafe sysctl, a taken host port, or an unscheduled pod that does not fit."""
+        if forbidden := find_forbidden_sysctl(pod):
+            return ActionFailure(*forbidden)
         if find_condition(pod, "PodScheduled") is not None and not host_ports(pod["spec"]):
             return None
         node = pod["spec"]["nodeName"]

@@ -1,4 +1,4 @@
-"""Checks that the ConfigMaps, Secrets, PVCs, ServiceAccount and ResourceClaims of a simulated pod exist.
+"""Checks that the ConfigMaps, Secrets, PVCs, CSIDrivers, ServiceAccount and ResourceClaims of a simulated pod exist.
 
 It uses the kubelet's own functions (apiserver/nodes/pods), so the error messages are the same. If an object is missing,
 the pod is notified when it appears.
@@ -25,7 +25,7 @@ from apiserver.nodes.pods import (
 )
 from apiserver.nodes.reports import ClaimRejectedError, claim_statuses, read_claims
 from apiserver.nodes.runtime import RuntimeFailure
-from apiserver.nodes.simulated.attachments import Attachments, is_exclusive
+from apiserver.nodes.simulated.attachments import DRIVERS, Attachments, is_exclusive
 from apiserver.nodes.simulated.command_outcomes import expand_command
 from apiserver.nodes.simulated.device_driver import SLICES
 from apiserver.nodes.simulated.nodes import SimulatedNode
@@ -102,6 +102,8 @@ class PodReferenceChecker:
                     if await is_exclusive(bound, self._sources.find):
                         claim = bound["spec"]["claimRef"]
                         exclusive[f"{claim['namespace']}/{claim['name']}"] = bound["metadata"]["name"]
+                elif "csi" in volume:
+                    await _check_inline_driver(pod, volume, find)
                 else:
                     await build_files(_downward_source(pod), volume, find, issue)
             except (VolumeError, StatusError, ServerUnreachableError) as error:
@@ -157,7 +159,26 @@ def _stub_file_key_ref(variable: Object) -> Object:
 def _is_checked(volume: Object) -> bool:
     if volume["name"].startswith(TOKEN_VOLUME_PREFIX):
         return False
-    return any(kind in volume for kind in (*FILE_KINDS, *PVC_SOURCES))
+    return any(kind in volume for kind in (*FILE_KINDS, *PVC_SOURCES, "csi"))
+
+
+async def _check_inline_driver(pod: Object, volume: Object, find: Find) -> None:
+    """Raises VolumeError unless the driver of an inline CSI volume can mount it. A CSIDriver stands for its plugin.
+
+    Upstream: pkg/volume/csi/csi_mounter.go.
+    """
+    containers = [*(pod["spec"].get("initContainers") or ()), *pod["spec"]["containers"]]
+    mounted = {mount["name"] for container in containers for mount in container.get("volumeMounts") or ()}
+    if volume["name"] not in mounted:
+        return  # The kubelet skips such a volume.
+    name = volume["csi"]["driver"]
+    driver = await find(DRIVERS, "", name)
+    if driver is None:
+        cause = f"driver name {name} not found in the list of registered CSI drivers"
+        raise VolumeError(f"kubernetes.io/csi: mounter.SetUpAt failed to get CSI client: {cause}")
+    if "Ephemeral" not in (driver["spec"].get("volumeLifecycleModes") or ()):
+        cause = f'volume mode "Ephemeral" not supported by driver {name} (only supports ["Persistent"])'
+        raise VolumeError(f"kubernetes.io/csi: mounter.SetupAt failed to check volume lifecycle mode: {cause}")
 
 
 def _describe(container: Object, devices: Mapping[str, Objects]) -> Objects:

@@ -21,6 +21,7 @@ from typing import NamedTuple
 from apiserver.client import (
     Client,
     EventRecorder,
+    Informer,
     Object,
     Objects,
     ServerUnreachableError,
@@ -64,6 +65,7 @@ from apiserver.nodes.simulated.command_outcomes import (
     find_probe_failure,
 )
 from apiserver.nodes.simulated.image_names import not_found
+from apiserver.nodes.simulated.node_images import NEVER_PULL, find_image_failure
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
 from apiserver.objects.meta import is_condition_true
@@ -105,6 +107,7 @@ class RunContext(NamedTuple):
     find_rejection: Callable[[Object], ActionFailure | None]
     delays: DelayTable
     assumptions: AssumptionRecord
+    nodes: Informer
 
 
 RELEVANT_METADATA = ("generation", "deletionTimestamp", "deletionGracePeriodSeconds")
@@ -283,7 +286,7 @@ class PodRun:
         machine = self.state_machine
         has_exits = self._exit_containers(now_s)
         for name, tracker in machine.trackers.items():
-            if not tracker.image and self._behaviors[name].pull_failure is None:
+            if not tracker.image and self._find_image_failure(name) is None:
                 tracker.image = f"{RUNTIME}://{tracker.spec.get('image', '')}"
         hooks = [hook for hook in self._hooks if hook[0] <= now_s]
         self._hooks = [hook for hook in self._hooks if hook[0] > now_s]
@@ -400,6 +403,7 @@ class PodRun:
                 result = self._pull(action)
             case "start":
                 spec = self.state_machine.trackers[action.name].spec
+                self._report_image(spec)
                 try:
                     check_user(self.state_machine.pod, spec, IMAGE_USER)
                     _check_expansion(self.state_machine.pod, spec)
@@ -439,6 +443,13 @@ class PodRun:
         self.state_machine.retry()
         self.settle()
 
+    def retry_pulls(self) -> None:
+        """Retries at once if a container waits for an image that its node now has."""
+        for name, tracker in self.state_machine.trackers.items():
+            if tracker.waiting is not None and not tracker.image and self._find_image_failure(name) is None:
+                self.retry()
+                return
+
     def _prepare(self, mount: PodAction, now_s: float) -> None:
         """Simulates mounting the pod's volumes and preparing its devices, if it has any."""
         machine, references = self.state_machine, self._context.references
@@ -462,15 +473,20 @@ class PodRun:
         self._sandboxes = [sandbox]
         return None
 
+    def _find_image_failure(self, name: str) -> ActionFailure | None:
+        spec = self.state_machine.trackers[name].spec
+        node = self._context.nodes.get(self._node.name) or {}
+        return find_image_failure(node, spec, self._behaviors[name].pull_failure)
+
     def _pull(self, action: PodAction) -> ActionFailure:
         """Simulates a failed image pull. Images that can be pulled count as already present, so they never get here."""
-        failure, image = (
-            self._behaviors[action.name].pull_failure,
-            self.state_machine.trackers[action.name].spec.get("image", ""),
-        )
+        failure = self._find_image_failure(action.name)
+        image = self.state_machine.trackers[action.name].spec.get("image", "")
         assert failure is not None
         message = failure.message or not_found(image)
-        if failure.reason:
+        if failure.reason == NEVER_PULL:
+            self._record("Warning", NEVER_PULL, message, action.name)
+        elif failure.reason:
             self._record("Warning", "InspectFailed", message, action.name)
         else:
             self._record("Normal", "Pulling", f'Pulling image "{image}"', action.name)
@@ -486,6 +502,32 @@ class PodRun:
             id, uid, action.name, action.attempt, "running", action.detail, now_s, now_s,
             annotations={IMAGE: image, RESOURCES: json.dumps(granted)} if differs_from_spec else {IMAGE: image},
         )  # fmt: skip
+        if self._has_start_events:
+            if is_enabled("ContainerEventsWithoutName"):
+                created, started = "Container created", "Container started"
+            else:
+                created, started = f"Created container: {action.name}", f"Started container {action.name}"
+            self._record("Normal", "Created", created, action.name)
+            self._record("Normal", "Started", started, action.name)
+
+    @property
+    def _has_start_events(self) -> bool:
+        """Whether Pulled, Created and Started are recorded. A cluster without delays saves these three writes."""
+        return self._context.delays.pod_start_s > 0
+
+    def _report_image(self, container: Object) -> None:
+        """Records the events for the image of a container that is about to start."""
+        name, image = container["name"], container.get("image", "")
+        if not self._has_start_events:
+            return
+        if container.get("imagePullPolicy") == "Always":
+            self._record("Normal", "Pulling", f'Pulling image "{image}"', name)
+            message = f'Successfully pulled image "{image}" in 0s (0s including waiting). Image size: 0 bytes.'
+        else:
+            message = f'Container image "{image}" already present on machine'
+            if is_enabled("KubeletEnsureSecretPulledImages"):
+                message += " and can be accessed by the pod"
+        self._record("Normal", "Pulled", message, name)
 
     def _stop(self, action: PodAction, now_s: float) -> None:
         end = self._behaviors[action.name].on_term

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Container, Mapping
 from math import inf
 
-from apiserver.client import Object, TimerHandle, is_deleting, is_finished, key_of
+from apiserver.client import Object, Objects, TimerClock, TimerHandle, controller_of, is_deleting, is_finished, key_of
 from apiserver.nodes.reports import is_overwritten, is_stale
 from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.nodes import SimulatedNode
@@ -33,9 +33,19 @@ REJECT_AFTER_S = 1.0
 
 
 class PodRuns:
-    """The simulations of all pods with pending work. `random` returns a number in [0, 1)."""
+    """The simulations of all pods with pending work.
 
-    def __init__(self, context: RunContext, random: Callable[[], float], find_behaviors: FindBehaviors) -> None:
+    `random` returns a number in [0, 1), and `owned_by` the pods of the owner with a UID.
+    """
+
+    def __init__(
+        self,
+        context: RunContext,
+        random: Callable[[], float],
+        find_behaviors: FindBehaviors,
+        owned_by: Callable[[str], Objects],
+    ) -> None:
+        self._owned_by = owned_by
         self._context = context
         self._random = random
         self._find_behaviors = find_behaviors
@@ -55,10 +65,22 @@ class PodRuns:
             run = self._open(old, node)  # the old status is the only record of the containers
             self._step(run, pod, run.update)
         elif not _has_started(pod) and not is_deleting(pod):
-            delay_s = REJECT_AFTER_S if self._context.find_rejection(pod) else self._jitter_s()
-            self._new[uid] = pod, self._context.clock.call_later(delay_s, self._start, uid, node)
+            if self._context.find_rejection(pod):
+                timer = self._clock_for_rejection(pod).call_later(REJECT_AFTER_S, self._start, uid, node)
+            else:
+                timer = self._context.clock.call_later(self._jitter_s(), self._start, uid, node)
+            self._new[uid] = pod, timer
         elif not self._is_steady(pod):
             self.restore(pod, node)
+
+    def _clock_for_rejection(self, pod: Object) -> TimerClock:
+        """A controller replaces its rejected pods forever. So a virtual clock skips ahead only to the first rejection."""
+        controller = controller_of(pod)
+        if controller is not None and any(
+            (sibling.get("status") or {}).get("phase") == "Failed" for sibling in self._owned_by(controller["uid"])
+        ):
+            return self._context.clock.routine
+        return self._context.clock
 
     def _start(self, uid: str, node: SimulatedNode) -> None:
         pod, _ = self._new.pop(uid)
@@ -71,6 +93,12 @@ class PodRuns:
             return
         run = self._runs.get(uid) or self._open(pod, node)
         self._step(run, pod, lambda pod: run.settle())
+
+    def retry_pulls(self, pod: Object) -> None:
+        """Handles a change of the images on the pod's node."""
+        run = self._runs.get(pod["metadata"]["uid"])
+        if run is not None:
+            self._step(run, pod, lambda pod: run.retry_pulls())
 
     def _open(self, pod: Object, node: SimulatedNode) -> PodRun:
         uid = pod["metadata"]["uid"]

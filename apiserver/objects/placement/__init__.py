@@ -11,6 +11,7 @@ volumes           matching of PersistentVolumes and PVCs
 resource_claims   the ResourceClaims of a pod
 devices           CEL selectors and taints of devices
 services          headless Services, endpoint readiness and the addresses of ServiceCIDRs
+sysctls           the sysctls that are safe
 quotas            the ResourceQuota usage of an object
 
 These helpers expect valid objects; validation is in objects/kinds. Upstream: mostly k8s.io/component-helpers.

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from apiserver.objects.meta import Object
+from apiserver.objects.placement.sysctls import is_safe_sysctl
 
 PRIVILEGED, BASELINE, RESTRICTED = LEVELS = ("privileged", "baseline", "restricted")
 LATEST = 1000
@@ -24,16 +25,6 @@ _CAPABILITIES = frozenset(
         "SETPCAP", "SETUID", "SYS_CHROOT",
     )
 )  # fmt: skip
-_SYSCTLS = {  # name: the first version that allows it
-    "kernel.shm_rmid_forced": 0,
-    **dict.fromkeys(("net.ipv4.ip_local_port_range", "net.ipv4.tcp_syncookies", "net.ipv4.ping_group_range"), 0),
-    "net.ipv4.ip_unprivileged_port_start": 0,
-    "net.ipv4.ip_local_reserved_ports": 27,
-    **dict.fromkeys(("net.ipv4.tcp_keepalive_time", "net.ipv4.tcp_fin_timeout"), 29),
-    **dict.fromkeys(("net.ipv4.tcp_keepalive_intvl", "net.ipv4.tcp_keepalive_probes"), 29),
-    **dict.fromkeys(("net.ipv4.tcp_rmem", "net.ipv4.tcp_wmem"), 32),
-    **dict.fromkeys(("net.ipv4.tcp_slow_start_after_idle", "net.ipv4.tcp_notsent_lowat"), 37),
-}
 _VOLUMES = frozenset(
     (
         "configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "image", "persistentVolumeClaim", "projected", "secret",
@@ -241,7 +232,7 @@ def _seccomp(pod: Pod) -> PodViolation | None:
 
 def _sysctls(pod: Pod) -> PodViolation | None:
     names = [sysctl["name"] for sysctl in (pod.spec.get("securityContext") or {}).get("sysctls") or ()]
-    bad = [name for name in names if _SYSCTLS.get(name, LATEST + 1) > pod.version]
+    bad = [name for name in names if not is_safe_sysctl(name, pod.version)]
     return PodViolation("forbidden sysctls", ", ".join(bad)) if bad else None
 
 

@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+import tarfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -164,8 +165,20 @@ def test_a_cluster_looks_like_one_of_kind(kind: Kind) -> None:
     with pytest.raises(AssertionError, match="Forbidden"):
         kind.kubectl("get pods --as=system:serviceaccount:default:default")
 
+    kind.kubectl("run local --image=shop:dev --image-pull-policy=Never")
+    kind.kubectl("wait pod/local --for=jsonpath={.status.containerStatuses[0].state.waiting.reason}=ErrImageNeverPull")
     loaded = kind("load docker-image shop:dev --name shop")
     assert (loaded.returncode, "No image is run" in loaded.stderr) == (0, True)
+    kind.kubectl("wait pod/local --for=condition=Ready")
+
+    (kind.home / "manifest.json").write_text(json.dumps([{"RepoTags": ["example.com/tool:1"]}]))
+    with tarfile.open(kind.home / "tool.tar", "w") as archive:
+        archive.add(kind.home / "manifest.json", "manifest.json")
+    assert kind("load image-archive tool.tar --name shop --nodes shop-worker").returncode == 0
+    nodes = kind.list_objects("nodes")
+    assert [name for name, node in nodes.items() if "example.com/tool:1" in str(node)] == ["Node/shop-worker"]
+    assert "is not an image archive" in kind("load image-archive manifest.json --name shop").stderr
+
     assert kind("delete cluster --name shop").returncode == 0
     assert list_contexts(kind.kubeconfig) == []
     assert not kind.list_state()

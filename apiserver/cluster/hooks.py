@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Protocol
 
 from apiserver.client import Client, TimerClock
@@ -38,9 +39,11 @@ class RealNodes(Protocol):
 
     Attributes:
         limitations: The features that the nodes lack on this host, such as Services; "" if there are none.
+        containerd_dir: The state directory of the containerd that the nodes have started; None if they have not.
     """
 
     limitations: str
+    containerd_dir: Path | None
 
     async def run(self) -> None:
         """Registers the nodes and runs their pods until it is cancelled."""

@@ -32,10 +32,15 @@ OpenRuntime = Callable[[str, str], AbstractAsyncContextManager[Runtime]]
 
 
 class NodeHost(NamedTuple):
-    """The network and the runtimes of real nodes. Closing a node's runtime terminates all its pods."""
+    """The network and the runtimes of real nodes. Closing a node's runtime terminates all its pods.
+
+    Attributes:
+        containerd_dir: The state directory of the containerd that was started for the nodes, if there is one.
+    """
 
     network: NodeNamespace | BareNode
     open_runtime: OpenRuntime
+    containerd_dir: Path | None = None
 
 
 @asynccontextmanager
@@ -68,7 +73,7 @@ async def open_node_host(runtime: str, clock: Clock = SystemClock()) -> AsyncIte
             try:
                 containerd = Containerd(node, directory, Path(sockets), ImageArchives(), is_rootless=os.getuid() != 0)
                 await containerd.start()
-                yield NodeHost(node, lambda name, address: opened(containerd.runtime(name, address)))
+                yield NodeHost(node, lambda name, address: opened(containerd.runtime(name, address)), directory)
             finally:
                 await node.close()
 

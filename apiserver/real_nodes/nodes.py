@@ -89,11 +89,13 @@ class RealNodes:
         self._start: Callable[[str], None] | None = None
         self.kubelets: dict[str, Kubelet] = {}  # the running kubelets, by node name
         self.limitations = ""  # describes the limitations of this host
+        self.containerd_dir: Path | None = None
 
     async def run(self) -> None:
         """Registers the nodes and runs their pods until cancelled."""
         with using_features(self._features), PrivateDir() as private:
             async with self._open_node_host(self._runtime, self._clock) as node_host:
+                self.containerd_dir = node_host.containerd_dir
                 self.limitations = node_host.network.limitations
                 if self.limitations:
                     log.warning("%s", self.limitations)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from copy import copy
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from apiserver.testing.aio import AsyncLocalCluster
@@ -38,6 +39,12 @@ def copy_pod_rules(kube: FakeCluster) -> list[PodRule]:
     if fleet is None:
         return []
     return [copy(rule) for rule in fleet.rules.active]
+
+
+def find_containerd_dir(cluster: AsyncLocalCluster) -> Path | None:
+    """Returns the state directory of the containerd that a running cluster has started, or None if it has none."""
+    nodes = cluster._started_plane.builtin.real_nodes
+    return None if nodes is None else nodes.containerd_dir
 
 
 def set_store_tick(kube: FakeCluster, tick_ms: int) -> None:

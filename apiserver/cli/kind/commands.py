@@ -101,7 +101,7 @@ def _failing_to(action: str) -> Iterator[None]:
 def kind(context: click.Context) -> None:
     """kvcluster's stand-in for kind. Its clusters need no Docker, and by default they run no images.
 
-    The variable KVCLUSTER_KIND_OPTIONS takes flags of `apiserver up`, such as --runtime process.
+    The variable KVCLUSTER_KIND_OPTIONS takes flags of `apiserver up`, such as --runtime cri, which runs images.
     """
     if context.invoked_subcommand is None:
         echo(context.get_help())
@@ -375,7 +375,7 @@ def _diagnose(cluster: ClusterInfo | None) -> bytes:
 
 @kind.group()
 def load() -> None:
-    """Accept images. They are not loaded, because no image is run."""
+    """Load images into a cluster. They are run only with --runtime cri."""
 
 
 @load.command(name="docker-image")
@@ -384,8 +384,22 @@ def load() -> None:
 @nodes_option
 @click.pass_obj
 def load_docker_image(clusters: Clusters, images: Sequence[str], name: str, nodes: Sequence[str]) -> None:
-    """Accept images of the local Docker."""
-    _load_names(_find_load_target(clusters, name, nodes), nodes, images)
+    """Load images from the local docker, or else from podman."""
+    cluster = _find_load_target(clusters, name, nodes)
+    if cluster.runtime in NO_IMAGES:
+        _load_names(cluster, nodes, images)
+        return
+    from apiserver.real_nodes.runtimes.cri import ArchiveError, save_image  # noqa: PLC0415 - gRPC is slow to load
+
+    for image in images:
+        with PrivateDir() as private:
+            archive = Path(private, "image.tar")
+            try:
+                save_image(image, archive)
+            except ArchiveError as error:
+                raise KindError(str(error)) from error
+            # podman saves "web:1" as "localhost/web:1", but the manifests use the name that the user has given.
+            _import_archive(cluster, archive, aliases=[image])
 
 
 @load.command(name="image-archive")
@@ -394,9 +408,13 @@ def load_docker_image(clusters: Clusters, images: Sequence[str], name: str, node
 @nodes_option
 @click.pass_obj
 def load_image_archive(clusters: Clusters, archives: Sequence[str], name: str, nodes: Sequence[str]) -> None:
-    """Accept archives of images."""
+    """Load archives of `docker save`, or OCI archives."""
     cluster = _find_load_target(clusters, name, nodes)
-    _load_names(cluster, nodes, _read_image_names(archives))
+    if cluster.runtime in NO_IMAGES:
+        _load_names(cluster, nodes, _read_image_names(archives))
+        return
+    for archive in archives:
+        _import_archive(cluster, Path(archive))
 
 
 def _find_load_target(clusters: Clusters, name: str, nodes: Sequence[str]) -> ClusterInfo:
@@ -407,8 +425,6 @@ def _find_load_target(clusters: Clusters, name: str, nodes: Sequence[str]) -> Cl
     for node in filter(None, ",".join(nodes).split(",")):
         if node not in cluster.nodes:
             raise KindError(f'unknown node: "{node}"')
-    if cluster.runtime not in NO_IMAGES:
-        raise KindError("kvcluster's stand-in for kind cannot load images for --runtime cri; see `apiserver image`")
     return cluster
 
 
@@ -445,6 +461,19 @@ def _load_names(cluster: ClusterInfo, nodes: Sequence[str], images: Sequence[str
     except (StatusError, ServerUnreachableError) as error:
         raise KindError(f"failed to load image: {error}") from error
     _say(f"Only the names are loaded: {', '.join(images)}. {NO_IMAGES[cluster.runtime]}")
+
+
+def _import_archive(cluster: ClusterInfo, archive: Path, aliases: Sequence[str] = ()) -> None:
+    """Imports an archive into the cluster's containerd. All nodes share that containerd, so all get the images."""
+    from apiserver.real_nodes.runtimes.cri import ArchiveError, import_archive  # noqa: PLC0415 - gRPC is slow to load
+
+    if not cluster.containerd_dir:
+        raise KindError("with --runtime-socket, load images with the tools of that container runtime")
+    try:
+        names = import_archive(Path(cluster.containerd_dir), archive, aliases)
+    except ArchiveError as error:
+        raise KindError(f"failed to load image: {error}") from error
+    _say(f"Loaded into all nodes: {', '.join(names)}")
 
 
 @kind.command(name="build", hidden=True, context_settings={"ignore_unknown_options": True, "allow_extra_args": True})

@@ -55,7 +55,7 @@ class Unsupported(NamedTuple):
 
 
 _NO_KUBEADM = Unsupported(f"kubeadm does not run; use `labels` for nodes, and {OPTIONS_VARIABLE} for the API server")
-_NO_CONTAINERD = Unsupported("the nodes have no containerd of their own")
+_NO_CONTAINERD = Unsupported("containerd is not configurable; a registry on localhost needs no configuration")
 UNSUPPORTED = {
     "kubeadmConfigPatches": _NO_KUBEADM,
     "kubeadmConfigPatchesJSON6902": _NO_KUBEADM,

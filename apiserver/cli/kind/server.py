@@ -43,6 +43,8 @@ from apiserver.cluster import build_kubeconfig
 from apiserver.cluster.runtimes import build_extra_mount
 from apiserver.config import ExtraMount
 from apiserver.features import RELEASES
+from apiserver.testing.access import find_containerd_dir
+from apiserver.testing.aio import AsyncLocalCluster
 from kvcluster.cli.click_flags import option, with_flags
 from kvcluster.support.process.child import open_log
 from kvcluster.support.process.fast_exit import fast_exit
@@ -97,9 +99,11 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
             except TimeoutError:  # no error in kind either
                 echo(" • WARNING: Timed out waiting for Ready", file=sys.stderr)
         kubeconfig = rename_entries(build_kubeconfig(running.cluster.url, running.cluster.credentials), config.name)
-        echo(
-            json.dumps(ClusterInfo(list(names), kubeconfig, RELEASES[server.version], options.runtime.kind)), flush=True
-        )
+        info = ClusterInfo(list(names), kubeconfig, RELEASES[server.version], options.runtime.kind)
+        if options.runtime.kind == "cri":
+            assert isinstance(running.cluster, AsyncLocalCluster)  # --processes is not available
+            info = info._replace(containerd_dir=str(find_containerd_dir(running.cluster) or ""))
+        echo(json.dumps(info), flush=True)
         raise await running.wait_failed()
 
     prepare = partial(objects.imitate_kind, config=config, options=options)

@@ -48,12 +48,14 @@ class ClusterInfo(NamedTuple):
         kubeconfig: The administrator's kubeconfig, with kind's names.
         release: The served Kubernetes release, such as "1.34.3".
         runtime: How pods run: "simulated", "process" or "cri".
+        containerd_dir: The state directory of the cluster's own containerd; "" if the cluster has none.
     """
 
     nodes: list[str]
     kubeconfig: dict[str, object]
     release: str
     runtime: str
+    containerd_dir: str = ""
 
 
 class Clusters:

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from apiserver.cli.app import app
 from apiserver.nodes.runtime import full_name
 from apiserver.real_nodes.runtimes.cri import ImageArchives
-from apiserver.real_nodes.runtimes.cri.archives import ENGINES, find_engine, write_archive
+from apiserver.real_nodes.runtimes.cri.archives import ENGINES, find_engine, save_image, write_archive
 from apiserver.real_nodes.runtimes.requirements import find_busybox, missing_packages
 from tests.apiserver.cli.processes import start
 
@@ -89,6 +89,16 @@ def test_an_image_is_built_from_a_dockerfile(run, tmp_path):
     with tarfile.open(ImageArchives().path("web:1")) as archive:
         (image,) = json.load(archive.extractfile("manifest.json"))
         assert json.load(archive.extractfile(image["Config"]))["config"]["Entrypoint"] == ["/page"]
+
+
+@pytest.mark.parametrize(("name", "saved"), [("web:1", "web:1"), ("localhost:5001/web", "localhost:5001/web:latest")])
+def test_docker_is_asked_to_save_a_single_tag(tmp_path, monkeypatch, name: str, saved: str):
+    docker = tmp_path / "docker"
+    docker.write_text('#!/bin/sh\necho "$5" > "$3"\n')  # docker save --output FILE -- NAME
+    docker.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    save_image(name, tmp_path / "image.tar")
+    assert (tmp_path / "image.tar").read_text() == f"{saved}\n"
 
 
 def test_without_a_build_engine_the_error_names_a_package(run, tmp_path, monkeypatch):

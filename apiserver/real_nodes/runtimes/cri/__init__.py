@@ -17,6 +17,7 @@ from apiserver.real_nodes.runtimes.cri.archives import (
     add_bare_image,
     build_image,
     find_engine,
+    save_image,
 )
-from apiserver.real_nodes.runtimes.cri.containerd import Containerd, lock_dir
+from apiserver.real_nodes.runtimes.cri.containerd import Containerd, import_archive, lock_dir
 from apiserver.real_nodes.runtimes.cri.runtime import CriRuntime

@@ -13,9 +13,10 @@ import shutil
 import subprocess
 import tarfile
 import tempfile
-from collections.abc import Callable, Sequence
+import zlib
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
 
 from apiserver.nodes.runtime import full_name
@@ -42,6 +43,9 @@ ENGINES: dict[str, Commands] = {
 """The tools that can build a Dockerfile, in order of preference. The first two need no daemon."""
 
 _SUFFIX = ".tar"
+_CONTAINERD_NAME = "io.containerd.image.name"
+_OCI_NAME = "org.opencontainers.image.ref.name"
+"""The annotations that name an image in the index of an OCI archive. containerd prefers its own."""
 
 
 class ArchiveError(Exception):
@@ -74,13 +78,14 @@ class ImageArchives:
     def add(self, file: Path) -> list[str]:
         """Stores a copy of the archive for each image in it. Returns the image names. Raises ArchiveError and OSError."""
         names = [full_name(name) for name in read_names(file)]
-        if not names:
-            raise ArchiveError(f"{file}: the image has no name; save it by name, as in `docker save -o {file} web:1`")
         make_own_dir(self._directory, checks_parents=True)
         for name in names:
             temporary = self.path(name).with_suffix(f".{os.getpid()}")
-            shutil.copyfile(file, temporary)
-            temporary.rename(self.path(name))
+            try:
+                copy_for_containerd(file, temporary)
+                temporary.rename(self.path(name))
+            finally:
+                temporary.unlink(missing_ok=True)
         return names
 
     def list(self) -> list[StoredImage]:
@@ -90,7 +95,7 @@ class ImageArchives:
 
 
 def read_names(file: Path) -> list[str]:
-    """Returns the image names in a `docker save` archive or an OCI archive. Raises ArchiveError."""
+    """Returns the image names in a `docker save` archive or an OCI archive. Raises ArchiveError if it has none."""
     try:
         with open_file(file) as opened, tarfile.open(fileobj=opened) as archive:
             members = archive.getnames()
@@ -98,13 +103,46 @@ def read_names(file: Path) -> list[str]:
             content = archive.extractfile(index)
             assert content is not None
             listed = json.load(content)
-    except (tarfile.TarError, KeyError, ValueError) as error:
+    except (tarfile.TarError, EOFError, zlib.error, KeyError, ValueError) as error:
         raise ArchiveError(f"{file} is not an image archive: {error}") from error
     if index == "manifest.json":
-        return [name for image in listed for name in image.get("RepoTags") or ()]
-    annotations_list = [manifest.get("annotations") or {} for manifest in listed["manifests"]]
-    keys = "io.containerd.image.name", "org.opencontainers.image.ref.name"
-    return [name for entry in annotations_list if (name := entry.get(keys[0]) or entry.get(keys[1]))]
+        names = [name for image in listed for name in image.get("RepoTags") or ()]
+    else:
+        names = [name for manifest in listed["manifests"] if (name := _find_name(manifest))]
+    if not names:
+        raise ArchiveError(f"{file}: the image has no name; save it by name, as in `docker save -o {file} web:1`")
+    return names
+
+
+def _find_name(manifest: Mapping[str, Any]) -> str | None:
+    """Returns the image name in an entry of an OCI index."""
+    annotations = manifest.get("annotations") or {}
+    return annotations.get(_CONTAINERD_NAME) or annotations.get(_OCI_NAME)
+
+
+def copy_for_containerd(file: Path, target: Path) -> None:
+    """Copies an archive that `read_names` accepts, without compression and with full image names.
+
+    containerd 1.6 cannot import a compressed archive. It does import an OCI archive with a short name such as "web:1",
+    but pods then find no image of that name (findings/containerd-imports-an-image-that-cri-cannot-find.sh).
+
+    Raises:
+        ArchiveError: The archive is damaged.
+    """
+    try:
+        with open_file(file) as opened, tarfile.open(fileobj=opened) as source, tarfile.open(target, "w") as copy:
+            for member in source:
+                content = source.extractfile(member) if member.isfile() else None
+                if member.name == "index.json" and content is not None:
+                    index = json.load(content)
+                    for manifest in index["manifests"]:
+                        if name := _find_name(manifest):
+                            manifest["annotations"][_CONTAINERD_NAME] = full_name(name)
+                    encoded = json.dumps(index).encode()
+                    member.size, content = len(encoded), io.BytesIO(encoded)
+                copy.addfile(member, content)
+    except (tarfile.TarError, EOFError, zlib.error, KeyError, ValueError) as error:
+        raise ArchiveError(f"{file} is not an image archive: {error}") from error
 
 
 def write_archive(file: Path, name: str, layer: bytes, command: Sequence[str]) -> None:
@@ -153,6 +191,30 @@ def add_bare_image(name: str) -> None:
         file = Path(scratch) / "image.tar"
         write_bare_image(file, name)
         ImageArchives().add(file)
+
+
+def save_image(name: str, file: Path) -> None:
+    """Writes an image of the user's docker to an archive, or of podman if docker does not have the image.
+
+    It takes a single image, because `podman save A B` writes only A, and gives it both names.
+
+    Raises:
+        ArchiveError: Neither has the image. The message contains the error of each.
+    """
+    # Without a tag, `docker save` writes every tag of the repository. The registry is not added, because podman
+    # resolves a short name in its own way.
+    tagged_name = name if ":" in name.rpartition("/")[2] else f"{name}:latest"
+    reasons = []
+    for engine in ("docker", "podman"):
+        if shutil.which(engine) is None:
+            reasons.append(f"{engine}: not installed")
+            continue
+        command = [engine, "save", "--output", str(file), "--", tagged_name]
+        result = subprocess.run(command, capture_output=True, text=True, errors="replace")
+        if result.returncode == 0:
+            return
+        reasons.append(f"{engine}: {result.stderr.strip()}")
+    raise ArchiveError("\n".join([f'image: "{name}" not present locally', *reasons]))  # the first line is kind's
 
 
 class BuildError(Exception):

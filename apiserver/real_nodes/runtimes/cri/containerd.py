@@ -10,13 +10,23 @@ import itertools
 import json
 import logging
 import os
+import re
 import subprocess
 import tarfile
-from collections.abc import Iterator
+import tomllib
+from collections import defaultdict
+from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
 
 from apiserver.nodes.runtime import RuntimeFailure, full_name
-from apiserver.real_nodes.runtimes.cri.archives import ImageArchives, default_dir, write_archive
+from apiserver.real_nodes.runtimes.cri.archives import (
+    ArchiveError,
+    ImageArchives,
+    copy_for_containerd,
+    default_dir,
+    read_names,
+    write_archive,
+)
 from apiserver.real_nodes.runtimes.cri.runtime import CriRuntime
 from apiserver.real_nodes.runtimes.node_network import (
     NODE_RANGE,
@@ -24,11 +34,12 @@ from apiserver.real_nodes.runtimes.node_network import (
     ProcessSpec,
     RunningProcess,
     StdioFds,
+    forward_host_port,
     open_http_proxy,
 )
 from apiserver.real_nodes.runtimes.requirements import find_busybox, find_cni_plugin_dir, search_path
 from kvcluster.support.process.own_dir import make_own_dir
-from kvcluster.support.process.private_dir import hide_from_pods
+from kvcluster.support.process.private_dir import PrivateDir, hide_from_pods
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -41,6 +52,11 @@ It allows for a busy host, and is how long a user waits for that error.
 """
 RESTART_S = 1.0
 """The delay before containerd is started again. It only prevents a hot loop; the containers are unmanaged meanwhile."""
+
+_IMPORTED = "imported"
+"""The file in containerd's directory that lists the images of `import_archive`, with one full name on each line."""
+_LOCAL_REGISTRY = re.compile(r"(?:localhost|127\.0\.0\.1):(\d{1,5})/")
+"""Matches the name of an image in a registry on localhost, such as "localhost:5001/web:1". The group is the port."""
 
 _MOUNTS = """
 set -e
@@ -111,6 +127,51 @@ def lock_dir() -> Iterator[Path]:
         os.close(lock)
 
 
+def import_archive(directory: Path, file: Path, aliases: Sequence[str] = ()) -> list[str]:
+    """Imports the images of an archive into a running containerd, which may belong to another process.
+
+    The images are unpacked when this function returns, and replace earlier images of the same names. Unlike the images
+    of `ImageArchives`, they are not available to any other cluster.
+
+    Args:
+        directory: The state directory of the containerd.
+        file: An archive as `docker save` writes it, or an OCI archive.
+        aliases: Further names for the image, if the archive has only one.
+
+    Returns:
+        The full names of the images.
+
+    Raises:
+        ArchiveError: The file is not an archive of named images, or containerd has rejected it.
+        OSError: A file cannot be read or written.
+    """
+    socket = tomllib.loads((directory / "config.toml").read_text())["grpc"]["address"]
+
+    def run_ctr(*arguments: str) -> None:
+        result = subprocess.run(_ctr_command(socket, *arguments), capture_output=True, text=True, errors="replace")
+        if result.returncode:
+            raise ArchiveError(f"containerd cannot import {file}: {result.stderr.strip()}")
+
+    names = read_names(file)
+    full_names = list(dict.fromkeys(full_name(name) for name in (*names, *aliases)))
+    # The names are recorded first, so that the next cluster also cleans up after an import that was interrupted.
+    with open(directory / _IMPORTED, "a") as imported:
+        imported.writelines(f"{name}\n" for name in full_names)
+    with PrivateDir() as private:
+        copy = Path(private, "image.tar")
+        copy_for_containerd(file, copy)
+        run_ctr("images", "import", str(copy))
+    for alias in map(full_name, aliases):
+        if alias not in map(full_name, names):
+            run_ctr("images", "tag", "--force", full_name(names[0]), alias)
+    return full_names
+
+
+def _ctr_command(socket: str, *arguments: str) -> list[str]:
+    """Returns a command of containerd's own client, for the namespace in which CRI keeps its images."""
+    return ["ctr", "--address", socket, "--namespace", "k8s.io", *arguments]
+
+
 class Containerd:
     """A containerd process that is stopped together with its node.
 
@@ -132,6 +193,7 @@ class Containerd:
         self._is_rootless = is_rootless
         self._loaded: dict[Path, int] = {}
         self._lock, self._mounting = asyncio.Lock(), asyncio.Lock()
+        self._registry_locks: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)  # by port
 
     async def start(self) -> None:
         """Starts containerd and waits until it responds. Raises RuntimeFailure with the last line of its log."""
@@ -141,6 +203,7 @@ class Containerd:
         self._write_configs()
         try:
             await self._node.run("sh", "-c", _MOUNTS)
+            await self._remove_imported_images()
         except subprocess.CalledProcessError as error:
             raise RuntimeFailure(
                 "", f"cannot prepare the node's directories: {error.stderr.decode().strip()}"
@@ -158,6 +221,17 @@ class Containerd:
             ) from None
         await self._load_pause(busybox)
         self._supervisor_task = asyncio.create_task(self._keep_running(running, proxy))
+
+    async def _remove_imported_images(self) -> None:
+        """Empties the image store if the previous cluster has imported images into it.
+
+        Otherwise, a suite that forgets to load its image would test the image of an earlier run. The files belong to
+        several users, so only root in the node can delete them.
+        """
+        imported = self._directory / _IMPORTED
+        if imported.exists():
+            await self._node.run("rm", "-rf", str(self._directory / "root"))
+            imported.unlink()
 
     async def _keep_running(self, running: RunningProcess, proxy: str) -> None:
         """Restarts containerd if it exits before the node. Its containers keep running, because they are not its children."""
@@ -179,6 +253,7 @@ class Containerd:
             network=self._node,
             load_image=self.load_image,
             mount_image=self.mount_image,
+            reach_registry=self.reach_registry,
             is_rootless=self._is_rootless,
         )
 
@@ -230,7 +305,7 @@ class Containerd:
     async def _ctr(self, *arguments: str) -> None:
         """Runs containerd's own client, because CRI cannot load archives."""
         process = await asyncio.create_subprocess_exec(
-            "ctr", "--address", self.socket, "--namespace", "k8s.io", *arguments,
+            *_ctr_command(self.socket, *arguments),
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
         )  # fmt: skip
         output, _ = await process.communicate()
@@ -258,8 +333,29 @@ class Containerd:
                 message = f"cannot mount the files of the image: {error.stderr.decode(errors='replace').strip()}"
                 raise RuntimeFailure("CreateContainerError", message) from error
 
+    @contextlib.asynccontextmanager
+    async def reach_registry(self, image: str) -> AsyncIterator[None]:
+        """Lets containerd reach the registry of an image during a pull, if that registry is on the host's localhost.
+
+        containerd never uses its proxy for localhost, and the node has a loopback interface of its own. So the
+        registry's port is forwarded from the node to the host. Pulls from the same port take turns.
+        """
+        match = _LOCAL_REGISTRY.match(image)
+        if match is None or int(match[1]) > 65535:
+            yield
+            return
+        port = int(match[1])
+        async with self._registry_locks[port], forward_host_port(self._node, port):
+            yield
+
     async def load_image(self, name: str) -> bool:
-        """Loads an image from the archives, unless it is loaded already. Returns False if there is no such archive."""
+        """Loads an image from the archives, unless it is loaded already. Returns False if the image must be pulled.
+
+        An image of `import_archive` takes precedence over an archive of the same name.
+        """
+        with contextlib.suppress(FileNotFoundError):
+            if full_name(name) in (self._directory / _IMPORTED).read_text().splitlines():
+                return True
         path = self._archives.path(full_name(name))
         async with self._lock:
             try:

@@ -86,6 +86,7 @@ class CriRuntime:
             With None, the runtime does both, in the host's network.
         load_image: Loads an image by name into the runtime, and returns False if there is none.
         mount_image: Mounts the files of an image at a directory.
+        reach_registry: Returns a context manager for an image name, in which the runtime can reach that image's registry.
         is_rootless: Whether root in a pod is an unprivileged host user. This process then enforces memory limits,
             because the runtime cannot.
     """
@@ -99,10 +100,12 @@ class CriRuntime:
         network: NodeNamespace | None = None,
         load_image: Callable[[str], Awaitable[bool]] | None = None,
         mount_image: Callable[[str, str], Awaitable[None]] | None = None,
+        reach_registry: Callable[[str], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext,
         is_rootless: bool = False,
     ) -> None:
         self.on_change: Callable[[str], None] = lambda sandbox_id: None
         self._path = path
+        self._reach_registry = reach_registry
         self._node = node
         self._node_address = address
         self._network = network
@@ -423,7 +426,8 @@ class CriRuntime:
             auth = pb.AuthConfig(username=secret.username, password=secret.password) if secret.username else None
             request = pb.PullImageRequest(image=pb.ImageSpec(image=name), auth=auth)
             try:
-                return (await self._call("PullImage", request, pb.CriId, "ErrImagePull")).id
+                async with self._reach_registry(name):
+                    return (await self._call("PullImage", request, pb.CriId, "ErrImagePull")).id
             except RuntimeFailure as error:
                 failure = error
         raise failure

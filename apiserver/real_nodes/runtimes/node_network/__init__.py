@@ -16,6 +16,7 @@ from apiserver.real_nodes.runtimes.node_network.bare_node import BareNode
 from apiserver.real_nodes.runtimes.node_network.egress import (
     connect_outside,
     forward_egress,
+    forward_host_port,
     open_http_proxy,
 )
 from apiserver.real_nodes.runtimes.node_network.host_ports import HostPorts

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import socket
 import struct
+from collections.abc import AsyncIterator
 from functools import partial
 from urllib.parse import urlsplit
 from urllib.request import getproxies
 
-from apiserver.protocols.forwarding import Connect, connect_for_pod, relay
+from apiserver.protocols.forwarding import Connect, connect_for_pod, forward, relay
 from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
 from kvcluster.support.process.listening import BACKLOG
 
@@ -71,6 +73,26 @@ async def forward_egress(node: NodeNamespace, connect: Connect | None = None) ->
         server.close()
         raise
     node.servers.append(server)
+
+
+@contextlib.asynccontextmanager
+async def forward_host_port(node: NodeNamespace, port: int) -> AsyncIterator[None]:
+    """Forwards a TCP port of the node's 127.0.0.1 to the same port of the host's 127.0.0.1, until the block ends.
+
+    If a process of the node listens on that port, such as a pod with `hostNetwork`, nothing is forwarded.
+    """
+    with contextlib.ExitStack() as stack:
+        listener = stack.enter_context(node.new_socket())
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # connections of an earlier block may be open
+        try:
+            listener.bind(("127.0.0.1", port))
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+        else:
+            server = await forward(listener, "127.0.0.1", port, partial(connect_outside, node))
+            stack.callback(server.close)
+        yield
 
 
 async def open_http_proxy(

@@ -49,8 +49,9 @@ $(TEST_STAMP): $(PROJECT_STAMP) $(BINARIES)
 	@touch $@ $(RUN_STAMP)
 
 $(INTEGRATION_STAMP): $(TEST_STAMP)
-	@echo 'Installing Node, Playwright, Dask and other tools of the integration tests into $(VENV). This happens once.'
+	@echo 'Installing Helm, Node, Playwright, Dask and other tools of the integration tests into $(VENV). This happens once.'
 	@$(BIN)/python tools/install_libraries.py integration
+	@$(BIN)/python tools/binaries helm || test -z "$$STRICT_INSTALL"  # or its tests are skipped
 	@PATH="$(CURDIR)/$(BIN):$$PATH" npm install --silent --no-fund --no-audit --fetch-retries=1 --fetch-retry-mintimeout=1000 --fetch-timeout=30000 --prefix $(VENV)/node $(NODE_CLIENT) \
 	  || echo 'no $(NODE_CLIENT): its tests will be skipped'
 	@touch $@

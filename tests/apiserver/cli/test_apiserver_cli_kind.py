@@ -5,26 +5,22 @@ from __future__ import annotations
 import json
 import os
 import signal
-import subprocess
 import sys
 import tarfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import pytest
 import yaml
-from click.testing import CliRunner
 
-from apiserver.cli.app import app
 from apiserver.cli.kind import kubeconfig as kubeconfigs
 from apiserver.cli.kind.commands import main
 from apiserver.cli.kind.config import KindError, check_supported, find_version, read_config
 from apiserver.cli.kind.launcher import Launcher
 from apiserver.cluster import build_kubeconfig
 from tests import builders
-from tests.processes import kubectl_command
+from tests.apiserver.cli.stand_in import Kind
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="the stand-in is a shell script")
@@ -67,38 +63,6 @@ CLAIM_AND_POD = """
 {apiVersion: v1, kind: Pod, metadata: {name: web},
  spec: {containers: [{name: web, image: nginx}], volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]}}
 """
-
-
-class Kind:
-    """Runs the script of `apiserver kind`, and kubectl, as a user whose home directory is `home`."""
-
-    def __init__(self, home: Path) -> None:
-        self.home = home
-        self.kubeconfig = home / ".kube" / "config"
-        written = CliRunner(env={"XDG_STATE_HOME": str(home)}).invoke(app, ["kind", f"--bin-dir={home}/it's a cache"])
-        assert written.exit_code == 0, written.output
-        self._environment = {"PATH": f"{written.stdout.strip()}:{os.environ['PATH']}", "HOME": str(home)}
-
-    def _run(self, command: list[str], stdin: str, **variables: str) -> subprocess.CompletedProcess[str]:
-        environment = self._environment | variables
-        return subprocess.run(
-            command, input=stdin, env=environment, cwd=self.home, capture_output=True, text=True, timeout=WAIT_S
-        )
-
-    def __call__(self, arguments: str, stdin: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
-        return self._run(["kind", *arguments.split()], stdin, **variables)
-
-    def kubectl(self, arguments: str, stdin: str = "") -> str:
-        result = self._run([*kubectl_command(self.kubeconfig), *arguments.split()], stdin)
-        assert result.returncode == 0, result.stderr
-        return result.stdout
-
-    def list_objects(self, arguments: str) -> dict[str, Any]:
-        objects = json.loads(self.kubectl(f"get {arguments} --output=json"))["items"]
-        return {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in objects}
-
-    def list_state(self) -> list[Path]:
-        return list(self.home.glob("kvcluster/kind/*"))
 
 
 @pytest.fixture

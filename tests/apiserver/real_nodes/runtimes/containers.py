@@ -24,6 +24,7 @@ from kvcluster.support.process.loop_thread import LoopThread
 
 ACCOUNT = "kvcluster-test"
 IMAGE = "app:1"
+APPLETS = ("sh", "cat", "env", "grep", "hostname", "httpd", "mkdir", "mkfifo", "sleep", "tar", "tty", "wget")
 MACHINE = [Mount(path, path, read_only=True) for path in ("/usr/bin", "/usr/sbin", "/usr/lib", "/usr/lib64")]
 """Mounts with the host's binaries, for containers of the test image, which has none."""
 
@@ -114,7 +115,7 @@ def write_busybox(file: Path, name: str, command: Sequence[str] = ()) -> None:
     assert busybox is not None
     with tarfile.open(fileobj=layer, mode="w") as files:
         files.add(busybox, "bin/busybox")
-        for applet in ("sh", "cat", "env", "grep", "hostname", "httpd", "mkdir", "mkfifo", "sleep", "tar", "tty"):
+        for applet in APPLETS:
             link = tarfile.TarInfo(f"bin/{applet}")
             link.type, link.linkname = tarfile.SYMTYPE, "busybox"
             files.addfile(link)

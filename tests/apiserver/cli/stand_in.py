@@ -1,0 +1,47 @@
+"""Runs the stand-in for kind as a user does."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from click.testing import CliRunner
+
+from apiserver.cli.app import app
+from tests.processes import kubectl_command
+from tests.waiting import WAIT_S
+
+
+class Kind:
+    """Runs the script of `apiserver kind`, and kubectl, as a user whose home directory is `home`."""
+
+    def __init__(self, home: Path) -> None:
+        self.home = home
+        self.kubeconfig = home / ".kube" / "config"
+        written = CliRunner(env={"XDG_STATE_HOME": str(home)}).invoke(app, ["kind", f"--bin-dir={home}/it's a cache"])
+        assert written.exit_code == 0, written.output
+        self._environment = {"PATH": f"{written.stdout.strip()}:{os.environ['PATH']}", "HOME": str(home)}
+
+    def run(self, command: list[str], stdin: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
+        environment = self._environment | variables
+        return subprocess.run(
+            command, input=stdin, env=environment, cwd=self.home, capture_output=True, text=True, timeout=WAIT_S
+        )
+
+    def __call__(self, arguments: str, stdin: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
+        return self.run(["kind", *arguments.split()], stdin, **variables)
+
+    def kubectl(self, arguments: str, stdin: str = "") -> str:
+        result = self.run([*kubectl_command(self.kubeconfig), *arguments.split()], stdin)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
+
+    def list_objects(self, arguments: str) -> dict[str, Any]:
+        objects = json.loads(self.kubectl(f"get {arguments} --output=json"))["items"]
+        return {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in objects}
+
+    def list_state(self) -> list[Path]:
+        return list(self.home.glob("kvcluster/kind/*"))

@@ -240,7 +240,7 @@ class Indexes:
         limit: The maximum number of indexes. The terms of further indexers are ignored.
     """
 
-    __slots__ = ("_objects", "_keys", "_ring", "_limit", "_indexes", "_oversized")
+    __slots__ = ("_objects", "_keys", "_ring", "_limit", "by_name", "_oversized")
 
     def __init__(
         self, objects: Mapping[bytes, Stored], keys: SortedList[bytes], ring: deque[CacheEvent], limit: int
@@ -249,12 +249,12 @@ class Indexes:
         self._keys = keys
         self._ring = ring
         self._limit = limit
-        self._indexes: dict[Hashable, _Index] = {}
+        self.by_name: dict[Hashable, _Index] = {}
         self._oversized: dict[Hashable, int] = {}
         """For each index that was dropped for its size, the number of objects at that time."""
 
     def __len__(self) -> int:
-        return len(self._indexes)
+        return len(self.by_name)
 
     # ---- memory ----
 
@@ -262,7 +262,7 @@ class Indexes:
         """Returns the memory of the indexes that counts toward the budget of the cache."""
         object_bytes = -FREE_BYTES_PER_OBJECT * len(self._objects)
         change_bytes = 0
-        for index in self._indexes.values():
+        for index in self.by_name.values():
             object_bytes += index.object_bytes
             change_bytes += index.change_bytes
         return change_bytes + object_bytes if object_bytes > 0 else change_bytes
@@ -273,37 +273,37 @@ class Indexes:
         Reads then test all objects. A dropped index is built again only after half of the objects are gone.
         """
         max_bytes += FREE_BYTES_PER_OBJECT * len(self._objects)
-        while sum(map(_object_bytes, self._indexes.values())) > max_bytes:
-            name = max(self._indexes.values(), key=_object_bytes).indexer.name
-            del self._indexes[name]
+        while sum(map(_object_bytes, self.by_name.values())) > max_bytes:
+            name = max(self.by_name.values(), key=_object_bytes).indexer.name
+            del self.by_name[name]
             self._oversized[name] = len(self._objects)
 
     # ---- changes of the cache ----
 
     def add_change(self, change: CacheEvent) -> None:
         """Updates the indexes for a change that is appended to the ring."""
-        for index in self._indexes.values():
+        for index in self.by_name.values():
             index.add_change(change)
 
     def evict_oldest(self) -> None:
         """Updates the indexes after the oldest change was removed from the ring."""
-        for index in self._indexes.values():
+        for index in self.by_name.values():
             if len(index.recorded) > len(self._ring):
                 index.remove_oldest_change()
 
     def clear(self) -> None:
-        self._indexes.clear()
+        self.by_name.clear()
         self._oversized.clear()
 
     # ---- building ----
 
     def _find_or_create(self, indexer: Indexer) -> _Index | None:
-        index = self._indexes.get(indexer.name)
-        if index is not None or len(self._indexes) >= self._limit:
+        index = self.by_name.get(indexer.name)
+        if index is not None or len(self.by_name) >= self._limit:
             return index
         if indexer.name in self._oversized and len(self._objects) > self._oversized[indexer.name] // 2:
             return None
-        index = self._indexes[indexer.name] = _Index(indexer)
+        index = self.by_name[indexer.name] = _Index(indexer)
         return index
 
     async def cover_objects(self, terms: Iterable[Term], on_growth: Callable[[], object]) -> None:
@@ -365,7 +365,7 @@ class Indexes:
         best: list[tuple[list[bytes], range]] | None = None
         fewest = 0
         for term in terms:
-            index = self._indexes.get(term.indexer.name)
+            index = self.by_name.get(term.indexer.name)
             if index is None or index.next_key is not None:
                 continue
             slices = []
@@ -386,7 +386,7 @@ class Indexes:
         best: list[tuple[list[CacheEvent], int]] | None = None
         fewest = 0
         for term in terms:
-            index = self._indexes.get(term.indexer.name)
+            index = self.by_name.get(term.indexer.name)
             if index is None or self._find_uncovered_change(index, after) is not None:
                 continue
             tails = []

@@ -102,7 +102,7 @@ class _FormCache:
         The oldest entries also go when their objects are freed. Otherwise the garbage collector would keep visiting the
         entries of all servers that the process has stopped.
         """
-        objects, size = self._objects, stored.size_bytes
+        objects, size = self._objects, len(stored._value)  # `size_bytes` would be a call, several times in each write
         objects.append((weakref.ref(stored), size))
         self._bytes += size
         while len(objects) > 1 and (len(objects) > maximum or self._bytes > max_bytes or objects[0][0]() is None):
@@ -219,7 +219,7 @@ class Stored:
     @property
     def metadata(self) -> Object:
         """The object's metadata, which is read-only. It spares decoding a large spec, such as the schema of a CRD."""
-        if self._obj is None and self.size_bytes > LARGE_BYTES:
+        if self._obj is None and len(self._value) > LARGE_BYTES:
             value = self.value
             end = value.find(b',"spec":')
             with suppress(ValueError):  # the match is a nested field

@@ -611,7 +611,8 @@ class WatchCache:
         ring, limits = self._ring, self.limits
         while len(ring) > limits.ring:
             self._evict_oldest()
-        if self._ring_bytes + self.indexes.count_bytes() <= limits.ring_bytes:
+        index_bytes = self.indexes.count_bytes() if self.indexes.by_name else 0  # most caches have no index
+        if self._ring_bytes + index_bytes <= limits.ring_bytes:
             return
         # Evictions do not free the entries of the current objects. These must leave room for watches to resume.
         self.indexes.drop_oversized(limits.ring_bytes // 2)

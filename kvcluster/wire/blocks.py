@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from hpack import Decoder, Encoder, HPACKError
 
-from kvcluster.support.encoding.varints import read_varint
+from kvcluster.support.encoding.varints import encode_varint, read_varint
 
 MAX_CACHED_BLOCKS: Final = 64
 """A client repeats about one block for each method that it calls. Beyond the limit, the cache is cleared."""
@@ -81,5 +81,17 @@ def _read_integer(block: bytes, at: int, prefix_mask: int) -> tuple[int, int]:
 
 
 def encode_block(headers: Iterable[tuple[bytes, bytes]]) -> bytes:
-    """Encodes a block that is valid on every connection."""
+    """Encodes a block that is valid on every connection. Such blocks can be joined."""
     return bytes(Encoder().encode([(name, value, True) for name, value in headers], huffman=False))
+
+
+def encode_field(name: bytes, value: bytes) -> bytes:
+    """Encodes a field that differs in each response, as a literal that is never indexed (RFC 7541 §6.2.3).
+
+    The result can be appended to a block. `encode_block` would take longer than the rest of a small response.
+    """
+    return b"".join((b"\x10", _encode_length(len(name)), name, _encode_length(len(value)), value))
+
+
+def _encode_length(length: int) -> bytes:
+    return bytes((length,)) if length < 0x7F else b"\x7f" + encode_varint(length - 0x7F)

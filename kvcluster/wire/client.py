@@ -22,8 +22,8 @@ from kvcluster.wire import codes, frames
 from kvcluster.wire.blocks import encode_block
 from kvcluster.wire.http2 import Http2, Http2Handler
 from kvcluster.wire.limits import WireLimits
+from kvcluster.wire.messages import InvalidMessage, MessageStream, send_message
 from kvcluster.wire.metadata import Metadata, decode_metadata, encode_metadata, encode_timeout
-from kvcluster.wire.stream import Http2Stream, InvalidMessage
 
 # The message size is that of etcd's client, because a range can be far larger than any request. The windows are four times
 # the server's, since most data flows to the client.
@@ -62,13 +62,13 @@ class _ResponseHeaders(NamedTuple):
     metadata: Metadata
 
 
-class ClientStream(Http2Stream):
+class ClientStream(MessageStream):
     """One call. It calls `on_message` for each message, and `on_end` once, unless the caller cancels."""
 
     __slots__ = ("_connection", "_block", "_on_message", "_on_end", "_payload")
 
     def __init__(self, connection: ClientConnection, block: bytes, on_message: OnMessage | None, on_end: Done) -> None:
-        Http2Stream.__init__(self)
+        MessageStream.__init__(self)
         self._connection: ClientConnection | None = connection
         self._block = block
         self._on_message = on_message
@@ -90,7 +90,7 @@ class ClientStream(Http2Stream):
             return
         outbox = connection.http2.outbox
         if self.id:
-            outbox.message(self, chunks)
+            send_message(outbox, self, chunks)
         else:
             size = sum(map(len, chunks))
             outbox.enqueue(self, (size.to_bytes(5, "big"), *chunks), size + 5)
@@ -101,7 +101,7 @@ class ClientStream(Http2Stream):
             if self.id:
                 self._connection.http2.outbox.end(self)
             else:
-                self.end = b""
+                self.trailers = b""
 
     def cancel(self) -> None:
         """Cancels the call, without calling on_end."""
@@ -188,7 +188,7 @@ class ClientConnection(Http2Handler):
         stream = ClientStream(self, self._block(path, metadata, timeout_s), None, done)
         if not self._waiting and len(self.http2.streams) < self.http2.max_peer_streams:
             self._begin(stream)
-            self.http2.outbox.message(stream, (payload,), end_stream=True)
+            send_message(self.http2.outbox, stream, (payload,), end_stream=True)
         else:
             self._waiting[stream] = None
             stream.send(payload)
@@ -260,8 +260,8 @@ class ClientConnection(Http2Handler):
             self._begin(stream)
             if stream.queue:
                 self.http2.outbox.pump_stream(stream)
-            elif stream.end is not None:
-                stream.end = None
+            elif stream.trailers is not None:
+                stream.trailers = None
                 self.http2.outbox.end(stream)
         if self.is_draining:
             self._reject_waiting()

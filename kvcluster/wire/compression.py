@@ -11,7 +11,7 @@ import zlib
 from typing import Final
 
 from kvcluster.wire import codes
-from kvcluster.wire.stream import InvalidMessage
+from kvcluster.wire.messages import InvalidMessage
 
 MAX_GZIP_MEMBERS: Final = 16
 """The limit on concatenated gzip members (RFC 1952 §2.2). Clients send one; each further one copies the rest of the input."""

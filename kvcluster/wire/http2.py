@@ -75,7 +75,7 @@ class Http2ConnectionError(Exception):
 
 
 class Http2Handler:
-    """The event callbacks of a connection, implemented by the gRPC server and client."""
+    """The event callbacks of a connection, implemented by the gRPC server and client, and by the API server."""
 
     def parse_headers(self, header_list: list[tuple[bytes, bytes]]) -> Any:
         """Parses headers for `on_open` and `on_headers`. The result is cached, so it must depend only on the headers."""
@@ -503,10 +503,10 @@ class Http2:
         if self._overhead_frames > self._limits.max_overhead_frames:
             raise Http2ConnectionError(frames.ENHANCE_YOUR_CALM, "too many frames without data")
 
-    def decay_overhead(self) -> None:
-        """Lowers the count of overhead frames. Call it several times a second, to keep normal clients below the limit."""
+    def decay_overhead(self, frame_count: int = OVERHEAD_DECAY) -> None:
+        """Lowers the count of overhead frames. Call it as time passes, to keep normal clients below the limit."""
         if self._overhead_frames:
-            self._overhead_frames -= min(self._overhead_frames, OVERHEAD_DECAY)
+            self._overhead_frames -= min(self._overhead_frames, frame_count)
 
     def check_header_block(self) -> None:
         """Closes the connection if the peer does not complete a header block, which no other frame may interrupt."""

@@ -1,6 +1,6 @@
 """Sends the frames of an HTTP/2 connection in order, with flow control (RFC 9113 §5.2, §6.9).
 
-    headers, message, end ─▶ `output`                       if the windows allow it and the socket is writable
+    headers, data, end    ─▶ `output`                       if the windows allow it and the socket is writable
                        ─▶ the stream's queue ─▶ `output`    later: after a WINDOW_UPDATE, SETTINGS, or when the socket is writable
 
 Invariant: while the connection's window is open, the socket writable and `output` is not full, every stream with queued data
@@ -11,8 +11,9 @@ Only DATA is flow-controlled. HEADERS and control frames go to `output` at once;
 
 The peer may allow more than our memory can hold, so `output` takes at most MAX_OUTPUT_BYTES of DATA; `take` drains it.
 
-A stream's messages between two calls of `take` share DATA frames: a watch stream sends one message per watcher, and every
-frame costs both sides time. A frame can grow until it is full or `take` is called. Its place in `output` is that of its first
+A stream's gRPC messages (messages.py) between two calls of `take` share DATA frames: a watch stream sends one message
+per watcher, and every frame costs both sides time.
+A frame can grow until it is full or `take` is called. Its place in `output` is that of its first
 message, so the order within the stream is kept.
 
 Upstream: grpc-go's internal/transport/controlbuf.go (loopyWriter).
@@ -20,7 +21,6 @@ Upstream: grpc-go's internal/transport/controlbuf.go (loopyWriter).
 
 from __future__ import annotations
 
-import struct
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final
@@ -34,7 +34,6 @@ from kvcluster.wire.frames import (
     END_STREAM,
     HEADERS,
     frame_header,
-    message_frame_header,
 )
 from kvcluster.wire.method import HIGH_WATER_BYTES, LOW_WATER_BYTES
 from kvcluster.wire.stream import Http2Stream
@@ -42,38 +41,14 @@ from kvcluster.wire.stream import Http2Stream
 MAX_OUTPUT_BYTES: Final = 4 * 1024 * 1024
 """Two messages of the largest default size. Further DATA waits in the queues of the streams."""
 
-MAX_SHARED_BYTES: Final = 4096
-"""The size of the largest message that shares a frame. Larger chunks of a message are not copied.
-
-Four of them fill a frame of the default size, so sharing would save few frames above it.
-"""
-
 BURST_BYTES: Final = 256 * 1024
 """The amount of queued data that a stream sends before it is the turn of the next one.
 
 The bookkeeping costs several times as much as cutting a frame, so it is done once for sixteen frames of the default size.
 """
 
-_MESSAGE_PREFIX: Final = struct.Struct(">BI").pack
-"""gRPC's five bytes before a message: compressed flag and length."""
-
-_DATA: Final = bytes((DATA, 0))
-"""Type and flags of a DATA frame that is not the last."""
-
 _EMPTY_TABLE: Final = b"\x20"
 """The HPACK instruction that sets the dynamic table's size to 0 (RFC 7541 §6.3). Our table is always empty."""
-
-
-class ResponseFrames:
-    """The precomputed header block and trailers of a unary response, and the first bytes of their frames."""
-
-    __slots__ = ("headers", "trailers", "headers_start", "trailers_start")
-
-    def __init__(self, headers: bytes, trailers: bytes) -> None:
-        self.headers = headers
-        self.trailers = trailers
-        self.headers_start = frame_header(HEADERS, END_HEADERS, 0, len(headers))[:-4]
-        self.trailers_start = frame_header(HEADERS, END_HEADERS | END_STREAM, 0, len(trailers))[:-4]
 
 
 class Outbox:
@@ -97,11 +72,11 @@ class Outbox:
         "needs_table_size_update",
         "waiting",
         "_open",
-        "_on_output",
-        "_on_ended",
+        "on_output",
+        "on_ended",
         "_on_drain",
     )
-    __deletable__ = ("_on_output", "_on_ended", "_on_drain")  # required by mypyc
+    __deletable__ = ("on_output", "on_ended", "_on_drain")  # required by mypyc
 
     def __init__(
         self,
@@ -127,13 +102,13 @@ class Outbox:
         """The streams with queued data, in the order in which they are served."""
         self._open: list[Http2Stream] = []
         """Streams with a DATA frame that can still grow."""
-        self._on_output = on_output
-        self._on_ended = on_ended
+        self.on_output = on_output
+        self.on_ended = on_ended
         self._on_drain = on_drain
 
     def break_cycles(self) -> None:
         """Breaks reference cycles. The outbox cannot be used afterwards."""
-        del self._on_output, self._on_ended, self._on_drain
+        del self.on_output, self.on_ended, self._on_drain
 
     @property
     def can_send(self) -> bool:
@@ -148,7 +123,7 @@ class Outbox:
     def put(self, frame: bytes) -> None:
         """Sends a frame that is not flow-controlled."""
         if not self.output:
-            self._on_output()
+            self.on_output()
         self.output.append(frame)
 
     def take(self) -> list[bytes | memoryview]:
@@ -173,7 +148,7 @@ class Outbox:
         else:
             self._put_with_continuation(stream.id, block, flags)
         if end_stream:
-            self._on_ended(stream)
+            self.on_ended(stream)
 
     def _put_with_continuation(self, stream_id: int, block: bytes, flags: int) -> None:
         """Sends HEADERS and CONTINUATION frames, with nothing in between (§6.10)."""
@@ -184,12 +159,9 @@ class Outbox:
             kind, flags = frames.CONTINUATION, 0
         self.put(frames.frame(kind, END_HEADERS, stream_id, pieces[-1]))
 
-    def message(self, stream: Http2Stream, chunks: Sequence[bytes], *, end_stream: bool = False) -> None:
-        """Sends or queues one gRPC message, given in chunks. `end_stream` sets END_STREAM, so no trailers follow."""
-        size = 0
-        for chunk in chunks:
-            size += len(chunk)
-        length = size + 5
+    def data(self, stream: Http2Stream, data: bytes, *, end_stream: bool = False) -> None:
+        """Sends or queues a part of a body, which is not copied. `end_stream` sets END_STREAM, so no trailers follow."""
+        length = len(data)
         if (
             length <= stream.send_window
             and length <= self.window
@@ -201,53 +173,39 @@ class Outbox:
             stream.send_window -= length
             self.window -= length
             self.capacity -= length
+            output = self.output
+            if not output:
+                self.on_output()
+            output.append(frame_header(DATA, END_STREAM if end_stream else 0, stream.id, length))
+            output.append(data)
             if end_stream:
-                output = self.output
-                if not output:
-                    self._on_output()
-                output.append(message_frame_header(stream.id, size, END_STREAM))
-                output += chunks
-                self._on_ended(stream)
-            elif length > MAX_SHARED_BYTES:
-                if stream.frame:
-                    self._close_frame(stream)
-                output = self.output
-                if not output:
-                    self._on_output()
-                output.append(message_frame_header(stream.id, size))
-                output += chunks
-            elif stream.frame and stream.frame_bytes + length <= self.max_frame:
-                stream.frame_bytes += length
-                stream.frame.append(_MESSAGE_PREFIX(0, size))
-                stream.frame += chunks
-            else:
-                self._open_frame(stream, length, [_MESSAGE_PREFIX(0, size), *chunks])
-            return
-        if end_stream:
-            stream.end = b""
-        if size <= MAX_SHARED_BYTES:
-            self.enqueue(stream, (b"".join((_MESSAGE_PREFIX(0, size), *chunks)),), length)
-        else:  # not copied: the message may be huge, and streams that wait for the same events share them
-            self.enqueue(stream, (_MESSAGE_PREFIX(0, size), *chunks), length)
-        self.pump_stream(stream)
-        if stream.queued_bytes > HIGH_WATER_BYTES:
-            stream.is_slow = True
+                self.on_ended(stream)
+        elif length:
+            if end_stream:
+                stream.trailers = b""
+            self.enqueue(stream, (data,), length)
+            self.pump_stream(stream)
+            if stream.queued_bytes > HIGH_WATER_BYTES:
+                stream.is_slow = True
+        elif end_stream:
+            self.end(stream)
 
-    def _open_frame(self, stream: Http2Stream, length: int, pieces: list[bytes]) -> None:
+    def open_frame(self, stream: Http2Stream, length: int, pieces: list[bytes]) -> None:
         """Begins a new DATA frame that can grow. The stream's previous frame, if any, is full and gets closed."""
         if stream.frame:
-            self._close_frame(stream)
+            self.close_frame(stream)
         else:
             self._open.append(stream)
         output = self.output
         if not output:
-            self._on_output()
+            self.on_output()
         stream.frame = pieces
         stream.frame_bytes = length
         stream.frame_at = len(output)
         output.append(b"")
 
-    def _close_frame(self, stream: Http2Stream) -> None:
+    def close_frame(self, stream: Http2Stream) -> None:
+        """Completes the stream's DATA frame that can grow, so that further data follows it."""
         pieces, stream.frame = stream.frame, None
         if pieces:
             header = frame_header(DATA, 0, stream.id, stream.frame_bytes)
@@ -256,7 +214,7 @@ class Outbox:
     def _close_frames(self) -> None:
         streams, self._open = self._open, []
         for stream in streams:
-            self._close_frame(stream)
+            self.close_frame(stream)
 
     def enqueue(self, stream: Http2Stream, chunks: Sequence[bytes], size_bytes: int) -> None:
         """Adds chunks with a total size of `size_bytes` to the stream's queue."""
@@ -266,56 +224,17 @@ class Outbox:
         stream.queued_bytes += size_bytes
         self.queued_bytes += size_bytes
 
-    def respond(self, stream: Http2Stream, response: ResponseFrames, chunks: Sequence[bytes]) -> bool:
-        """Sends a whole unary response at once, as three frames: HEADERS, one message and trailers.
-
-        Returns False, and sends nothing, if the message does not fit into one frame or would have to wait.
-        """
-        size = 0
-        for chunk in chunks:
-            size += len(chunk)
-        length = size + 5
-        if (
-            length > stream.send_window
-            or length > self.window
-            or length > self.max_frame
-            or length > self.capacity
-            or not self.is_writable
-            or self.needs_table_size_update
-        ):
-            return False
-        self.window -= length
-        self.capacity -= length
-        output = self.output
-        if not output:
-            self._on_output()
-        # This inlines frame_header and message_frame_header, whose calls would take a quarter of a response's time.
-        id = stream.id.to_bytes(4, "big")
-        output += (
-            response.headers_start,
-            id,
-            response.headers,
-            length.to_bytes(3, "big"),
-            _DATA,
-            id,
-            size.to_bytes(5, "big"),
-        )
-        output += chunks
-        output += (response.trailers_start, id, response.trailers)
-        self._on_ended(stream)
-        return True
-
     def end(self, stream: Http2Stream, trailers: bytes = b"") -> None:
         """Half-closes the stream after the queued data, with or without trailers."""
-        if stream.local_ended or stream.end is not None:
+        if stream.local_ended or stream.trailers is not None:
             return
         if stream.queue:
-            stream.end = trailers
+            stream.trailers = trailers
         elif trailers:
             self.headers(stream, trailers, end_stream=True)
         else:
             self.put(frame_header(DATA, END_STREAM, stream.id, 0))
-            self._on_ended(stream)
+            self.on_ended(stream)
 
     def forget(self, stream: Http2Stream) -> None:
         """Drops the queued data of a closed stream."""
@@ -355,10 +274,10 @@ class Outbox:
         queue = stream.queue
         assert queue
         if stream.frame:
-            self._close_frame(stream)  # queued data follows it
+            self.close_frame(stream)  # queued data follows it
         share = max(self.window // len(self.waiting), DEFAULT_FRAME_SIZE)  # a small window is for all streams
         taken = min(stream.queued_bytes, stream.send_window, self.window, self.capacity, share, BURST_BYTES)
-        ends_here = taken == stream.queued_bytes and stream.end == b""
+        ends_here = taken == stream.queued_bytes and stream.trailers == b""
         self._put_data(stream.id, queue, taken, END_STREAM if ends_here else 0)
         stream.send_window -= taken
         self.window -= taken
@@ -372,15 +291,15 @@ class Outbox:
         if not queue:
             del self.waiting[stream.id]
             if ends_here:
-                self._on_ended(stream)
-            elif stream.end is not None:
-                self.headers(stream, stream.end, end_stream=True)
+                self.on_ended(stream)
+            elif stream.trailers is not None:
+                self.headers(stream, stream.trailers, end_stream=True)
 
     def _put_data(self, stream_id: int, queue: deque[bytes | memoryview], size_bytes: int, last_flags: int) -> None:
         """Moves `size_bytes` from a queue to the output, as DATA frames. Chunks are split into views, never copied."""
         output = self.output
         if not output:
-            self._on_output()
+            self.on_output()
         max_frame = self.max_frame
         full_header = frame_header(DATA, 0, stream_id, max_frame)
         while size_bytes:

@@ -33,10 +33,9 @@ from kvcluster.wire.compression import decompress_message
 from kvcluster.wire.http2 import Http2, Http2ConnectionError, Http2Handler
 from kvcluster.wire.intake import ServerIntake
 from kvcluster.wire.limits import WireLimits
+from kvcluster.wire.messages import InvalidMessage, ResponseFrames, send_message, send_response
 from kvcluster.wire.metadata import Metadata, decode_metadata, parse_timeout
 from kvcluster.wire.method import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler
-from kvcluster.wire.outbox import ResponseFrames
-from kvcluster.wire.stream import InvalidMessage
 from kvcluster.wire.unfinished import IncomingCall, UnfinishedCalls
 
 _RESPONSE_HEADER_FIELDS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
@@ -102,7 +101,7 @@ class ServerCall(IncomingCall):
         headers: RequestHeaders,
         method: RpcMethod | None,
     ) -> None:
-        # This inlines Http2Stream.__init__, because it runs for every request.
+        # This inlines MessageStream.__init__, because it runs for every request.
         self.id = id
         self.send_window = send_window
         self.receive_window = receive_window
@@ -110,7 +109,7 @@ class ServerCall(IncomingCall):
         self.queued_bytes = 0
         self.is_slow = False
         self.is_stalled = False
-        self.end = None
+        self.trailers = None
         self.local_ended = False
         self.remote_ended = False
         self.is_paused = False
@@ -185,7 +184,7 @@ class ServerCall(IncomingCall):
         connection = self._connection
         if connection is None:
             return
-        if not connection.http2.outbox.respond(self, _OK, chunks):
+        if not send_response(connection.http2.outbox, self, _OK, chunks):
             if connection.backlog.is_overrun:
                 self.finish(codes.RESOURCE_EXHAUSTED, "the client does not read its responses")
                 return
@@ -210,7 +209,7 @@ class ServerCall(IncomingCall):
         if not self._has_responded:
             self._has_responded = True
             outbox.headers(self, _RESPONSE_HEADERS)
-        outbox.message(self, chunks)
+        send_message(outbox, self, chunks)
 
     def finish(self, code: int = codes.OK, details: str = "") -> None:
         """Completes the call with a status, after the messages that were sent before."""
@@ -407,7 +406,7 @@ class ServerConnection(Http2Handler):
         self._release_room(call)
         outbox = self.http2.outbox
         outbox.headers(call, _OK.headers)
-        outbox.message(call, chunks)
+        send_message(outbox, call, chunks)
         outbox.end(call, _OK.trailers)
         if call.queued_bytes:
             self._response_bytes[call.id] = call.queued_bytes

@@ -18,8 +18,8 @@ from typing import Any, Final
 
 from kvcluster.wire.http2 import THROTTLED_WINDOW_BYTES, Http2
 from kvcluster.wire.intake import SMALL_BYTES, Grants, ServerIntake
+from kvcluster.wire.messages import MessageStream
 from kvcluster.wire.metadata import Metadata
-from kvcluster.wire.stream import Http2Stream
 
 CALL_BYTES: Final = 512
 """The memory of a call without its metadata and its request, in CPython 3.11."""
@@ -36,7 +36,7 @@ FREE_HEADER_BYTES: Final = 256 * 1024
 """The headers that a connection may have even if the server is at its limit: those of some hundred calls."""
 
 
-class IncomingCall(Http2Stream):
+class IncomingCall(MessageStream):
     """What this module needs to know about a call. ServerCall implements it."""
 
     __slots__ = ("metadata",)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from kvcluster.wire import UNARY, RpcMethod, frames
-from kvcluster.wire.stream import Http2Stream
+from kvcluster.wire.messages import MessageStream
 from tests.call_counter import calls_of
 
 from .conftest import NewClient, RawClient, Toy, headers_frame, message
@@ -50,7 +50,7 @@ def test_messages_of_a_turn_share_frames(new_client: NewClient, toy: Toy):
     assert len(names) <= 2 * 100 + 10, names
     sent = client.take()
     assert [len(frame.payload) <= frames.DEFAULT_FRAME_SIZE for frame in sent] == [True, True]
-    stream = Http2Stream()
+    stream = MessageStream()
     messages = [message for frame in sent for message in stream.receive_data(frame.payload, 10**6)]
     assert messages == [b"header%d" % number + b"event" * 60 for number in range(100)]
 

@@ -1,0 +1,60 @@
+"""The server side of HTTP/2 without gRPC: passes the events of each stream on to an object of the caller.
+
+The API server uses it. That server cannot subclass Http2Handler and Http2Stream itself, because it is interpreted even where
+this package is compiled (docs/fast.md), and an interpreted class cannot inherit from a compiled one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from kvcluster.wire.http2 import Http2Handler
+from kvcluster.wire.stream import Http2Stream
+
+
+class RequestStream(Http2Stream):
+    """The stream of one request.
+
+    Attributes:
+        receiver: It has the methods `on_data(data)`, `on_trailers(end_stream)`, `on_reset()` and `on_drain()`. It becomes
+            None when the caller needs no more events, which breaks the reference cycle.
+    """
+
+    __slots__ = ("receiver",)
+
+    def __init__(self, id: int, send_window: int, receive_window: int) -> None:
+        Http2Stream.__init__(self, id, send_window, receive_window)
+        self.receiver: Any = None
+
+
+class RequestHandler(Http2Handler):
+    """The handler of a connection whose streams are RequestStreams. The arguments are as the methods of Http2Handler."""
+
+    def __init__(
+        self, parse_headers: Callable[[list[tuple[bytes, bytes]]], Any], on_open: Callable[[int, Any, bool], object]
+    ) -> None:
+        self._parse_headers = parse_headers
+        self._on_open = on_open
+
+    def parse_headers(self, header_list: list[tuple[bytes, bytes]]) -> Any:
+        return self._parse_headers(header_list)
+
+    def on_open(self, stream_id: int, headers: Any, end_stream: bool) -> None:
+        self._on_open(stream_id, headers, end_stream)
+
+    def on_headers(self, stream: RequestStream, headers: Any, end_stream: bool) -> None:
+        if stream.receiver is not None:
+            stream.receiver.on_trailers(end_stream)
+
+    def on_data(self, stream: RequestStream, data: bytes, end_stream: bool) -> None:
+        if stream.receiver is not None:
+            stream.receiver.on_data(data)
+
+    def on_reset(self, stream: RequestStream, code: int) -> None:
+        if stream.receiver is not None:
+            stream.receiver.on_reset()
+
+    def on_drain(self, stream: RequestStream) -> None:
+        if stream.receiver is not None:
+            stream.receiver.on_drain()

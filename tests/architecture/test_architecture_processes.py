@@ -55,6 +55,7 @@ OTHER_DIRECTORIES = {
     PROCESS + "private_dir.py": "it checks the parent of all temporary directories",
     "apiserver/cli/kind/commands.py": "the user names it, and `export logs` only replaces files in it",
     "apiserver/cli/kind/kubeconfig.py": "the parent of a file that the user names",
+    "apiserver/cli/kind/server.py": "the host paths of extraMounts, which hold the user's own files",
     "apiserver/cluster/kubeconfig.py": "the parent of a file that the user names",
     "apiserver/server/audit/log_file.py": "the parent of a file that the user names",
     "apiserver/explore/reporting/artifacts.py": "always a new directory with mode 0700",

@@ -65,6 +65,13 @@ class AccessConfig(NamedTuple):
         Literal["VersionTLS10", "VersionTLS11", "VersionTLS12", "VersionTLS13"],
         Flag("Minimum TLS version that clients may use. Versions before 1.2 are never accepted."),
     ] = "VersionTLS12"
+    disable_http2_serving: Annotated[bool, Flag("Offer only HTTP/1.1 on the TLS port.")] = False
+    http2_max_streams_per_connection: Annotated[
+        int, Flag("Number of requests that a client may have open on one HTTP/2 connection. 0 means 100.")
+    ] = 0
+    goaway_chance: Annotated[
+        float, Flag("Share of the HTTP/2 requests whose connection gets a graceful GOAWAY, from 0 to 0.02.")
+    ] = 0.0
     client_ca_file: Annotated[str, Flag("CA file for verifying client certificates. Default: the generated CA.")] = ""
     token_auth_file: Annotated[str, Flag('File of bearer tokens, one per line: token,user,uid,"group1,group2".')] = ""
     requestheader_client_ca_file: Annotated[

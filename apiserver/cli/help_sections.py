@@ -19,6 +19,7 @@ _API_SERVER = {
         default-not-ready-toleration-seconds default-unreachable-toleration-seconds
     """,
     "TLS": "tls cert-dir tls-cert-file tls-private-key-file tls-min-version",
+    "HTTP/2": "disable-http2-serving http2-max-streams-per-connection goaway-chance",
     "Authentication and authorization": """
         authorization-mode client-ca-file token-auth-file anonymous-auth enable-bootstrap-token-auth insecure
     """,

@@ -226,7 +226,7 @@ def _is_repeatable(setting: Setting) -> bool:
 
 
 def _parse_typed(name: str, value_type: ValueType, raw: str) -> object:
-    """Parses the value of a flag that is ignored or rejected. Raises ConfigError."""
+    """Parses a value by the name of its type, as for a flag that is ignored or rejected. Raises ConfigError."""
     if value_type == "float":
         try:
             return float(raw)
@@ -252,6 +252,8 @@ def _parse_value(setting: Setting, raw: str) -> object:
         if flag.max is not None and number > flag.max:
             raise ConfigError(f"{location}: {raw} is greater than {flag.max}")
         return number
+    if kind is float:
+        return _parse_typed(flag.name, "float", raw)
     if get_origin(kind) is Literal and raw not in get_args(kind):
         raise ConfigError(f'{location}: expected one of {", ".join(get_args(kind))}, not "{raw}"')
     if kind == Path | None:

@@ -42,7 +42,6 @@ _AUDIT_LOG = "each audit event is written at once, whole and uncompressed"
 _AUDIT_WEBHOOK = "it applies only with --audit-webhook-config-file"
 _CACHE = "every resource has a watch cache, which sizes itself"
 _EMULATION = "it applies only with --emulated-version"
-_HTTP2 = "the server speaks only HTTP/1.1"
 _KUBELETS = "kubelets are reached at the port in the status of their Node, with fixed timeouts"
 _LEADERS = "there is no coordinated leader election"
 _LOGS = "the log is plain text on standard error"
@@ -66,7 +65,7 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "emulation-forward-compatible": _ignored("bool", _EMULATION),
     "external-hostname": _ignored("string", "the server builds no external URLs"),
     "feature-gates": HONOURED,
-    "goaway-chance": _ignored("float", _HTTP2),
+    "goaway-chance": HONOURED,
     "livez-grace-period": _ignored("duration", _TIMEOUTS),
     "max-mutating-requests-inflight": HONOURED,
     "max-requests-inflight": HONOURED,
@@ -106,8 +105,8 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     # Secure serving
     "bind-address": HONOURED,
     "cert-dir": HONOURED,
-    "disable-http2-serving": _ignored("bool", _HTTP2),
-    "http2-max-streams-per-connection": _ignored("int", _HTTP2),
+    "disable-http2-serving": HONOURED,
+    "http2-max-streams-per-connection": HONOURED,
     "permit-address-sharing": _ignored("bool", "a port can always be reused after a restart"),
     "permit-port-sharing": _rejected("a port cannot be shared between servers", "bool", (False,)),
     "secure-port": HONOURED,

@@ -534,7 +534,7 @@ GATES: dict[str, Gate] = {
     "TopologyManagerPolicyBetaOptions": Gate({"1.34": BETA}),
     "TopologyManagerPolicyOptions": Gate({"1.34": GA, "1.36": GA_LOCKED}),
     "TranslateStreamCloseWebsocketRequests": Gate({"1.34": BETA}),
-    "UnauthenticatedHTTP2DOSMitigation": Gate({"1.34": BETA}),
+    "UnauthenticatedHTTP2DOSMitigation": Gate({"1.34": BETA}, rules="GOAWAY after an unauthenticated HTTP/2 request"),
     "UnknownVersionInteroperabilityProxy": Gate({"1.34": ALPHA, "1.36": BETA}, requires="APIServerIdentity"),
     "UnlockWhileProcessingFIFO": Gate({"1.36": BETA}),
     "UserNamespacesHostNetworkSupport": Gate({"1.35": ALPHA}, requires="UserNamespacesSupport"),

@@ -127,6 +127,8 @@ class FakeCluster(KubeCluster):
     delay = blocking(ApiFaults.delay, of=FAULTS, handle=Fault, prepare=PREPARE)
     hang = blocking(ApiFaults.hang, of=FAULTS, handle=Fault, prepare=PREPARE)
     cut = blocking(ApiFaults.cut, of=FAULTS, handle=Fault, prepare=PREPARE)
+    goaway = blocking(ApiFaults.goaway, of=FAULTS, handle=Fault, prepare=PREPARE)
+    silence_connections = blocking(ApiFaults.silence_connections, of=FAULTS, handle=Fault, prepare=PREPARE)
     lose_response = blocking(ApiFaults.lose_response, of=FAULTS, handle=Fault, prepare=PREPARE)
     fence = blocking(ApiFaults.fence, of=FAULTS, handle=Fault, prepare=PREPARE)
     drop_watches = blocking(ApiFaults.drop_watches, of=FAULTS, handle=Fault, prepare=PREPARE)

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from apiserver.client import ManifestError, Object
-from apiserver.config import ApiServerConfig
+from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.load.client.copies import USER_AGENT, Copies, read_sample
 from apiserver.load.client.measurement import Measurement
@@ -138,6 +138,8 @@ async def _start_cluster(load: ClientLoad, *, tune_gc: bool) -> AsyncLocalCluste
             controllers=load.controllers or None,
             # `Copies.compact` takes its place. At these rates, the usual compaction keeps only seconds of history.
             server=ApiServerConfig(compaction_interval_s=0),
+            # The lag of a client is read from its socket. Over HTTP/2, Go empties the socket into buffers of its own.
+            access=AccessConfig(disable_http2_serving=True),
             tune_gc=tune_gc,
         )
         await cluster.start()

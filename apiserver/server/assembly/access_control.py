@@ -52,6 +52,8 @@ log = logging.getLogger(__name__)
 
 MIN_TOKEN_LIMIT_S = 3600
 """The lowest value of --service-account-max-token-expiration, as in kube-apiserver."""
+MAX_GOAWAY_CHANCE = 0.02
+"""The highest value of --goaway-chance, as in kube-apiserver."""
 
 
 def check_access_config(config: AccessConfig, host: str) -> None:
@@ -63,6 +65,10 @@ def check_access_config(config: AccessConfig, host: str) -> None:
         )
     if len(set(config.authorization_modes)) != len(config.authorization_modes):
         raise ValueError("authorization modes: duplicates are not allowed")
+    if not 0 <= config.goaway_chance <= MAX_GOAWAY_CHANCE:
+        raise ValueError(f"--goaway-chance can not be less than 0 or greater than {MAX_GOAWAY_CHANCE}")
+    if not 0 <= config.http2_max_streams_per_connection < 2**32:
+        raise ValueError("--http2-max-streams-per-connection must be from 0 to 4294967295")
     if config.tls_private_key_file and not config.tls_cert_file:
         raise ValueError("a TLS private key file requires a TLS certificate file")
     if bool(config.proxy_client_cert_file) != bool(config.proxy_client_key_file):

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from apiserver.config import AccessConfig, ApiServerConfig
-from apiserver.features import using_features
+from apiserver.features import is_enabled, using_features
 from apiserver.server.assembly.access_control import check_access_config
 from apiserver.server.assembly.identity import ADMIN_GROUPS, ADMIN_NAME, Credentials, ServerIdentity
 from apiserver.server.assembly.initial_objects import ServerNetwork
@@ -146,7 +146,8 @@ class Listener:
         authority = KeyPair(*self.signing_key_pair)
         async with self._opening:
             if self._tls_server is None:
-                tls = ApiServerTls(AccessConfig(tls=True), LOOPBACK, [self.network.service_address], authority)
+                access = AccessConfig(tls=True, disable_http2_serving=self._config.access.disable_http2_serving)
+                tls = ApiServerTls(access, LOOPBACK, [self.network.service_address], authority)
                 self._second_tls = tls
                 listening = listen_tcp(LOOPBACK, 0)
                 self._tls_url = f"https://{LOOPBACK}:{listening.getsockname()[1]}"
@@ -180,9 +181,17 @@ class Listener:
         The first call creates the HTTP server, which many clusters never need.
         """
         if self.web is None:
-            from apiserver.server.http import HttpServer
+            from apiserver.server.http import Http2Settings, HttpServer
 
-            self.web = HttpServer(self.switch)
+            access = self._config.access
+            with using_features(self.switch.pipeline.registry.features):
+                limits_anonymous = is_enabled("UnauthenticatedHTTP2DOSMitigation")
+            settings = Http2Settings(
+                max_streams=access.http2_max_streams_per_connection or Http2Settings().max_streams,
+                goaway_chance=access.goaway_chance,
+                limits_anonymous=limits_anonymous,
+            )
+            self.web = HttpServer(self.switch, settings)
         return self.web()
 
     @cached_property

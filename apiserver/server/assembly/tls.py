@@ -80,7 +80,7 @@ class ApiServerTls:
         self.context.minimum_version = (
             ssl.TLSVersion.TLSv1_3 if config.tls_min_version == "VersionTLS13" else ssl.TLSVersion.TLSv1_2
         )
-        self.context.set_alpn_protocols(["http/1.1"])
+        self.context.set_alpn_protocols(["http/1.1"] if config.disable_http2_serving else ["h2", "http/1.1"])
         if serving is not None:
             load_certificate(self.context, serving.certificate + serving.key)
         elif self._files is not None:

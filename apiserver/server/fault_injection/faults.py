@@ -22,15 +22,23 @@ from apiserver.server.fault_injection.matching import FaultMatch, RequestMatcher
 from apiserver.server.fault_injection.rejections import build_rejection
 from apiserver.server.fault_injection.replay import FaultCalls, recorded
 from apiserver.server.fault_injection.streams import CutBody, lost_response
-from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
+from apiserver.server.fault_injection.watches import NEEDS_HTTP2, WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.registry import Registry
+from kvcluster.support.faults.request_log import LogEntry
 from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
 from kvcluster.support.timing.timers import TimerClock
 
 FaultAction = Callable[["ApiRule", Request, Serve], Awaitable[Response]]
 ApiRule = RequestRule[RequestMatcher, FaultAction]
 NO_EVENT = "held back no event"
+
+
+class _Http2Rule(ApiRule):
+    """A rule that applies only to requests over HTTP/2."""
+
+    def _explain_match(self, entry: LogEntry) -> str:
+        return f"it matches, but it did not arrive over HTTP/2 while the fault lasted. {NEEDS_HTTP2}"
 
 
 class ApiFaults:
@@ -73,6 +81,8 @@ class ApiFaults:
         """Passes the request to the first rule that applies; the rule may pass it on to the rules after it."""
         try:
             for index, rule in enumerate(rules, 1):
+                if request.http2_connection is None and type(rule) is _Http2Rule:
+                    continue
                 if rule.matcher.needs_object_name and request.info.verb == "create":
                     await read_body(request)
                 if rule.is_open and rule.matcher.covers_request(request) and rule.take():
@@ -85,10 +95,12 @@ class ApiFaults:
             return error_response(error, request.headers.get("accept", ""))
         return await serve(request)
 
-    def _add(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule[RequestMatcher]:
+    def _add(
+        self, title: str, action: FaultAction, requests: FaultMatch, rule_type: type[ApiRule] = RequestRule
+    ) -> FaultRule[RequestMatcher]:
         frequency, match = split_frequency(requests)
         matcher = RequestMatcher(self._registry.catalog, **match)
-        rule = RequestRule(self.rules, title, matcher, self._remove_rule, action, **frequency)
+        rule = rule_type(self.rules, title, matcher, self._remove_rule, action, **frequency)
         self._request_rules = (*self._request_rules, rule)
         return rule
 
@@ -189,6 +201,7 @@ class ApiFaults:
         """Serves matching requests, but breaks the connection in the middle of the response.
 
         Use it to test that retries are idempotent: the write takes effect, but the client does not learn that.
+        Over HTTP/2, only the stream of the request is reset.
 
         Args:
             **requests: The `FaultMatch` fields, which select the requests.
@@ -211,6 +224,7 @@ class ApiFaults:
         """Serves matching requests, but breaks the connection before any byte of the response is sent.
 
         Use it to test that retries are idempotent. Unlike with `cut`, the client does not even see the status code.
+        Over HTTP/2, only the stream of the request is reset.
 
         Args:
             **requests: The `FaultMatch` fields, which select the requests.
@@ -269,13 +283,60 @@ class ApiFaults:
         self._fenced = {process: other for process, other in self._fenced.items() if other is not fence}
         self._fences.pop(fence).set()
 
+    # ---- faults of HTTP/2 connections ----
+
+    @recorded
+    def goaway(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
+        """Serves matching requests, but first sends a graceful GOAWAY on their HTTP/2 connection.
+
+        Use it to test a client against an API server that restarts, or that has --goaway-chance. The requests and watches
+        that are open on the connection go on. The client must send further requests on a new connection.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests. Only requests over HTTP/2 count, so the
+                client must use TLS.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+
+        async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
+            assert request.http2_connection is not None
+            request.http2_connection.go_away()
+            return await serve(request)
+
+        return self._add("goaway", action, requests, _Http2Rule)
+
+    @recorded
+    def silence_connections(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
+        """Silences the HTTP/2 connections on which a matching watch is open now, until the rule ends.
+
+        Use it to test that a client notices a dead connection, as behind a load balancer that has forgotten it. The
+        connection stays open, but sends no events and no responses, and responds to no ping. New connections work.
+
+        Args:
+            **watches: The `WatchMatch` fields, which select the watches. Only watches over HTTP/2 count, so the client
+                must use TLS.
+
+        Returns:
+            The active rule, whose `hits` is the number of those watches. Use it as a context manager, or call its `end`.
+
+        Raises:
+            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
+            ValueError: An argument is invalid.
+        """
+        return self.watches.silence(**watches)
+
     # ---- watch faults ----
 
     @recorded
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Breaks the connections of the matching watches that are open now.
 
-        Use it to test that a client reconnects and resumes its watch.
+        Use it to test that a client reconnects and resumes its watch. Over HTTP/2, only the streams of the watches are reset.
 
         Args:
             **watches: The `WatchMatch` fields, which select the watches.

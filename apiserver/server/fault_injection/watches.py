@@ -7,7 +7,7 @@ wins.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Unpack
 
 from apiserver.errors import expired
@@ -42,12 +42,16 @@ class WatchMatch(FaultOptions, total=False):
     """The client's process: `Operator.process`, the ID of a ServiceAccount token, or else the name of the user."""
 
 
+NEEDS_HTTP2 = "Clients use HTTP/2 only with TLS, and most Python clients never do."
+
+
 class WatchFaults:
     def __init__(self, registry: Registry, clock: TimerClock, rules: FaultRules) -> None:
         self._registry = registry
         self._clock = clock
         self._running: dict[WatchBody, None] = {}
         self._holding: dict[WatchRule, float | None] = {}  # with the delay in seconds
+        self._silences: dict[WatchRule, list[Callable[[], None]]] = {}  # the functions that end them
         self._expired: dict[WatchRule, int] = {}  # with the oldest resourceVersion that is still valid
         self._lagging: dict[WatchRule, tuple[RequestMatcher, int]] = {}  # with its watches, and the resourceVersion
         self._rules = rules
@@ -90,6 +94,8 @@ class WatchFaults:
             rules.pop(rule, None)
         for watch in held:
             self._hold(watch)
+        for end_silence in self._silences.pop(rule, ()):
+            end_silence()
 
     # ---- terminating watches ----
 
@@ -118,6 +124,19 @@ class WatchFaults:
         for watch in matching:
             watch.request.faults.append(rule.title)
         return matching
+
+    def silence(self, **match: Unpack[WatchMatch]) -> WatchRule:
+        rule = self.add("silence_connections", f"matched no open watch over HTTP/2. {NEEDS_HTTP2[:-1]}", match)
+        ends = self._silences[rule] = []
+        for watch in self._running:
+            connection = watch.request.http2_connection
+            if connection is not None and _covers(rule, watch):
+                rule.hit()
+                watch.request.faults.append(rule.title)
+                ends.append(connection.silence())
+        if not ends:
+            rule.end()  # later watches would not be affected, so the error need not wait
+        return rule
 
     # ---- delays ----
 

@@ -1,7 +1,8 @@
 """The Kubernetes API over HTTP: routing, access checks, content negotiation and the handlers of stored objects.
 
 connections              the HTTP server
-exchanges                one request on a connection, and its response
+http1, http2             the two framings, which implement the interface in `channels`
+exchanges                one request and its response, in either framing
 parsing                  parses requests, and reads their bodies
 timeouts                 request timeouts
 pipeline                 the handler chain that every request passes through
@@ -79,12 +80,14 @@ from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from apiserver.server.http.connections import HttpServer
+    from apiserver.server.http.http2 import Http2Settings
     from apiserver.server.http.reverse_proxy import ProxiedBody, forward
 else:  # these modules import aiohttp, which is the slowest import
     __getattr__ = lazy_getattr(
         __name__,
         {
             "apiserver.server.http.connections": ["HttpServer"],
+            "apiserver.server.http.http2": ["Http2Settings"],
             "apiserver.server.http.reverse_proxy": ["ProxiedBody", "forward"],
         },
     )

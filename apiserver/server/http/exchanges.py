@@ -1,13 +1,13 @@
-"""An HTTP exchange: one request on a connection, and its response.
+"""An HTTP exchange: one request and its response, in HTTP/1.1 or HTTP/2 (channels.py).
 
     headers ──▶ pipeline, which reads the body after authorization ──▶ a response, compressed if it is large
                                                                   └──▶ a stream: initial chunks ──▶ live ──▶ end
 
 A large response is written in chunks, with backpressure, and yields to other requests between them. A live watch is
-written straight to the transport, in chunks that all watchers of the same objects share. Its request's task only waits
+written straight to the channel, in chunks that all watchers of the same objects share. Its request's task only waits
 for the stream to close.
 
-A live stream has no deadline, but its client is disconnected if it stops reading (STALLED_CHECKS).
+A live stream has no deadline, but it is aborted if its client stops reading (STALLED_CHECKS).
 """
 
 from __future__ import annotations
@@ -18,36 +18,27 @@ import zlib
 from contextlib import suppress
 from copy import copy
 from functools import lru_cache, partial
-from http import HTTPStatus
 from typing import NamedTuple
 from uuid import uuid4
 
-from aiohttp import StreamReader, web
 from multidict import CIMultiDict
 
 from apiserver.errors import StatusError, bad_request
 from apiserver.objects.meta import deadline_exceeded
+from apiserver.server.http.channels import Channel, Fields
 from apiserver.server.http.chunked_lists import THREAD_BYTES
-from apiserver.server.http.parsing import BodyReader, ParsedUrl, RequestConnection, read_headers, read_url
+from apiserver.server.http.parsing import BodyReader, Headers, ParsedUrl, read_url
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request, request_timeout_s
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, BodyStream, Response, status_response, warning_values
 from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import RequestTimeout
 from apiserver.server.storage import EncodedLines
-from kvcluster.support.process.listening import acknowledged_bytes
 from kvcluster.support.timing import unpatched
 
-LINGER_S = 10.0
-LINGER_BYTES = 4 * 1024 * 1024
-"""The time and size limits for draining a rejected body.
-
-They let a client finish a body that is somewhat above the limit of 3 MiB, and so read its error. Beyond them, the
-connection is closed.
-"""
 STALLED_S = REQUEST_TIMEOUT_S
 """The interval at which the server checks that the client of a live stream is reading."""
 STALLED_CHECKS = 5
-"""The number of checks in a row without progress, and with data in the write buffer, at which a connection is aborted.
+"""The number of checks in a row without progress, and with data in the write buffer, at which a stream is aborted.
 
 One check is not enough, because the server sees progress only in steps: the client's kernel accepts more data only when a
 good part of its buffer is free. With five checks, a client may take five minutes for one such step.
@@ -62,28 +53,15 @@ GZIP_BYTES = 128 * 1024
 MAX_AUDIT_ID = 64
 """Upstream's maxAuditIDLength. A longer Audit-ID of a client is replaced by a generated one."""
 SERVER = "kvcluster"
-LAST_CHUNK = b"0\r\n\r\n"
-_REASONS = {status.value: status.phrase for status in HTTPStatus}
 _CONTROLS = re.compile(r"[\x00-\x1f\x7f]")
 
 
-def chunk(data: bytes) -> bytes:
-    """Frames data as a chunk of the chunked transfer coding (RFC 9112 7.1)."""
-    return b"".join(_chunk(data))
-
-
-def _chunk(data: bytes) -> tuple[bytes, bytes, bytes]:
-    return b"%x\r\n" % len(data), data, b"\r\n"
-
-
 class RequestHead(NamedTuple):
-    """The request line and the headers, as they were received. `path` includes the query."""
+    """The method, the target and the headers of a request. `path` includes the query, and is not decoded."""
 
     method: str
     path: str
-    version: tuple[int, int]
-    raw_headers: tuple[tuple[bytes, bytes], ...]
-    should_close: bool
+    headers: Headers
 
 
 class ServerState:
@@ -92,7 +70,7 @@ class ServerState:
     Attributes:
         switch: Passes requests to the pipeline.
         uploads: The reader of request bodies.
-        is_stopping: Whether connections close after the next response.
+        is_stopping: Whether the server accepts no further requests.
         date: The current value of the Date header.
     """
 
@@ -110,281 +88,238 @@ class ServerState:
 
 
 class Exchange:
-    """A request that is being served: call `get_response`, then `send`. Its body, `content`, may still be arriving."""
+    """A request that is being served: call `get_response`, then `send`. Its body may still be arriving.
+
+    Attributes:
+        request: The request that the pipeline has got; None before that, and if its target is invalid.
+    """
 
     __slots__ = (
-        "headers",
+        "request",
         "_shared",
-        "_connection",
-        "_message",
-        "_content",
+        "_channel",
+        "_head",
         "_limit",
         "_has_responded",
-        "_is_long_running",
         "_written_bytes",
         "_progress",
         "_stalled_checks",
     )
 
-    def __init__(
-        self, shared: ServerState, connection: RequestConnection, message: RequestHead, content: StreamReader
-    ) -> None:
-        self.headers = read_headers(message.raw_headers)
+    def __init__(self, shared: ServerState, channel: Channel, head: RequestHead) -> None:
+        self.request: Request | None = None
         self._shared = shared
-        self._connection = connection
-        self._message = message
-        self._content = content
+        self._channel = channel
+        self._head = head
         self._limit: RequestTimeout | None = None
         self._has_responded = False
-        self._is_long_running = False  # a watch, or another request that may take hours
         self._written_bytes = 0  # since the deadline was lifted
         self._progress: int | None = None  # at the last check; None while the request's deadline applies
         self._stalled_checks = 0
 
     def expire(self) -> None:
         """Times out the request, or checks that the client of a live stream is still reading."""
-        transport = self._connection.transport
-        if self._progress is not None and transport is not None:
-            progress = self._measure_progress(transport)
-            if progress > self._progress or not transport.get_write_buffer_size():
+        channel = self._channel
+        if self._progress is not None:
+            progress = self._measure_progress()
+            if progress > self._progress or not channel.buffered_bytes:
                 self._stalled_checks = 0
             else:
                 self._stalled_checks += 1
             if self._stalled_checks >= STALLED_CHECKS:
-                transport.abort()
+                channel.abort()
             else:
                 self._check_reading_later(progress)
         elif not self._has_responded and self._limit is not None:
             self._limit.expire()
-        elif transport is not None:  # too late for another response
-            transport.abort()
+        else:  # too late for another response
+            channel.abort()
 
     def lift_deadline(self) -> None:
         """Lets the response take any time, as long as its client keeps reading."""
-        transport = self._connection.transport
-        self._check_reading_later(0 if transport is None else self._measure_progress(transport))
+        self._check_reading_later(self._measure_progress())
 
     def count_written(self, size_bytes: int) -> None:
-        """Records a write to the transport. Each write after `lift_deadline` must be recorded."""
+        """Records a write to the channel. Each write after `lift_deadline` must be recorded."""
         self._written_bytes += size_bytes
 
-    def _measure_progress(self, transport: asyncio.Transport) -> int:
+    def _measure_progress(self) -> int:
         """Returns a count that grows only while the client consumes bytes. Further writes do not increase it.
 
         The bytes that have left the write buffer are known on every system, but the kernel takes them in large steps.
         The acknowledged bytes also show the progress between those steps.
         """
-        return self._written_bytes - transport.get_write_buffer_size() + acknowledged_bytes(transport)
+        return self._written_bytes - self._channel.buffered_bytes + self._channel.count_acknowledged_bytes()
 
     def _check_reading_later(self, progress: int) -> None:
         self._progress = progress
-        self._connection.expires_s = asyncio.get_running_loop().time() + STALLED_S
+        self._channel.expires_s = asyncio.get_running_loop().time() + STALLED_S
 
     # ---- the request ----
 
     async def get_response(self) -> Response:
         """Returns the server's response; status 504 if it takes too long."""
         try:
-            url = read_url(self._message.path)
+            url = read_url(self._head.path)
             self._limit = limit = RequestTimeout(request_timeout_s(url.path, url.query))
         except ValueError:
             return status_response(bad_request("too many query parameters"))
         except StatusError as error:
             return status_response(error)
-        self._connection.expires_s = limit.expires_s
+        self._channel.expires_s = limit.expires_s
         try:
             with limit:
                 response = await self._shared.switch.handle(self._read(url))
-                if len(response.body) + len(response.rest) > GZIP_BYTES and self.headers.accepts_gzip:
+                if len(response.body) + len(response.rest) > GZIP_BYTES and self._head.headers.accepts_gzip:
                     response = await _compress(response)
                 return response
         except TimeoutError:
             return status_response(deadline_exceeded())
 
     def _read(self, url: ParsedUrl) -> Request:
-        connection = self._connection
-        message = self._message
-        headers = self.headers
-        unread = None
-        if not self._content.at_eof():
-            unread = partial(self._shared.uploads.read, connection, headers, self._content)
-        request = Request(
-            message.method,
+        channel, head = self._channel, self._head
+        unread = partial(self._shared.uploads.read, channel, head.headers) if channel.has_body else None
+        self.request = request = Request(
+            head.method,
             url.path,
             url.query,
-            headers.values,
+            head.headers.values,
             b"",
-            certificate=connection.certificate,
+            certificate=channel.certificate,
             unread=unread,
-            url=message.path,
+            url=head.path,
         )
-        request.is_from_pod = connection.is_from_pod
-        request.transport = connection.transport
-        self._is_long_running = request.info.is_long_running
+        request.is_from_pod = channel.is_from_pod
+        request.transport = channel.transport
+        request.http2_connection = channel.http2_connection
         if self._shared.switch.pipeline.auditor is not None:
-            request.address = connection.address
+            request.address = channel.address
         return request
 
     # ---- the response ----
 
     async def send(self, response: Response) -> bool:
-        """Sends the response. Returns whether the connection can be reused."""
+        """Sends the response. Returns whether all of it was written."""
         self._has_responded = True
-        is_head = self._message.method == "HEAD"
-        keep_alive = not self._message.should_close and not self._shared.is_stopping and response.status != 413
+        channel = self._channel
+        is_head = self._head.method == "HEAD"
         try:
             if response.stream is not None:
                 if response.is_lost:
                     await self._abort_after(response.stream)
                     return False
                 if not is_head:
-                    return await self._send_stream(response, response.stream, keep_alive=keep_alive)
+                    await self._send_stream(response, response.stream)
+                    return True
                 response.stream.close()
+            common, own = self._list_headers(response)
             size = len(response.body) + len(response.rest)
-            has_length = size or not (is_head or response.status in (204, 304))
-            head = self._head(response, f"Content-Length: {size}\r\n" if has_length else "", keep_alive=keep_alive)
+            if size or not (is_head or response.status in (204, 304)):
+                own += (("Content-Length", str(size)),)
             if is_head:
-                await self._write(head)
+                channel.respond(response.status, common, own, b"", b"")
             elif response.rest or size <= CHUNK_BYTES:
-                await self._write(head + response.body, response.rest)
+                channel.respond(response.status, common, own, response.body, response.rest)
             else:
-                await self._write(head)
+                channel.send_head(response.status, common, own, has_length=True)
                 for offset in range(0, size, CHUNK_BYTES):
-                    await self._write(memoryview(response.body)[offset : offset + CHUNK_BYTES])
+                    channel.write(response.body[offset : offset + CHUNK_BYTES])
+                    await channel.drain()
                     await unpatched.sleep(0)
-            return (self._content.is_eof() or await self._drain_body()) and keep_alive
+                channel.end()
+            await channel.drain()
+            return True
         except OSError:
             return False  # the client disconnected
 
-    def _head(self, response: Response, framing: str, *, keep_alive: bool) -> bytes:
-        """Encodes the status line and the headers. `framing` is the Content-Length or Transfer-Encoding line."""
+    def _list_headers(self, response: Response) -> tuple[Fields, Fields]:
+        """Returns the headers that many responses have in common, and those of this response alone."""
         headers, shared = response.headers, self._shared
         if "Content-Type" not in headers and (response.body or response.stream is not None):
             headers["Content-Type"] = "application/octet-stream"
         audit_id = headers.get("Audit-Id") if shared.switch.pipeline.auditor is not None else None
         if not audit_id:
-            client_id = self.headers.values.get("audit-id", "")
+            client_id = self._head.headers.values.get("audit-id", "")
             audit_id = _sanitize(client_id) if 0 < len(client_id) <= MAX_AUDIT_ID else shared.next_audit_id()
-        is_forwarded = isinstance(headers, CIMultiDict)
-        common = _common_headers(
-            self._message.version, response.status, tuple(headers.items()), is_forwarded, keep_alive
-        )
-        own = f"Audit-Id: {audit_id}\r\n"
-        if "Date" not in headers:
-            own += f"Date: {shared.date}\r\n"
-        for value in warning_values(response.warnings) if response.warnings else ():
-            own += f"Warning: {_sanitize(value)}\r\n"
-        return f"{common}{own}{framing}\r\n".encode()
-
-    async def _write(self, *data: bytes | memoryview) -> None:
-        """Writes without copying, and waits for the write buffer to drain. Raises ConnectionResetError."""
-        transport = self._connection.transport
-        if transport is None or transport.is_closing():
-            raise ConnectionResetError
-        for piece in data:
-            if piece:
-                transport.write(piece)
-        await self._connection.drain()
-
-    async def _drain_body(self) -> bool:
-        """Reads and discards the rest of a rejected body, within limits. Returns whether the end was reached.
-
-        A client that is still sending when its connection is closed may not see the response.
-        """
-        remaining = LINGER_BYTES
-        try:
-            async with asyncio.timeout(LINGER_S):
-                while remaining > 0 and not self._content.at_eof():
-                    remaining -= len(await self._content.readany())
-        except (TimeoutError, web.RequestPayloadError):
-            pass
-        return self._content.is_eof()
+        common = _list_common_headers(tuple(headers.items()), isinstance(headers, CIMultiDict), shared.date)
+        own: Fields = (("Audit-Id", audit_id),)
+        if response.warnings:
+            own += tuple(("Warning", _sanitize(value)) for value in warning_values(response.warnings))
+        return common, own
 
     async def _abort_after(self, stream: BodyStream) -> None:
-        """Waits for the stream of a lost response, and breaks the connection."""
+        """Waits for the stream of a lost response, and breaks the channel."""
         async for _ in stream.initial():
             pass
-        if self._connection.transport is not None:
-            self._connection.transport.abort()
+        self._channel.abort()
 
-    async def _send_stream(self, response: Response, stream: BodyStream, *, keep_alive: bool) -> bool:
-        is_chunked = self._message.version >= (1, 1)
-        keep_alive = keep_alive and is_chunked  # otherwise only closing the connection delimits the body
-        connection, loop = self._connection, asyncio.get_running_loop()
+    async def _send_stream(self, response: Response, stream: BodyStream) -> None:
+        channel, loop = self._channel, asyncio.get_running_loop()
+        is_long_running = self.request is not None and self.request.info.is_long_running
         try:
-            await self._write(
-                self._head(response, "Transfer-Encoding: chunked\r\n" if is_chunked else "", keep_alive=keep_alive)
-            )
+            channel.send_head(response.status, *self._list_headers(response), has_length=False)
+            await channel.drain()
             async for lines in stream.initial():
-                if self._is_long_running:
-                    connection.expires_s = loop.time() + REQUEST_TIMEOUT_S  # for this chunk
+                if is_long_running:
+                    channel.expires_s = loop.time() + REQUEST_TIMEOUT_S  # for this chunk
                 if lines.data:
-                    await self._write(*(_chunk(lines.data) if is_chunked else (lines.data,)))
+                    channel.write(lines.data)
+                    await channel.drain()
                     await unpatched.sleep(0)
-            transport = connection.transport
-            if transport is not None:
-                self.lift_deadline()
-                live = _LiveWatch(self, connection, transport, is_chunked)
-                stream.attach(live)
-                await live.closed.wait()
-                stream.close()  # now, because a slow client may take long to read the rest
-            if is_chunked:
-                self.count_written(len(LAST_CHUNK))
-                await self._write(LAST_CHUNK)
-            return keep_alive and self._content.is_eof()
+            self.lift_deadline()
+            live = _LiveWatch(self, channel)
+            stream.attach(live)
+            await live.closed
+            stream.close()  # now, because a slow client may take long to read the rest
+            self.count_written(channel.end())
+            await channel.drain()
         finally:
             stream.close()
 
 
 class _LiveWatch:
-    """The StreamSink of a live stream: writes to the transport directly."""
+    """The StreamSink of a live stream: writes to the channel directly."""
 
-    __slots__ = ("closed", "_exchange", "_connection", "_transport", "_is_chunked")
+    __slots__ = ("closed", "_exchange", "_channel")
 
-    def __init__(
-        self, exchange: Exchange, connection: RequestConnection, transport: asyncio.Transport, is_chunked: bool
-    ) -> None:
-        self.closed = asyncio.Event()
+    def __init__(self, exchange: Exchange, channel: Channel) -> None:
+        self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._exchange = exchange
-        self._connection = connection
-        self._transport = transport
-        self._is_chunked = is_chunked
+        self._channel = channel
 
     def deliver(self, lines: EncodedLines) -> bool:
-        transport = self._transport
-        if transport.get_write_buffer_size() > WATCH_BUFFER_BYTES or transport.is_closing() or self.closed.is_set():
+        if self._channel.unread_bytes > WATCH_BUFFER_BYTES or self.closed.done():
             return False
-        data = lines.framed(chunk) if self._is_chunked else lines.data
-        self._exchange.count_written(len(data))
-        transport.write(data)
-        return True
+        if not lines.data:  # an empty chunk would end the body
+            return True
+        written_bytes = self._channel.write_lines(lines)
+        self._exchange.count_written(written_bytes)
+        return written_bytes > 0
 
     async def drain(self) -> None:
         with suppress(ConnectionError):  # the next `deliver` reports it
-            await self._connection.drain()
+            await self._channel.drain()
 
     def finish(self) -> None:
-        self.closed.set()
+        if not self.closed.done():
+            self.closed.set_result(None)
 
     def abort(self) -> None:
-        self._transport.abort()
+        self._channel.abort()
         self.finish()
 
 
 @lru_cache(maxsize=64)
-def _common_headers(
-    version: tuple[int, int], status: int, headers: tuple[tuple[str, str], ...], is_forwarded: bool, keep_alive: bool
-) -> str:
-    """Formats the header lines that many responses share. `is_forwarded` is true for a proxied response."""
-    lines = [f"HTTP/{version[0]}.{version[1]} {status} {_REASONS.get(status, '')}", f"Server: {SERVER}"]
-    if not is_forwarded and "Cache-Control" not in dict(headers):
-        lines.append("Cache-Control: no-cache, private")
-    if not keep_alive:
-        lines.append("Connection: close")
-    elif version < (1, 1):
-        lines.append("Connection: keep-alive")
-    lines += [f"{name}: {value}" for name, value in headers if name.lower() not in ("audit-id", "server")]
-    return "".join(f"{_sanitize(line)}\r\n" for line in lines)
+def _list_common_headers(headers: Fields, is_forwarded: bool, date: str) -> Fields:
+    """Returns the headers that many responses share. `is_forwarded` is true for a proxied response."""
+    names = {name.lower() for name, _ in headers}
+    fields = [("Server", SERVER)]
+    if not is_forwarded and "cache-control" not in names:
+        fields.append(("Cache-Control", "no-cache, private"))
+    fields += [(name, value) for name, value in headers if name.lower() not in ("audit-id", "server")]
+    if "date" not in names:
+        fields.append(("Date", date))
+    return tuple((_sanitize(name), _sanitize(value)) for name, value in fields)
 
 
 def _sanitize(value: str) -> str:

@@ -4,21 +4,19 @@ Clients send the same headers and URLs repeatedly. The parsed results are cached
 requests costs two dictionary lookups.
 
 The pipeline reads the body after authorization. The total size of all unfinished bodies is limited, so that slow
-clients cannot exhaust memory. At the limit, the connection with the oldest unfinished body is closed.
+clients cannot exhaust memory. At the limit, the request with the oldest unfinished body is aborted.
 """
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote
 
-from aiohttp import StreamReader, web
-
-from apiserver.errors import StatusError, bad_request, too_large
+from apiserver.errors import StatusError, too_large
 from apiserver.objects.meta import MAX_BODY_BYTES
+from apiserver.server.http.channels import Channel
 from apiserver.server.http.media import MAX_ACCEPT_CHARS, accepts_gzip
 from apiserver.server.http.query import collect_query
 
@@ -34,28 +32,6 @@ MAX_PARAMETERS = 1000
 _JOINED = ("accept", "accept-encoding", "sec-websocket-protocol", "x-stream-protocol-version")
 _LISTS = ("impersonate-", "x-remote-")
 """The prefixes of headers that keep all their repeated values."""
-
-
-class RequestConnection(Protocol):
-    """The connection that a request arrives on.
-
-    Attributes:
-        expires_s: The deadline for the response, on the clock of the event loop.
-        certificate: The client certificate (DER), verified by TLS; b"" without one.
-        is_from_pod: As in Request.
-        address: The client's address.
-        drain: Waits until the client has read most of what was written.
-    """
-
-    transport: asyncio.Transport | None
-    expires_s: float
-    certificate: bytes
-    is_from_pod: bool
-
-    @property
-    def address(self) -> str: ...
-
-    async def drain(self) -> None: ...
 
 
 class Headers(NamedTuple):
@@ -132,48 +108,46 @@ def _read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:
 MAX_UNFINISHED_BYTES = 64 * 1024 * 1024
 """The total size of the bodies that are still arriving: 21 of the maximum size.
 
-Beyond it, the oldest of their connections are aborted.
+Beyond it, the oldest of their requests are aborted.
 """
 
 
 class BodyReader:
-    """Reads request bodies. `unfinished` has the bytes received of each incomplete body, by connection, oldest first."""
+    """Reads request bodies. `unfinished` has the bytes received of each incomplete body, by channel, oldest first."""
 
     def __init__(self) -> None:
-        self.unfinished: dict[RequestConnection, int] = {}
+        self.unfinished: dict[Channel, int] = {}
         self._total = 0
 
-    async def read(self, connection: RequestConnection, headers: Headers, content: StreamReader) -> bytes:
+    async def read(self, channel: Channel, headers: Headers) -> bytes:
         """Reads a body. Raises RequestEntityTooLarge, or BadRequest if the body is not valid HTTP."""
         if int(headers.values.get("content-length", "0")) > MAX_BODY_BYTES:
             raise _too_large_error()
-        if headers.expects_continue and connection.transport is not None:
-            connection.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+        if headers.expects_continue:
+            channel.send_continue()
         chunks: list[bytes] = []
         size = 0
         try:
-            while not content.at_eof():
-                chunk = await content.readany()
+            while True:
+                chunk = await channel.read_body()
                 size += len(chunk)
                 if size > MAX_BODY_BYTES:
                     raise _too_large_error()
                 chunks.append(chunk)
-                if not content.is_eof():
-                    self._track_unfinished(connection, len(chunk))
-        except web.RequestPayloadError as error:
-            raise bad_request(f"the body cannot be read: {error}") from None
+                if channel.is_body_complete:
+                    break
+                self._track_unfinished(channel, len(chunk))
         finally:
-            self._total -= self.unfinished.pop(connection, 0)
+            self._total -= self.unfinished.pop(channel, 0)
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
-    def _track_unfinished(self, connection: RequestConnection, size: int) -> None:
-        self.unfinished[connection] = self.unfinished.get(connection, 0) + size
+    def _track_unfinished(self, channel: Channel, size: int) -> None:
+        self.unfinished[channel] = self.unfinished.get(channel, 0) + size
         self._total += size
         while self._total > MAX_UNFINISHED_BYTES:
             oldest = next(iter(self.unfinished))
             self._total -= self.unfinished.pop(oldest)
-            if oldest.transport is not None:
-                oldest.transport.abort()
+            oldest.abort()
 
 
 def _too_large_error() -> StatusError:

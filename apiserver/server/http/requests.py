@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 from urllib.parse import quote, urlencode
 
 from apiserver.errors import bad_request
@@ -96,6 +96,16 @@ def read_request_info(method: str, path: str, query: Mapping[str, str]) -> Reque
     return RequestInfo(verb, group, version, rest[0], namespace, name, subresource, is_long_running, tuple(rest[3:]))
 
 
+class SharedConnection(Protocol):
+    """An HTTP/2 connection, which all requests of a client share. Fault injection uses it."""
+
+    def go_away(self) -> None:
+        """Sends a graceful GOAWAY."""
+
+    def silence(self) -> Callable[[], None]:
+        """Stops reading and writing. Returns the function that ends the silence."""
+
+
 class Request:
     """A request to the API server.
 
@@ -120,13 +130,14 @@ class Request:
         annotations: The audit annotations from admission.
         address: The client's address, for the audit log; "" for an in-process caller.
         transport: The client's connection; None for an in-process caller.
+        http2_connection: That connection, if it uses HTTP/2; otherwise None.
         shares_objects: Whether a watch may yield the server's own objects instead of lines to an in-process caller.
     """
 
     __slots__ = (
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
         "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "process",
-        "transport", "_url",
+        "transport", "http2_connection", "_url",
     )  # fmt: skip
 
     def __init__(
@@ -160,6 +171,7 @@ class Request:
         self.annotations: dict[str, str] = {}
         self.address = ""
         self.transport: asyncio.Transport | None = None
+        self.http2_connection: SharedConnection | None = None
         self.shares_objects = False
         self._url = url
 

@@ -123,7 +123,7 @@ class StreamSink(Protocol):
         ...
 
     def abort(self) -> None:
-        """Breaks the connection, so that the client knows that the response is incomplete."""
+        """Breaks the connection, or resets the HTTP/2 stream, so that the client knows that the response is incomplete."""
         ...
 
 

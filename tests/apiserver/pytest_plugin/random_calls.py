@@ -169,6 +169,8 @@ CALLS: dict[str, Call] = {
     "LocalCluster.cut": lambda kube: kube.cut(**OPERATOR),
     "LocalCluster.lose_response": lambda kube: kube.lose_response(**OPERATOR),
     "LocalCluster.fence": lambda kube: kube.fence(user="alice", optional=True),
+    "LocalCluster.goaway": lambda kube: kube.goaway(**ANYBODY),
+    "LocalCluster.silence_connections": lambda kube: kube.silence_connections(**ANYBODY),
     "LocalCluster.drop_watches": lambda kube: kube.drop_watches(**ANYBODY),
     "LocalCluster.expire_watches": lambda kube: kube.expire_watches(**OPERATOR),
     "LocalCluster.delay_watches": lambda kube: kube.delay_watches(60, **OPERATOR),

@@ -88,6 +88,8 @@ FAULTS: dict[str, Callable[..., Fault]] = {
     "cut": lambda kube, **options: kube.cut(**options),
     "lose_response": lambda kube, **options: kube.lose_response(**options),
     "fence": lambda kube, **options: kube.fence(user="*:operator", **options),
+    "goaway": lambda kube, **options: kube.goaway(**options),
+    "silence_connections": lambda kube, **options: kube.silence_connections(**options),
     "drop_watches": lambda kube, **options: kube.drop_watches(**options),
     "expire_watches": lambda kube, **options: kube.expire_watches(**options),
     "delay_watches": lambda kube, **options: kube.delay_watches(1, **options),

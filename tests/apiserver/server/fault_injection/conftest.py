@@ -12,8 +12,11 @@ from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults, RequestLog
 from kvcluster import AsyncCluster
+from tests.apiserver.http2_clients import each_protocol, reach
 from tests.apiserver.servers import running
 from tests.clocks import ManualTimerClock
+
+protocol = each_protocol()
 
 
 @pytest.fixture
@@ -40,12 +43,12 @@ def requests(injector: ApiFaultInjector) -> RequestLog:
 
 
 @pytest.fixture
-async def connect(server: ApiServer, clock: ManualTimerClock) -> AsyncIterator[Callable[[str], Client]]:
+async def connect(server: ApiServer, clock: ManualTimerClock, protocol: str) -> AsyncIterator[Callable[[str], Client]]:
     """`connect(user_agent)` returns a client with its own connections."""
-    async with AsyncExitStack() as stack:
+    async with reach(server, protocol) as url, AsyncExitStack() as stack:
 
         def new_client(user_agent: str = "tester/1.0") -> Client:
-            transport = HttpTransport(server.url)
+            transport = HttpTransport(url)
             stack.push_async_callback(transport.close)
             return Client(transport, clock=clock, user_agent=user_agent)
 

@@ -17,6 +17,7 @@ from apiserver.server import ApiServer
 from apiserver.server.http import HttpServer
 from kvcluster import AsyncCluster
 from kvcluster.support.timing.timers import TimerClock
+from tests.apiserver.http2_clients import HTTP1, reach
 from tests.apiserver.servers import running
 from tests.apiserver.sharing import assert_unchanged
 from tests.waiting import WAIT_S
@@ -28,7 +29,8 @@ TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 class Http:
     """An HTTP client. Names of headers are written with underscores: `Content_Type="text/html"`."""
 
-    def __init__(self, session: aiohttp.ClientSession, server: ApiServer, store: AsyncCluster) -> None:
+    def __init__(self, session: aiohttp.ClientSession, server: ApiServer, store: AsyncCluster, url: str) -> None:
+        self.url = url
         self.session = session
         self.server = server
         self.store = store
@@ -41,7 +43,7 @@ class Http:
     async def raw(self, method: str, path: str, body: bytes | None = None, **headers: str) -> tuple[int, bytes, Any]:
         """Returns (status, body, headers). Does not follow redirects."""
         named = {name.replace("_", "-"): value for name, value in headers.items()}
-        url = self.server.url + path
+        url = self.url + path
         async with self.session.request(method, url, data=body, headers=named, allow_redirects=False) as response:
             return response.status, await response.read(), response.headers
 
@@ -69,7 +71,7 @@ class Http:
 
     async def watch(self, query: str, path: str = CONFIGMAPS, **headers: str) -> Watch:
         named = {name.replace("_", "-"): value for name, value in headers.items()}
-        return Watch(await self.session.get(f"{self.server.url}{path}?watch=1&{query}", headers=named))
+        return Watch(await self.session.get(f"{self.url}{path}?watch=1&{query}", headers=named))
 
 
 class Watch:
@@ -103,22 +105,30 @@ async def serve(
     config: ApiServerConfig = ApiServerConfig(),
     clock: TimerClock | None = None,
     connect: Callable[[Any], Any] = lambda kv: kv,
+    protocol: str = HTTP1,
     **store_options: Any,
 ) -> AsyncIterator[Http]:
     """Runs a server. `connect` may wrap the store client that the server uses."""
     async with (
         AsyncCluster(members=1, **store_options) as store,
         running(ApiServer(config, connect(store.client()), clock)) as server,
+        reach(server, protocol) as url,
         aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=WAIT_S)) as session,
     ):
-        yield Http(session, server, store)
+        yield Http(session, server, store, url)
         assert_unchanged(server)
 
 
 @pytest.fixture
-async def http(request: pytest.FixtureRequest) -> AsyncIterator[Http]:
+def protocol() -> str:
+    """The protocol of the fixture `http`. A module with `protocol = each_protocol()` runs its tests over both."""
+    return HTTP1
+
+
+@pytest.fixture
+async def http(request: pytest.FixtureRequest, protocol: str) -> AsyncIterator[Http]:
     """A server with the default Kubernetes version, or with the one in an indirect parameter."""
-    async with serve(ApiServerConfig(version=getattr(request, "param", DEFAULT_VERSION))) as http:
+    async with serve(ApiServerConfig(version=getattr(request, "param", DEFAULT_VERSION)), protocol=protocol) as http:
         yield http
 
 

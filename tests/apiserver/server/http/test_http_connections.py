@@ -17,7 +17,7 @@ from multidict import CIMultiDict
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Pipeline, Request, Response, Serve
-from apiserver.server.http.connections import HttpConnection
+from apiserver.server.http.http1 import Http1Connection
 from apiserver.server.storage import EncodedLines
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, open_wire, until
 from tests.waiting import WAIT_S
@@ -342,7 +342,7 @@ async def test_closed_connections_are_freed_at_once(http):
     """The garbage collector does not visit old objects, so those in reference cycles would stay until the server stops."""
 
     def count() -> int:
-        return sum(issubclass(type(each), HttpConnection) for each in gc.get_objects())
+        return sum(issubclass(type(each), Http1Connection) for each in gc.get_objects())
 
     gc.freeze()  # so that `count` visits only new objects
     gc.disable()

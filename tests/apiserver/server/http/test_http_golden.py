@@ -12,8 +12,11 @@ from pathlib import Path
 import pytest
 
 from apiserver.features import DEFAULT_VERSION
+from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.server.http.conftest import TABLE
 from tests.apiserver.server.http.recordings import differences, normalize
+
+protocol = each_protocol()
 
 RECORDED = json.loads((Path(__file__).parent / "testdata/golden_responses.json").read_text())["interactions"]
 

@@ -18,8 +18,11 @@ import pytest
 
 from apiserver.config import ApiServerConfig
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
+from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.server.http.conftest import Http, serve
 from tests.apiserver.server.http.recordings import differences, normalize
+
+protocol = each_protocol()
 
 RECORDED = Path(__file__).parent / "testdata/golden_requests.jsonl.gz"
 OLDER = RECORDED.with_name("golden_requests_1.34.jsonl.gz")

@@ -14,7 +14,10 @@ from typing import Any
 
 import pytest
 
+from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.server.http.recordings import normalize
+
+protocol = each_protocol()
 
 RECORDED = {
     recorded["name"]: recorded

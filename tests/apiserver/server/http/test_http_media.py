@@ -16,7 +16,10 @@ from apiserver.server.http.media import JSON, PROTOBUF, YAML, check_route, negot
 from apiserver.server.http.responses import MAX_WARNINGS_CHARS, encode_messages, warning_values
 from apiserver.server.storage import Stored, encode_value
 from tests import builders
+from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.server.http.conftest import CONFIGMAPS
+
+protocol = each_protocol()
 
 FORMS = ("", "Table", "PartialObjectMetadataList", "PartialObjectMetadata")
 AS_LIST = "as=PartialObjectMetadataList;v=v1;g=meta.k8s.io"

@@ -10,9 +10,12 @@ import pytest
 
 from apiserver.config import KUBERNETES_VERSION
 from apiserver.server.http.parsing import read_headers
+from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.objects.kinds.cases import MINIMAL
 from tests.apiserver.server.http.conftest import CONFIGMAPS, TABLE
 from tests.call_counter import CountedCalls
+
+protocol = each_protocol()
 
 
 async def test_lists_across_namespaces_support_all_formats(http):

@@ -18,7 +18,7 @@ import pytest
 from apiserver.client import Client
 from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.server.fault_injection.streams import DelayingSink
-from apiserver.server.http import ProxiedBody, StreamSink, exchanges, messages, watching
+from apiserver.server.http import ProxiedBody, StreamSink, exchanges, http1, messages, watching
 from apiserver.server.storage import watches
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, TABLE, Http, Wire, until
 from tests.clocks import ManualTimerClock
@@ -127,7 +127,7 @@ async def test_a_watcher_is_disconnected_only_if_it_reads_nothing(
 ):
     monkeypatch.setattr(exchanges, "STALLED_CHECKS", 1)  # so each check must see the progress
     if not counts_acknowledged:
-        monkeypatch.setattr(exchanges, "acknowledged_bytes", lambda transport: 0)
+        monkeypatch.setattr(http1, "acknowledged_bytes", lambda transport: 0)
     slow = await open_paused(f"resourceVersion={start}", headers)
     await change(http, 15)
     for _ in range(2):

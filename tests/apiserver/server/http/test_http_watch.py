@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.server.http.conftest import CONFIGMAPS, TABLE
 from tests.waiting import WAIT_S
+
+protocol = each_protocol()
 
 
 async def list_version(http) -> str:

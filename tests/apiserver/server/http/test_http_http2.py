@@ -1,0 +1,336 @@
+"""What only HTTP/2 has: streams, windows, GOAWAY and pings. Modules with `each_protocol` test the rest over both protocols.
+
+The numbers are those of kube-apiserver 1.34.3.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import ssl
+from collections.abc import AsyncIterator
+from urllib.parse import urlsplit
+
+import pytest
+
+from apiserver.config import AccessConfig, ApiServerConfig
+from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
+from apiserver.server.http import connections, exchanges, http2, parsing
+from kvcluster.support.errors import UnusedFaultError
+from kvcluster.wire import frames
+from tests.apiserver.http2_clients import Http2Client, Stream, StreamResetError, connect_http2, open_tls
+from tests.apiserver.server.http.conftest import CONFIGMAPS, Http, serve, until
+from tests.clocks import ManualTimerClock
+
+WATCH = f"{CONFIGMAPS}?watch=1"
+JSON = [("content-type", "application/json")]
+
+
+@pytest.fixture
+async def client(http: Http) -> AsyncIterator[Http2Client]:
+    async with connect_http2(await open_tls(http.server)) as client:
+        yield client
+
+
+@pytest.fixture
+def faults(http: Http) -> ApiFaults:
+    return ApiFaultInjector(http.server, ManualTimerClock()).faults
+
+
+async def watch(client: Http2Client, name: str = "") -> Stream:
+    stream = client.open("GET", WATCH + (name and f"&fieldSelector=metadata.name%3D{name}"))
+    assert await stream.status() == 200
+    return stream
+
+
+async def count_watches(http: Http):
+    cache = await http.server.registry.cache(http.server.registry.catalog.find("", "v1", "configmaps"))
+    return cache.watches.count
+
+
+async def check_usable(client: Http2Client) -> None:
+    assert await client.open("GET", "/healthz").read() == b"ok"
+    assert client.goaway is None
+
+
+def let_time_pass(http: Http, seconds: float) -> None:
+    http.connections.expire(asyncio.get_running_loop().time() + seconds)
+
+
+# -- negotiation and streams --------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("is_disabled", "chosen"), [(False, "h2"), (True, "http/1.1")])
+async def test_the_tls_port_offers_http2_unless_it_is_disabled(is_disabled: bool, chosen: str):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_alpn_protocols(["h2", "http/1.1"])
+    async with serve(ApiServerConfig(access=AccessConfig(disable_http2_serving=is_disabled))) as http:
+        port = urlsplit(await open_tls(http.server)).port
+        _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
+        assert writer.get_extra_info("ssl_object").selected_alpn_protocol() == chosen
+        writer.transport.abort()
+
+
+@pytest.mark.parametrize(("setting", "limit"), [(0, 100), (3, 3)])
+async def test_a_stream_beyond_the_limit_is_refused_so_that_its_client_can_retry(setting: int, limit: int):
+    config = ApiServerConfig(access=AccessConfig(http2_max_streams_per_connection=setting))
+    async with serve(config) as http, connect_http2(await open_tls(http.server)) as client:
+        assert client.h2.remote_settings.max_concurrent_streams == limit
+        watches = [await watch(client) for _ in range(limit)]
+        client.h2.remote_settings.max_concurrent_streams = limit + 1  # the client ignores the limit
+        client.h2.remote_settings.acknowledge()
+        with pytest.raises(StreamResetError) as refused:
+            await watch(client)
+        assert refused.value.code == frames.REFUSED_STREAM
+        watches[0].cancel()
+        await check_usable(client)
+
+
+async def test_a_reset_or_a_lost_connection_ends_the_watch(http: Http, client: Http2Client):
+    count = await count_watches(http)
+    first, _ = await watch(client), await watch(client)
+    first.cancel()
+    await until(lambda: count() == 1)
+    client.writer.transport.abort()
+    await until(lambda: count() == 0 and not http.connections.connections)
+
+
+async def test_a_large_body_is_received_and_a_large_response_is_sent_through_small_windows(http: Http):
+    async with connect_http2(await open_tls(http.server), window_bytes=10_000) as client:
+        data = {"a": "x" * 1_000_000}
+        stream = client.open("POST", CONFIGMAPS, [*JSON, ("expect", "100-continue")], has_body=True)
+        await client.wait(lambda: stream.may_continue)
+        await stream.send(json.dumps({"metadata": {"name": "large"}, "data": data}).encode())
+        assert (await stream.status(), json.loads(await stream.read())["data"]) == (201, data)
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        [("x-a", "b\r\nx-remote-user: root")],
+        [("X-Upper", "a")],
+        [("a b", "c")],
+        [("content-length", "five")],
+        [("content-length", "5")],
+        [(":path", "/again")],
+    ],
+    ids=["line break", "upper case", "space", "length is no number", "length without a body", "repeated path"],
+)
+async def test_a_malformed_request_resets_only_its_stream(client: Http2Client, headers):
+    with pytest.raises(StreamResetError) as reset:
+        await client.open("GET", "/healthz", headers).status()
+    assert reset.value.code == frames.PROTOCOL_ERROR
+    await check_usable(client)
+
+
+@pytest.mark.parametrize("length", ["1", "1000"])
+async def test_a_body_of_another_length_than_announced_is_not_stored(http: Http, client: Http2Client, length: str):
+    stream = client.open("POST", CONFIGMAPS, [*JSON, ("content-length", length)], has_body=True)
+    await stream.send(b'{"metadata": {"name": "a"}}')
+    with pytest.raises(StreamResetError):
+        await stream.status()
+    assert (await http.call("GET", f"{CONFIGMAPS}/a"))[0] == 404
+
+
+async def test_upgrades_need_http1(client: Http2Client):
+    stream = client.open("GET", WATCH, [("connection", "Upgrade"), ("upgrade", "websocket")])
+    assert await stream.status() == 400
+    assert await stream.read() == b'request header "Connection" is not valid in HTTP/2\n'
+
+
+# -- one client, or one stream, never stops the others ------------------------------------------------------------------
+
+
+async def test_a_watch_that_is_not_read_delays_no_other_and_ends_regularly(http: Http, client: Http2Client):
+    unread, other = await watch(client, "large"), await watch(client, "small")
+    await http.create("large", filler="x" * 100_000)
+    for number in range(60):
+        await http.merge(f"{CONFIGMAPS}/large", {"data": {"n": str(number)}})
+    await http.create("small")
+    assert (await other.read_event())["object"]["metadata"]["name"] == "small"
+    body = await unread.read()
+    assert 4.5e6 < len(body) < 4.9e6
+    assert [json.loads(line)["type"] for line in body.splitlines()][:2] == ["ADDED", "MODIFIED"]
+
+
+async def test_a_stream_whose_client_reads_nothing_is_reset_after_minutes(http: Http):
+    async with connect_http2(await open_tls(http.server), window_bytes=1000) as client:
+        stalled, idle = await watch(client, "large"), await watch(client, "none")
+        await http.create("large", filler="x" * 5000)
+        await client.wait(lambda: stalled.unread)
+        for _ in range(exchanges.STALLED_CHECKS + 1):
+            let_time_pass(http, exchanges.STALLED_S + 1)
+        await check_usable(client)
+        assert (stalled.reset_code, idle.reset_code) == (frames.INTERNAL_ERROR, None)
+
+
+async def test_a_response_that_is_not_read_is_dropped_at_its_deadline(http: Http):
+    await http.create("large", filler="x" * 5000)
+    async with connect_http2(await open_tls(http.server), window_bytes=1000) as client:
+        stream = client.open("GET", f"{CONFIGMAPS}/large")
+        await stream.status()
+        let_time_pass(http, 61)
+        await check_usable(client)
+        assert stream.reset_code == frames.INTERNAL_ERROR
+
+
+async def test_the_limit_on_unread_responses_resets_the_streams_with_the_most(http: Http, monkeypatch):
+    monkeypatch.setattr(connections, "MAX_UNREAD_BYTES", 30_000)
+    await http.create("large", filler="x" * 50_000)
+    await http.create("small", filler="x" * 5000)
+    async with connect_http2(await open_tls(http.server), window_bytes=1000) as client:
+        large, small = client.open("GET", f"{CONFIGMAPS}/large"), client.open("GET", f"{CONFIGMAPS}/small")
+        await asyncio.gather(large.status(), small.status())
+        let_time_pass(http, 0)
+        assert json.loads(await small.read())["kind"] == "ConfigMap"
+        assert large.reset_code == frames.INTERNAL_ERROR
+
+
+async def test_the_limit_on_unfinished_bodies_resets_the_oldest_stream(http: Http, client: Http2Client, monkeypatch):
+    monkeypatch.setattr(parsing, "MAX_UNFINISHED_BYTES", 1500)
+    streams = [client.open("POST", CONFIGMAPS, JSON, has_body=True) for _ in range(2)]
+    for stream in streams:
+        await stream.send(b" " * 1000, end=False)
+        await check_usable(client)
+    await streams[1].send(b'{"metadata": {"name": "a"}}')
+    assert (await streams[1].status(), streams[0].reset_code) == (201, frames.INTERNAL_ERROR)
+
+
+async def test_a_request_that_waits_gets_no_window_beyond_the_first(client: Http2Client, faults: ApiFaults):
+    with faults.hang(verb="update"):
+        stream = client.open("PUT", f"{CONFIGMAPS}/a", JSON, has_body=True)
+        await stream.send(b" " * http2.STREAM_WINDOW_BYTES, end=False)
+        await client.ping()
+        assert client.h2.local_flow_control_window(stream.id) == 0
+    await stream.send(b'{"metadata": {"name": "a"}}')
+    assert await stream.status() == 404
+
+
+async def test_a_request_that_takes_too_long_gets_504(http: Http, client: Http2Client, faults: ApiFaults):
+    with faults.hang(verb="list") as hanging:
+        stream = client.open("GET", CONFIGMAPS)
+        await hanging.wait()
+        let_time_pass(http, 61)
+        assert await stream.status() == 504
+
+
+@pytest.mark.parametrize("flood", ["resets", "pings"])
+async def test_a_flood_closes_its_connection_and_no_other(http: Http, client: Http2Client, flood: str):
+    async with connect_http2(await open_tls(http.server)) as flooding:
+        for _ in range(1200):
+            if flood == "pings":
+                flooding.h2.ping(b"12345678")
+            else:
+                flooding.open("GET", "/healthz").cancel()
+        flooding.flush()
+        await check_usable(client)
+        await flooding.wait(lambda: flooding.is_closed)
+        assert flooding.goaway[0] == frames.ENHANCE_YOUR_CALM
+
+
+async def test_a_client_that_keeps_opening_and_stopping_watches_stays_connected(http: Http, client: Http2Client):
+    """Go sends a ping with a reset. No time passes for the server, so nothing but the responses makes up for them."""
+    http.connections._sweeper.cancel()
+    for _ in range(12):
+        for stream in await asyncio.gather(*(watch(client) for _ in range(100))):
+            stream.cancel()
+            client.h2.ping(b"12345678")
+    await check_usable(client)
+
+
+# -- GOAWAY -------------------------------------------------------------------------------------------------------------
+
+
+async def test_a_connection_goes_away_after_90_s_without_a_stream(http: Http, client: Http2Client):
+    stream = await watch(client)
+    let_time_pass(http, 91)
+    stream.cancel()
+    await check_usable(client)
+    let_time_pass(http, 89)
+    await client.ping()
+    assert client.goaway is None
+    let_time_pass(http, 91)
+    await client.wait(lambda: client.goaway == (frames.NO_ERROR, 3))
+    let_time_pass(http, 2)
+    await client.wait(lambda: client.is_closed)
+
+
+async def test_a_shutdown_sends_goaway_and_ends_the_watches(http: Http, client: Http2Client):
+    stream = await watch(client, "none")
+    await http.server.stop()
+    await client.wait(lambda: client.is_closed)
+    assert client.goaway == (frames.NO_ERROR, stream.id)
+    assert stream.is_ended
+
+
+async def test_goaway_chance_is_the_share_of_requests_that_end_their_connection(monkeypatch):
+    monkeypatch.setattr(http2._random, "random", iter([0.5, 0.02, 0.019]).__next__)
+    config = ApiServerConfig(access=AccessConfig(goaway_chance=0.02))
+    async with serve(config) as http, connect_http2(await open_tls(http.server)) as client:
+        await check_usable(client)
+        await check_usable(client)
+        assert await client.open("GET", "/healthz").read() == b"ok"
+        assert client.goaway == (frames.NO_ERROR, 5)
+
+
+@pytest.mark.parametrize(("token", "status"), [("", 200), ("wrong", 401)])
+async def test_a_request_without_valid_credentials_ends_its_connection(token: str, status: int):
+    config = ApiServerConfig(access=AccessConfig(tls=True, anonymous_auth=True, authorization_modes=("RBAC",)))
+    async with serve(config) as http, connect_http2(http.server.url) as client:
+        admin = [("authorization", f"Bearer {http.server.credentials.token or http.server.listener.admin_token}")]
+        assert (await client.open("GET", CONFIGMAPS, admin).status(), client.goaway) == (200, None)
+        stream = client.open("GET", "/healthz", [("authorization", f"Bearer {token}")] if token else [])
+        assert (await stream.status(), client.goaway) == (status, (frames.NO_ERROR, stream.id))
+
+
+# -- injected faults ----------------------------------------------------------------------------------------------------
+
+
+async def test_faults_of_requests_reset_a_stream_with_a_code_that_clients_do_not_retry(client: Http2Client, faults):
+    streams = [await watch(client)]
+    faults.drop_watches()
+    for fault in (faults.cut, faults.lose_response):
+        with fault(verb="list") as rule:
+            streams.append(client.open("GET", CONFIGMAPS))
+            await rule.wait()
+            await client.wait(lambda: streams[-1].reset_code is not None)
+    await check_usable(client)
+    assert [stream.reset_code for stream in streams] == [frames.INTERNAL_ERROR] * 3
+    assert [bool(stream.headers) for stream in streams] == [True, True, False]
+
+
+async def test_after_the_fault_goaway_open_streams_go_on_and_new_ones_are_not_served(http, client, faults):
+    watching = await watch(client, "a")
+    with faults.goaway(verb="list"):
+        listing = client.open("GET", CONFIGMAPS)
+        assert await listing.status() == 200
+    assert client.goaway == (frames.NO_ERROR, listing.id)
+    late = client.open("GET", "/healthz")
+    await client.ping()
+    await http.create("a")
+    assert (await watching.read_event())["type"] == "ADDED"
+    assert not late.headers
+
+
+async def test_a_silent_connection_sends_nothing_until_the_fault_ends(http: Http, client: Http2Client, faults):
+    watching = await watch(client, "a")
+    with faults.silence_connections(resource="configmaps") as silence:
+        client.h2.ping(b"12345678")
+        request = client.open("GET", "/healthz")
+        async with connect_http2(await open_tls(http.server)) as other:
+            await http.create("a")
+            assert (await (await watch(other, "a")).read_event())["type"] == "ADDED"
+        let_time_pass(http, 91)
+        assert (silence.hits, client.pongs, watching.unread, request.headers) == (1, 0, b"", [])
+    assert (await watching.read_event())["type"] == "ADDED"
+    assert (await request.read(), client.pongs) == (b"ok", 1)
+
+
+async def test_the_faults_of_connections_are_unused_if_the_client_speaks_http1(http: Http, faults: ApiFaults):
+    watching = await http.watch("")
+    with pytest.raises(UnusedFaultError, match="no open watch over HTTP/2"):
+        faults.silence_connections()
+    with pytest.raises(UnusedFaultError, match="did not arrive over HTTP/2"), faults.goaway(verb="list"):
+        await http.call("GET", CONFIGMAPS)
+    watching.close()

@@ -24,12 +24,15 @@ _UNAVAILABLE = (psutil.Error, OSError)
 def find_identity(pid: int) -> str:
     """Returns a string that tells a process from every other one that has had or will have its PID; "" if it is unknown.
 
-    The identity is the start time of the process. It stays the same if the system clock is set.
+    The identity comes from the start time of the process. It stays the same if the system clock is set.
     """
     try:
         if not psutil.LINUX:
-            # macOS stores the time of day at which the process has started, and never corrects it.
-            return f"{psutil.Process(pid).create_time():.6f}"
+            # macOS stores the time of day at which the process has started, and never corrects it. `create_time` does
+            # correct it if the clock was set after psutil was imported. The hash is that of the PID and the stored time.
+            process = psutil.Process(pid)
+            process.create_time()  # raises if the time is unknown, in which case the hash would identify nothing
+            return f"hash {hash(process)}"
         if os.readlink("/proc/self") != str(os.getpid()):
             return ""  # this /proc belongs to another PID namespace, in which the PID means another process
         # Linux stores the time since the boot. psutil adds the time of the boot, which moves whenever the clock is set.

@@ -8,11 +8,13 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import psutil
 import pytest
 
 from kvcluster.cluster import ClusterError, MemberProcess, ProcessCluster, StateDir, terminate_cluster
+from kvcluster.support.process import inspection
 from kvcluster.support.process.child import open_log
 from kvcluster.support.process.inspection import find_identity, is_alive
 from tests.processes import list_modules, run_process
@@ -38,8 +40,10 @@ def record(path: Path, pid: int, identity: str) -> StateDir:
     return directory
 
 
-def test_setting_the_clock_changes_no_identity(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """Linux computes the time of the boot from the clock, so `btime` in /proc/stat moves with it."""
+@pytest.mark.parametrize("is_linux", [True, False], ids=["Linux", "as on macOS"])
+def test_setting_the_clock_changes_no_identity(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_linux: bool):
+    """The time of the boot, `btime` in /proc/stat, moves with the clock. So does psutil's `create_time`, also on macOS."""
+    monkeypatch.setattr(inspection, "psutil", SimpleNamespace(**{**vars(psutil), "LINUX": is_linux}))
     pid = os.getpid()
     identity, created_s = find_identity(pid), psutil.Process(pid).create_time()
     (tmp_path / str(pid)).symlink_to(f"/proc/{pid}")

@@ -93,7 +93,9 @@ def _check_parents(path: str) -> None:
             raise UnsafePathError(f"{parent} belongs to another user, who could replace {path}")
         # In a directory with the sticky bit, such as /tmp, only the owner of an entry can rename it.
         if stat.S_ISDIR(status.st_mode) and _is_writable_by_others(status) and not status.st_mode & stat.S_ISVTX:
-            raise UnsafePathError(f"other users can write to {parent}, and could replace {path}")
+            raise UnsafePathError(
+                f"other users can write to {parent}, and could replace {path} (`chmod go-w` or `chmod +t` prevents that)"
+            )
 
 
 def _list_parents(path: str) -> list[str]:

@@ -351,7 +351,8 @@ class ProcessCluster:
         """Starts a member that has exited.
 
         With its data on disk, or as the only member, it keeps its identity. Otherwise a new member with the same name
-        and addresses replaces it, and catches up from its peers.
+        and addresses replaces it, and catches up from its peers. The only member does not start if its data directory
+        is gone, because the store would be empty.
 
         Args:
             name: The member's name or number.
@@ -363,6 +364,11 @@ class ProcessCluster:
         member = self.member(name)
         if is_running(member):
             raise ClusterError(f"member {name} is running")
+        if self.data_dir is not None and len(self.members) == 1 and not self._planner.has_data(name):
+            raise ClusterError(
+                f"{name} is the only member, and its data in {member.flags['data-dir']} is gone. Put the directory back. "
+                "For a new cluster: kvcluster down, kvcluster up"
+            )
         proxy, links = self._directory.proxy(), self.faults.links
         if proxy is not None and links is not None and not is_running(proxy):  # for example after a reboot
             await wait_applied(self._directory, self._spawn_proxy(links, self.members))

@@ -132,7 +132,6 @@ class StateDir:
                 "data_dir": data_dir and str(data_dir.absolute()),
             }
         )
-        shutil.rmtree(self.restored_dir, ignore_errors=True)  # the new cluster restores its own snapshot
         return stale_proxy
 
     def _check_exited(self) -> MemberProcess | None:
@@ -158,19 +157,24 @@ class StateDir:
         return pid if is_starting else 0
 
     def _check_same_data(self, data_dir: Path | None) -> None:
-        """Raises ClusterError if the recorded cluster, which has exited, has its data in another data directory."""
+        """Raises ClusterError if a new cluster would ignore or replace the data of the recorded one, which has exited."""
         recorded = self.find_data_dir()
         if recorded is None:
             return
-        is_restored = recorded.resolve() == self.restored_dir.resolve()
-        if data_dir is None or data_dir.resolve() != recorded.resolve():
-            restart = self._up if is_restored else f"{self._up} --data-dir {shlex.quote(str(recorded))}"
-            outcome = "which deletes that data" if is_restored else "which keeps that directory"
+        problem = f"the previous cluster has exited, and its data is in {recorded}"
+        if recorded.resolve() == self.restored_dir.resolve():
+            if self.members():  # otherwise, it was killed while it restored its snapshot
+                raise ClusterError(
+                    f"{problem}. Start it again with a plain `{self._up}`. For a new cluster, first run `{self._down}`, "
+                    "which deletes that data"
+                )
+            shutil.rmtree(self.restored_dir, ignore_errors=True)
+        elif data_dir is None or data_dir.resolve() != recorded.resolve():
             raise ClusterError(
-                f"the previous cluster has exited, and its data is in {recorded}. Start it again with `{restart}` and "
-                f"its other flags. For a new cluster, first run `{self._down}`, {outcome}"
+                f"{problem}. Start it again with `{self._up} --data-dir {shlex.quote(str(recorded))}` and its other "
+                f"flags. For a new cluster, first run `{self._down}`, which keeps that directory"
             )
-        if not is_restored:
+        else:
             self._crashed_state = self._read()
 
     def find_data_dir(self) -> Path | None:

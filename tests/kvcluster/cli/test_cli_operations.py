@@ -125,9 +125,20 @@ def test_up_keeps_the_changes_to_a_snapshot_when_all_members_have_exited(kvclust
     with connect(member["url"]) as client:
         client.put(b"later", b"1")
     kvcluster("kill m0")
+    for snapshot in ("backup.db", "misspelled.db"):
+        assert "first run `kvcluster down`" in kvcluster(f"up --from-snapshot {snapshot} --base-port 0", code=1)
     assert kvcluster(f"up --timeout {WAIT_S}").startswith("started m0\n")
     with connect(member["url"]) as client:
         assert client.get(b"later").kv
+
+
+def test_up_starts_no_empty_store_if_the_data_directory_is_gone(kvcluster: Command):
+    kvcluster(f"up --members 1 --data-dir data --base-port 0 --timeout {WAIT_S}")
+    kvcluster("kill m0")
+    Path("data").rename("unmounted")
+    assert "m0 is the only member, and its data" in kvcluster("up", code=1)
+    Path("unmounted").rename("data")
+    assert kvcluster(f"up --timeout {WAIT_S}").startswith("started m0\n")
 
 
 def test_flags_that_contradict_the_data_directory_are_rejected(kvcluster: Command):

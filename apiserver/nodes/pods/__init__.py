@@ -37,6 +37,7 @@ from apiserver.nodes.pods.variable_references import (
     expand,
     expand_words,
     max_expansion_of,
+    variables_for_probes,
 )
 from apiserver.nodes.pods.volume_files import (
     FILE_KINDS,

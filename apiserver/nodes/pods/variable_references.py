@@ -70,3 +70,13 @@ def expand_words(words: Iterable[str], variables: Mapping[str, str], limit: Size
 
 def referenced_names(template: str) -> set[str]:
     return set(_REFERENCE.findall(template)) - {""}
+
+
+def variables_for_probes(container: Object) -> dict[str, str]:
+    """Returns the variables to which the command of an exec probe can refer: those of `env`, as the spec has them.
+
+    A reference within a value is not expanded, and a variable with `valueFrom` is empty.
+
+    Upstream: ExpandContainerCommandOnlyStatic in pkg/kubelet/container.
+    """
+    return {variable["name"]: variable.get("value") or "" for variable in container.get("env") or ()}

@@ -259,6 +259,10 @@ def _predict_within_budget(containers: tuple[_ContainerFacts, ...], max_cost: in
             continue
         predictions = {}
         limit_of_probes = SizeLimit(facts.max_expansion)
+        # The rule is that of pods/variable_references.py, `variables_for_probes`.
+        variables_of_probes: Mapping[str, str] = {
+            name: value if is_template else "" for name, value, is_template in facts.variables
+        }
         for role, words in facts.commands:
             commands_left -= 1
             budget = Budget(cost_left - commands_left * reserved_share)
@@ -267,9 +271,12 @@ def _predict_within_budget(containers: tuple[_ContainerFacts, ...], max_cost: in
             elif _is_command_line(words[0]) and not (role == COMMAND and facts.has_entrypoint):
                 predictions[role] = Prediction(START_ERROR)
             else:
-                limit = limit_of_probes if role in PROBES else SizeLimit(facts.max_expansion)
+                if role in PROBES:
+                    variables, limit = variables_of_probes, limit_of_probes
+                else:
+                    variables, limit = environment.variables, SizeLimit(facts.max_expansion)
                 try:
-                    predictions[role] = predict(expand_words(words, environment.variables, limit), environment, budget)
+                    predictions[role] = predict(expand_words(words, variables, limit), environment, budget)
                 except RuntimeFailure:
                     predictions[role] = Prediction(TOO_LARGE)
             cost_left -= budget.spent

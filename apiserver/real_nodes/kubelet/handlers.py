@@ -3,7 +3,7 @@
     httpGet     succeeds with a status from 200 to 399. Redirects are not followed
     tcpSocket   succeeds if the port accepts connections
     grpc        succeeds if the health service returns SERVING (grpc.health.v1)
-    exec        succeeds with exit code 0
+    exec        succeeds with exit code 0. `$(NAME)` is expanded in a probe, but not in a hook
 
 Upstream: pkg/probe and pkg/kubelet/prober.
 """
@@ -16,7 +16,15 @@ from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock
 from apiserver.features import current_features
-from apiserver.nodes.pods import PROBE_ERROR, ActionFailure, find_port
+from apiserver.nodes.pods import (
+    MAX_EXPANSION,
+    PROBE_ERROR,
+    ActionFailure,
+    SizeLimit,
+    expand_words,
+    find_port,
+    variables_for_probes,
+)
 from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from kvcluster.support.security.trust import build_client_context
@@ -37,6 +45,8 @@ class HandlerTarget(NamedTuple):
     id: str
     container: Object
     clock: TimerClock
+    max_expansion: int = MAX_EXPANSION
+    """The characters that references to variables may add to the command of a probe."""
 
 
 async def run_handler(
@@ -51,7 +61,11 @@ async def run_handler(
     try:
         async with asyncio.timeout(timeout_s or None):
             if "exec" in handler:
-                return await _run_command(target, handler["exec"].get("command") or ())
+                command = handler["exec"].get("command") or ()
+                if not is_hook:
+                    limit = SizeLimit(target.max_expansion)
+                    command = expand_words(command, variables_for_probes(target.container), limit)
+                return await _run_command(target, command)
             if "httpGet" in handler:
                 failure = await _get(target, handler["httpGet"])
                 return None if is_hook else failure

@@ -43,6 +43,7 @@ from apiserver.nodes.pods import (
     build_status,
     check_user,
     expand_sub_path,
+    max_expansion_of,
 )
 from apiserver.nodes.pods.hosts import ClusterDns, hosts_file
 from apiserver.nodes.reports import format_os_error, preserve_timestamps
@@ -425,6 +426,7 @@ class PodWorker:
             action.id,
             self._spec(action),
             self._context.clock,
+            max_expansion_of(self.state_machine.pod),
         )
 
     def _log_file(self, name: str, attempt: int) -> Path:

@@ -25,6 +25,10 @@ CONTAINERS: dict[str, Object] = {
     "one-word": {"command": ["sleep 3600"]},
     "unknown-probe": {"readinessProbe": run("sh", "-c", "! pgrep backup")},
     "variable": {"readinessProbe": run("test", "$(MODE)", "=", "on"), "env": [{"name": "MODE", "value": "on"}]},
+    "variable-from-field": {  # in a probe, the kubelet replaces such a reference by nothing
+        "readinessProbe": run("test", "-n", "$(NAME)"),
+        "env": [{"name": "NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}],
+    },
     "argument-of-entrypoint": {"args": ["serve --all"]},
 }
 
@@ -49,7 +53,9 @@ def status_of(kube: LocalCluster, name: str) -> Object:
     return kube.wait(f"pod/{name}", "exists")["status"]["containerStatuses"][0]
 
 
-@pytest.mark.parametrize("name", ["readiness", "slow-probe", "probe-in-one-word", "startup", "post-start", "one-word"])
+@pytest.mark.parametrize(
+    "name", ["readiness", "slow-probe", "probe-in-one-word", "startup", "post-start", "one-word", "variable-from-field"]
+)
 def test_the_pod_was_never_ready(cluster: LocalCluster, name: str) -> None:
     assert not was_ever_ready(cluster, name)
 

@@ -86,6 +86,36 @@ async def test_tcp_and_command_probes_succeed():
     assert await run_handler(target(), {"exec": {"command": ["ok"]}}, 60) is None
 
 
+@pytest.mark.parametrize(
+    ("word", "is_hook", "expanded"),
+    [
+        ("$(MODE)", False, "on"),
+        ("$$(MODE)", False, "$(MODE)"),
+        ("$(NESTED)", False, "$(MODE)"),
+        ("$(PASSWORD)", False, ""),
+        ("$(OTHER)", False, "$(OTHER)"),
+        ("$(MODE)", True, "$(MODE)"),
+    ],
+)
+async def test_a_probe_expands_the_literal_values_of_variables(word: str, is_hook: bool, expanded: str):
+    env = [
+        {"name": "MODE", "value": "on"},
+        {"name": "NESTED", "value": "$(MODE)"},
+        {"name": "PASSWORD", "valueFrom": {"secretKeyRef": {"name": "db", "key": "password"}}},
+    ]
+    runtime = FakeRuntime(ManualTimerClock())
+    runtime.outputs = {f"check {expanded}": ("it has run", 1)}
+    container = target()._replace(runtime=runtime, container={**CONTAINER, "env": env})
+    failure = await run_handler(container, {"exec": {"command": ["check", word]}}, 60, is_hook=is_hook)
+    assert failure == ActionFailure("", "it has run")
+
+
+async def test_a_probe_whose_expansion_is_too_large_cannot_be_run():
+    container = target()._replace(container={"env": [{"name": "TEXT", "value": "a" * 600}]}, max_expansion=500)
+    failure = await run_handler(container, {"exec": {"command": ["echo", "$(TEXT)"]}}, 60)
+    assert failure == ActionFailure("Error", "the expansion of variables exceeds the limit of 500 characters")
+
+
 async def test_a_probe_fails_if_the_server_does_not_respond_in_time():
     async def ignore_request(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read()

@@ -69,12 +69,13 @@ def run_try(
                     raise UsageError(f"--service: {error}") from error
             await cluster.wait_ready()
             findings = inputs.findings + await check_manifests(cluster, inputs.manifests, routes)
+            assumptions = cluster.read_assumptions().without_plain_servers()
         if is_strict:
             findings = [*map(_count_warning_as_mistake, findings)]
-        echo(FORMATS[output](inputs, findings))
+        echo(FORMATS[output](inputs, findings, assumptions))
         if summary is not None:
             with summary.open("a") as file:
-                file.write(to_markdown(" ".join(map(str, sources)), inputs, findings))
+                file.write(to_markdown(" ".join(map(str, sources)), inputs, findings, assumptions))
         return {Verdict.NOT_READY: INVALID, Verdict.UNKNOWN: UNKNOWN if is_strict else 0}.get(find_verdict(findings), 0)
 
     try:

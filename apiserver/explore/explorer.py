@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from apiserver.client import Manifests, Object
+from apiserver.diagnosis.assumptions import Assumption, Assumptions, describe_assumptions
 from apiserver.explore.planning.selection import Plan, Selection, order_for_execution
 from apiserver.explore.properties.accepted_changes import AcceptedChanges
 from apiserver.explore.properties.check_cases import CheckCase, ConvergenceCase, SampleChecks
@@ -320,13 +321,27 @@ class Explorer:
     def _list_warnings(self) -> list[str]:
         return [warning.symptoms[0] for warning in self._findings]
 
+    def _list_assumptions(self) -> list[str]:
+        """Returns a note on the containers whose outcome was assumed in the references, if there are any."""
+        merged = Assumptions()
+        for reference in self._references:
+            recorded = reference.assumptions.without_plain_servers()
+            pods: dict[Assumption, str] = {}
+            for assumption, pod in recorded.pods.items():
+                # Each run generates other names for its workloads. An operator may copy a Secret into a command.
+                command = reference.last.state.redact(assumption.command)
+                pods.setdefault(assumption._replace(workload="", command=command), pod)
+            merged = merged.merge(recorded._replace(pods=pods))
+        note = describe_assumptions(merged)
+        return [note] if note else []
+
     def build_result(self, *, is_interrupted: bool) -> Exploration:
         """Returns all that is known, without the alarms. Call it after `run` has ended or has been cancelled."""
         exploration = Exploration(
             references=[summarize(reference) for reference in self._references],
             runs=[],
             duration_s=0.0,
-            notes=[*self._plan.notes, *self._notes],
+            notes=[*self._plan.notes, *self._notes, *self._list_assumptions()],
             left_out=[*self._plan.left_out, *self._left_out_checks],
             interrupted=is_interrupted,
             error=self._error,

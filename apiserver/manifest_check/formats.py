@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from textwrap import indent
 
+from apiserver.diagnosis.assumptions import Assumptions, describe_assumptions
 from apiserver.diagnosis.verdicts import Verdict
 from apiserver.manifest_check.files import Finding, Inputs
 from kvcluster.support.junit import Case, Failure, format_suite
@@ -15,18 +16,21 @@ from kvcluster.support.junit import Case, Failure, format_suite
 VERDICT_ICONS = {Verdict.READY: "✅", Verdict.NOT_READY: "❌", Verdict.UNKNOWN: "❔"}
 
 
-def to_text(inputs: Inputs, findings: Sequence[Finding]) -> str:
+def to_text(inputs: Inputs, findings: Sequence[Finding], assumptions: Assumptions = Assumptions()) -> str:
     lines = [f"{problem}: {manifest}\n{indent(message, '    ')}" for problem, manifest, message, *_ in findings]
+    if assumed := describe_assumptions(assumptions):
+        lines.append(assumed)
     return "\n".join([*lines, summarize(inputs, findings)])
 
 
-def to_json(inputs: Inputs, findings: Sequence[Finding]) -> str:
+def to_json(inputs: Inputs, findings: Sequence[Finding], assumptions: Assumptions = Assumptions()) -> str:
     """Returns the findings as JSON.
 
     {"objects": 2, "verdict": "not ready", "unknown": 0, "notExamined": ["what containers do (they do not run)"],
      "findings": [{"problem": "rejected", "object": "pod/web", "file": …, "line": 1, "why": …, "isMistake": true}]}
 
-    `line` is null if it is unknown.
+    `line` is null if it is unknown. If the outcome of a container was assumed, the key "assumptions" has the result of
+    `Assumptions.to_json`.
     """
     entries = [
         {
@@ -40,13 +44,16 @@ def to_json(inputs: Inputs, findings: Sequence[Finding]) -> str:
         for problem, manifest, message, is_mistake, _ in findings
     ]
     totals = {"objects": len(inputs.manifests), "verdict": find_verdict(findings), "unknown": _count_unknown(findings)}
-    return json.dumps({**totals, "notExamined": _list_unexamined(inputs), "findings": entries}, indent=2)
+    document = {**totals, "notExamined": _list_unexamined(inputs), "findings": entries}
+    if assumptions.pods or assumptions.dropped:
+        document["assumptions"] = assumptions.to_json()
+    return json.dumps(document, indent=2)
 
 
-def to_junit(inputs: Inputs, findings: Sequence[Finding]) -> str:
+def to_junit(inputs: Inputs, findings: Sequence[Finding], assumptions: Assumptions = Assumptions()) -> str:
     """Returns JUnit XML with a test case for each object and each unreadable file. `classname` is the file name.
 
-    An object whose readiness is unknown is a skipped test case.
+    An object whose readiness is unknown is a skipped test case. So is the outcome of the containers, if one was assumed.
     """
     findings_by_case: defaultdict[tuple[str, str], list[Finding]] = defaultdict(list)
     for manifest in inputs.manifests:
@@ -62,10 +69,12 @@ def to_junit(inputs: Inputs, findings: Sequence[Finding]) -> str:
         warnings = [f"{finding.problem}: {finding.message}" for finding in case_findings if not finding.is_mistake]
         skipped = "" if errors else "; ".join(finding.message for finding in case_findings if finding.is_unknown)
         cases.append(Case(file, name or file, failure, warnings, skipped))
+    if assumed := describe_assumptions(assumptions):
+        cases.append(Case("assumptions", "outcome of containers", skipped=assumed))
     return format_suite("apiserver try", cases)
 
 
-FORMATS: Mapping[str, Callable[[Inputs, Sequence[Finding]], str]] = {
+FORMATS: Mapping[str, Callable[[Inputs, Sequence[Finding], Assumptions], str]] = {
     "text": to_text,
     "json": to_json,
     "junit": to_junit,
@@ -113,13 +122,17 @@ def _count(number: int, noun: str) -> str:
     return f"{number} {noun}{'s' * (number != 1)}"
 
 
-def to_markdown(title: str, inputs: Inputs, findings: Sequence[Finding]) -> str:
+def to_markdown(
+    title: str, inputs: Inputs, findings: Sequence[Finding], assumptions: Assumptions = Assumptions()
+) -> str:
     """Returns a Markdown heading, and a table with a row for each finding."""
     lines = [f"### {VERDICT_ICONS[find_verdict(findings)]} {_code_span(title)}", "", summarize(inputs, findings), ""]
     if findings:
         lines += ["| Problem | Object | File | Why |", "|---|---|---|---|"]
     for problem, manifest, message, *_ in findings:
         lines.append(f"| {' | '.join((problem, *map(_code_span, (manifest.name, manifest.location, message))))} |")
+    if assumed := describe_assumptions(assumptions):
+        lines += ["", indent(assumed, "    ")]  # a code block
     return "\n".join([*lines, "", ""])
 
 

@@ -19,6 +19,7 @@ from enum import Enum, auto
 from typing import Any, NamedTuple
 
 from apiserver.client import Client
+from apiserver.diagnosis.assumptions import Assumptions
 from apiserver.explore.comparing.assessment import Assessment
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import ObjectName
@@ -257,6 +258,7 @@ class Recording(NamedTuple):
         profile: How the operator has behaved.
         duration_s: The duration, in seconds of real time.
         exception: The error that the scenario has raised.
+        assumptions: What the simulated nodes have assumed about containers.
     """
 
     experiment: Experiment
@@ -275,6 +277,7 @@ class Recording(NamedTuple):
     profile: Profile
     duration_s: float
     exception: BaseException | None
+    assumptions: Assumptions = Assumptions()
 
     def __repr__(self) -> str:
         """Omits the log, because pytest prints the arguments of failed calls."""

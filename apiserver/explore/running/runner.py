@@ -732,6 +732,7 @@ class Runner:
             ),
             duration_s=monotonic() - self._began_s,
             exception=scenario.error,
+            assumptions=self._cluster.backend.read_assumptions(),
         )
 
     def _save_artifacts(self, recording: Recording, *, is_cancelled: bool = False) -> None:

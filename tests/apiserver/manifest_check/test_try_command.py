@@ -10,8 +10,11 @@ from pathlib import Path
 from threading import Thread
 
 import pytest
+import yaml
 
+from apiserver.diagnosis.assumptions import HEADING
 from tests.apiserver.cli.processes import ROOT, start
+from tests.secret_job import PASSWORD, SCRIPT, SECRET_AND_JOB
 
 pytestmark = pytest.mark.integration
 
@@ -42,6 +45,15 @@ async def test_manifests_give_no_commands_to_a_ci_service(tmp_path: Path):
     _, out, _ = await run(tmp_path, ".")
     assert "error file=x" in out
     assert not re.search(r"^\s*::|##\w*\[", out, re.M)
+
+
+@pytest.mark.parametrize("output", ["text", "json", "junit"])
+async def test_an_assumption_shows_the_script_and_no_secret(tmp_path: Path, output: str):
+    (tmp_path / "all.yaml").write_text(yaml.safe_dump_all(SECRET_AND_JOB))
+    code, out, _ = await run(tmp_path, "all.yaml", f"--output={output}", "--summary=summary.md")
+    assert code == 0
+    for report in (out, (tmp_path / "summary.md").read_text()):
+        assert SCRIPT in report and PASSWORD not in report
 
 
 async def test_a_named_pipe_is_no_manifest(tmp_path: Path):
@@ -175,6 +187,8 @@ async def test_missing_objects_are_mistakes_unless_a_controller_creates_them(tmp
         "warning: pod/web (all.yaml)",
         '    ContainerCreating: MountVolume.SetUp failed for volume "tls" : secret "web-tls" not found; '
         "job/keys (all.yaml) may create it",
+        HEADING,
+        "  pod default/keys-789d8, container c: `--secret-name=web-tls` succeeds",
         f"2 objects: all are accepted, and some wait for other controllers{LIMITS}",
     ]
 
@@ -279,6 +293,8 @@ async def test_objects_whose_target_is_missing_are_mistakes_unless_an_operator_m
         "missing request for cpu in container c of Pod api-…",
         "not ready: service/api (all.yaml)",
         '    its port 80 has no endpoints: no pod has a port "http"',
+        HEADING,
+        "  pod default/nightly-try-jllcb, container c: the entrypoint of i succeeds",
         f"10 objects, 7 problems{LIMITS}",
     ]
     (tmp_path / "all.yaml").write_text(OPERATED)

@@ -6,6 +6,7 @@ import json
 from xml.etree import ElementTree
 
 from apiserver import LocalCluster
+from apiserver.diagnosis.assumptions import Assumptions
 from apiserver.manifest_check.check import check_manifests
 from apiserver.manifest_check.files import Inputs, Manifest
 from apiserver.manifest_check.formats import FORMATS, to_markdown
@@ -27,7 +28,7 @@ def test_each_format_of_try_says_what_is_unknown(kube: LocalCluster):
     manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(), config_map())]
     findings = kube._call(check_manifests, kube._inner.backend, manifests)
     inputs = Inputs(manifests, [], [])
-    text, as_json, junit = (FORMATS[name](inputs, findings) for name in ("text", "json", "junit"))
+    text, as_json, junit = (FORMATS[name](inputs, findings, Assumptions()) for name in ("text", "json", "junit"))
     assert text.splitlines() == [
         "unknown: cache/c (all.yaml)",
         "    it has no status: no controller has reported on it",

@@ -240,7 +240,7 @@ def test_unknown_argument(kube):
     assert re.search(r"another-client .* create +pods +default/web +201", report)
     assert re.search(r"pods/web\n.*created by another-client", report)
     assert "Not ready:\n  pod/web: Pending: 0/1 nodes are available: 1 node(s) didn't match" in report
-    assert "(see --runtime process):\n  pod default/job, container c: `./migrate` succeeds; the container" in report
+    assert "runs real images):\n  pod default/job, container c: `./migrate` keeps running\n" in report
     assert "nothing is known: the cluster was stopped" in report
     assert "Keys: greeting" in report
     assert "the marker kube takes named arguments only, such as seed=2" in report

@@ -91,6 +91,7 @@ def test_a_rule_can_state_the_outcome_of_a_running_pod(lenient: LocalCluster):
     assert list_outcomes(lenient) == set()
 
 
+@pytest.mark.pure
 def test_a_full_record_counts_what_it_drops(lenient: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(assumptions, "MAX_ASSUMPTIONS", 2)
     run(lenient, *(job(f"work-{number}") for number in range(5)))

@@ -1,0 +1,25 @@
+"""An exploration says which outcomes its simulated pods have assumed."""
+
+from __future__ import annotations
+
+import pytest
+
+from apiserver import LocalCluster
+from tests.processes import find_binary
+from tests.secret_job import PASSWORD, SCRIPT, SECRET_AND_JOB
+from tests.waiting import WAIT_S
+
+pytestmark = pytest.mark.integration
+
+
+def test_a_note_shows_the_script_once_and_no_secret(kube: LocalCluster):
+    def scenario(kube: LocalCluster) -> None:
+        kube.apply(SECRET_AND_JOB)
+        kube.wait("job/check", "Complete", timeout_s=WAIT_S)
+        kube.wait("secret/a", timeout_s=WAIT_S)
+
+    assert find_binary("kubectl")
+    operator = "kubectl get jobs -o name --watch | { read -r _; kubectl create secret generic a; cat; }"
+    exploration = kube.explore(scenario, operator=["sh", "-c", operator], list_only=True, check=False)
+    notes = "\n".join(exploration.notes)
+    assert notes.count(f"{SCRIPT}` succeeds") == 1 and PASSWORD not in notes

@@ -20,7 +20,7 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.cluster import ClusterSnapshot
     from apiserver.config import AccessConfig, ApiServerConfig, AuditConfig, KubeletConfig
     from apiserver.diagnosis.history import History
-    from apiserver.errors import StatusError
+    from apiserver.errors import AssumedOutcomeWarning, StatusError
     from apiserver.explore.differences import Difference, DifferenceContent, NotCompared, ObjectName
     from apiserver.explore.results import (
         Alarm,
@@ -59,7 +59,7 @@ else:
             "apiserver.cluster": ["ClusterSnapshot"],
             "apiserver.config": ["AccessConfig", "ApiServerConfig", "AuditConfig", "KubeletConfig"],
             "apiserver.diagnosis.history": ["History"],
-            "apiserver.errors": ["StatusError"],
+            "apiserver.errors": ["AssumedOutcomeWarning", "StatusError"],
             "apiserver.explore.differences": ["Difference", "DifferenceContent", "NotCompared", "ObjectName"],
             "apiserver.explore.results": [
                 "Alarm",
@@ -98,6 +98,7 @@ __all__ = [
     "Alarm",
     "ApiServerConfig",
     "ArchiveError",
+    "AssumedOutcomeWarning",
     "AsyncLocalCluster",
     "AuditConfig",
     "AwaitableKubeCluster",

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 __all__ = [
+    "AssumedOutcomeWarning",
     "Cause",
     "ServerUnreachableError",
     "StatusError",
@@ -100,6 +101,14 @@ class PatchError(StatusError):
     def __init__(self, operation: dict[str, Any]) -> None:
         super().__init__(422, "Invalid", "the server rejected our request due to an error in our request", {})
         self.operation = operation
+
+
+class AssumedOutcomeWarning(UserWarning):
+    """A test has passed, but a simulated node has only assumed that one of its Jobs or other run-once pods succeeds.
+
+    To avoid the warning, state the outcome with a pod rule such as `kube.pods(…).finish()`, or with the annotation
+    `nodes.kvcluster/exit-code`. To make it an error, run `pytest -W error::apiserver.AssumedOutcomeWarning`.
+    """
 
 
 class ServerUnreachableError(Exception):

@@ -19,6 +19,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from typing import Generic, TypeVar
 
 from apiserver.errors import ServerUnreachableError, StatusError
+from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.timers import TimerClock, TimerHandle
 
@@ -198,7 +199,8 @@ class WorkQueue(Generic[Key]):
             on_busy()
             try:
                 await handle(key)
-            except Exception as error:
+            except callback_errors() as error:
+                report_failed_check(error)
                 report(key, error)
                 self.add_rate_limited(key)
                 if isinstance(error, ServerUnreachableError) or (isinstance(error, StatusError) and error.code >= 500):

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Protocol
 
 from apiserver.client import TimerClock
+from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing.clock import backoff_s
 
@@ -43,7 +44,8 @@ async def keep_running(name: str, run: Callable[[], Awaitable[None]], clock: Tim
         try:
             await run()
             return
-        except Exception as error:
+        except callback_errors() as error:
+            report_failed_check(error)
             failures = 1 if clock.monotonic_s() - started_s >= BACKOFF_RESET_S else failures + 1
             if failures == MAX_FAILURES:
                 log.error("%s failed %d times in a row, and is not started again", name, failures)
@@ -134,12 +136,12 @@ class Components:
         async def run() -> None:
             try:
                 await (prebuilt.pop() if prebuilt else self._builders[name]()).run()
-            except Exception:
+            except callback_errors():
                 self._wake_all()  # a new instance is complete, so nothing must be added to it later
                 raise
 
         try:
             await keep_running(name, run, self._clock)
-        except Exception as error:
+        except callback_errors() as error:
             self._tasks.pop(name, None)
             self._on_fail(error)

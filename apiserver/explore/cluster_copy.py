@@ -84,6 +84,7 @@ class ClusterCopy:
         }
         self._kube = LocalCluster(**{**arguments, **changes})
         set_store_tick(self._kube, STORE_TICK_MS)
+        thread_of(self._kube).failed_checks = thread_of(original).failed_checks  # the callbacks are those of the test
         pod_rules = copy_pod_rules(original)
         self.has_exec_handlers = any(rule.method == "on_exec" for rule in pod_rules)
         self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}), pod_rules=pod_rules)

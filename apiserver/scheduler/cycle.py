@@ -39,6 +39,7 @@ from apiserver.scheduler.plugin_table import CachedPlugin, FilterSources, Plugin
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile
 from apiserver.scheduler.uncached_plugins import UncachedFilter, run_pre_filters, run_scores
+from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
 
 log = logging.getLogger(__name__)
 
@@ -209,7 +210,8 @@ class SchedulingCycle:
             return self._schedule_pod(pod)
         except PluginFailure as failure:
             return ScheduleResult(None, {}, str(failure), failed=True)
-        except Exception as cause:  # such as a result of a plugin that is not hashable
+        except callback_errors() as cause:  # such as a result of a plugin that is not hashable
+            report_failed_check(cause)
             log.exception("pod %s", pod.name)
             return ScheduleResult(None, {}, f"{type(cause).__name__}: {cause}", failed=True)
 

@@ -14,6 +14,7 @@ from typing import Any
 
 from apiserver.client import TimerClock
 from apiserver.scheduler.framework import MAX_NODE_SCORE, Code, Status, error
+from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +52,8 @@ def call_plugin(name: str, method: Callable[..., Any], *args: Any) -> Any:
     """Calls a method of a plugin. Raises PluginFailure."""
     try:
         return method(*args)
-    except Exception as cause:
+    except callback_errors() as cause:
+        report_failed_check(cause)
         raise PluginFailure(describe_exception(name, method, cause)) from cause
 
 
@@ -83,7 +85,8 @@ async def call_async(clock: TimerClock, name: str, method: Callable[..., Awaitab
             raise
         task.uncancel()
         return error(f"plugin {name}: {method.__name__} took more than {limit_s:g} s")
-    except Exception as cause:
+    except callback_errors() as cause:
+        report_failed_check(cause)
         log.exception("plugin %s: %s", name, method.__name__)
         return error(describe_exception(name, method, cause))
     finally:

@@ -40,6 +40,7 @@ from apiserver.scheduler.profile_builder import build_profiles
 from apiserver.scheduler.queue import ANY_EVENT, QueuedPod, SchedulingQueue
 from apiserver.scheduler.reports import FailureReport, Reporter, scheduler_recorder
 from apiserver.scheduler.watchdog import Watchdog
+from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing import unpatched
 
@@ -412,7 +413,8 @@ class Scheduler:
         for name, method in profile.points["preempt"]:
             try:
                 candidates = list(await method(queued.info, candidates)) if candidates else []
-            except Exception as cause:
+            except callback_errors() as cause:
+                report_failed_check(cause)
                 log.warning("pod %s: %s", queued.info.name, describe_exception(name, method, cause))
                 candidates = []
         nomination = nominate_best(candidates)._replace(candidates=()) if candidates else Nomination()

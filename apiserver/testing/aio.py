@@ -298,6 +298,9 @@ class AsyncLocalCluster:
         self.operators: list[AttachedOperator] = []
         """The operators that have run since the start or the last restore."""
 
+        self._taken_assumptions = Assumptions()  # the part of the record that `take_new_assumptions` leaves out
+        self._restored_away = Assumptions()  # what it has yet to return from the records of earlier control planes
+
         # What a restore replaces.
         self._plane: ControlPlane | None = None
         self._commands: WeakKeyDictionary[ControlPlane, ObjectCommands] = WeakKeyDictionary()
@@ -733,6 +736,15 @@ class AsyncLocalCluster:
         """Returns what the simulated nodes have assumed about containers, including those of deleted pods."""
         return self._started_plane.builtin.assumptions.read()
 
+    def take_new_assumptions(self) -> Assumptions:
+        """Returns what was assumed since the last call, even if a restore has removed it from the record since."""
+        if self._plane is None:
+            return Assumptions()
+        current = self.read_assumptions()
+        new = self._restored_away.merge(current.since(self._taken_assumptions))
+        self._taken_assumptions, self._restored_away = current, Assumptions()
+        return new
+
     async def members(self) -> Sequence[MemberStatus]:
         """Queries the status of the store's members. This also works with `etcd_servers`.
 
@@ -918,6 +930,8 @@ class AsyncLocalCluster:
         switch.suspend()
         try:
             await old_plane.stop(is_replaced=True)
+            self._restored_away = self.take_new_assumptions()
+            self._taken_assumptions = snapshot.components.assumptions
             if self._virtual_clock is not None and snapshot.clock is not None:
                 self._virtual_clock.rewind(snapshot.clock)
             await store.snapshots.restore_keyspace(snapshot.store)

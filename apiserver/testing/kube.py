@@ -106,7 +106,7 @@ class KubeCluster(SyncFacade):
         return format_repr(self, lambda: self._inner.backend.summary)
 
     def __exit__(self, *error: object) -> None:
-        check_faults_and_stop(self, error[0])
+        check_faults_and_stop(self, error[1])
 
     def stop(self) -> None:
         """Stops the cluster, and ends each `env()` that has no `with` block.

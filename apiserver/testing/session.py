@@ -127,6 +127,7 @@ class SessionScopes:
         self._restored = before_test._replace(server=server)
         self._cluster.baseline = self._restored  # the test may have set another baseline
         self._thread.run(self._cluster.reset)
+        self._thread.run(self._cluster.take_new_assumptions)  # the next test must not be warned of this one's pods
 
     def on_wider_fixture(self) -> None:
         """Makes the next test save the state anew, because a wider fixture was set up or torn down."""

@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Any
 from apiserver.applications import load_hook
 from apiserver.client import Manifests
 from apiserver.config import PATIENCE_S
+from apiserver.errors import AssumedOutcomeWarning
+from apiserver.nodes.simulated.assumptions import Assumptions, Outcome
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.backend import AsyncKubeCluster
@@ -60,6 +62,17 @@ class FakeCluster(KubeCluster):
         await backend.set_baseline()
         # A reset leaves the request log empty. A new cluster must look the same, so the requests of the start are dropped.
         backend.fault_injector.requests.clear()
+
+    def _take_warnings(self) -> list[Warning]:
+        take = self._inner.backend.take_new_assumptions
+        new: Assumptions = self._thread.run(take) if self._thread.is_running else take()
+        completions = new.only(Outcome.COMPLETES)
+        if not completions.pods and not any(completions.dropped.values()):
+            return []
+        from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - few tests need it
+
+        advice = "State the outcome with a rule such as `kube.pods(…).finish()`, or the annotation nodes.kvcluster/exit-code."
+        return [AssumedOutcomeWarning(f"{describe_assumptions(completions)}\n{advice}")]
 
     @property
     def store_url(self) -> str:

@@ -17,7 +17,8 @@ def batch(kube) -> client.BatchV1Api:
     return client.BatchV1Api(config.new_client_from_config(str(kube.kubeconfig_path)))
 
 
-def test_a_job_succeeds(batch):
+def test_a_job_succeeds(kube, batch):
+    kube.pods("job-name=report").finish()  # simulated pods run nothing, so the test states their outcome
     start(batch, "report", "busybox")
     assert wait(batch, "report")
 
@@ -30,6 +31,7 @@ def test_a_container_that_fails_is_started_three_times(kube, batch):
 
 
 def test_a_job_is_created_once(kube, batch):
+    kube.pods("job-name=report").finish()
     for _ in range(2):
         start(batch, "report", "busybox")  # the second request gets status 409
         assert wait(batch, "report")
@@ -38,12 +40,14 @@ def test_a_job_is_created_once(kube, batch):
 
 @pytest.mark.parametrize("status", [429, 500, 503])
 def test_requests_to_a_busy_server_are_retried(kube, batch, status):
+    kube.pods("job-name=report").finish(optional=True)  # the test may end before the pod starts
     kube.fail(verb="create", resource="jobs", status=status, times=2)
     start(batch, "report", "busybox")
     assert kube.requests.count(verb="create", resource="jobs") == 3
 
 
 def test_an_expired_watch_is_followed_by_a_new_list(kube, batch):
+    kube.pods("job-name=report").finish()  # it applies when the newer rule below has ended
     with ThreadPoolExecutor() as threads:
         with kube.pods("job-name=report").keep_running():
             start(batch, "report", "busybox")
@@ -55,6 +59,7 @@ def test_an_expired_watch_is_followed_by_a_new_list(kube, batch):
 
 
 def test_a_job_continues_on_another_node(kube, batch):
+    kube.pods("job-name=report").finish()
     running = kube.pods("job-name=report").keep_running()
     start(batch, "report", "busybox")
     kube.wait("job/report", lambda job: job["status"].get("ready"))

@@ -2,5 +2,5 @@
 
 fixture        the arguments of a test, and its cluster
 reports        adds the state of its clusters to the report of a failed test
-unused_faults  fails a test whose fault has had no effect
+unused_faults  fails a test whose fault has had no effect, or in whose callback a check has failed
 """

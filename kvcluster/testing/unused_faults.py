@@ -1,5 +1,7 @@
 """Fails a test that passes although one of its faults has had no effect, or one of its calls has never started.
 
+It also fails a test in whose callback a check has failed, and issues the warnings of a passed test's clusters.
+
 The check is part of the test's call, so pytest reports a failure, and not an error in a teardown. A test that fails or
 is skipped is not checked, not even when its fixtures end their faults.
 
@@ -14,7 +16,7 @@ from collections.abc import Generator
 import pytest
 
 from kvcluster.errors import UnusedFaultError
-from kvcluster.support.faults.handles import take_unstarted_calls, with_fault_rules
+from kvcluster.support.faults.handles import issue_warnings, take_unstarted_calls, with_fault_rules
 from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.process.loop_thread import SyncFacade
 
@@ -31,6 +33,7 @@ def register(config: pytest.Config) -> None:
 def check_faults_of(test: pytest.Item, cluster: SyncFacade) -> None:
     """Checks the faults of a cluster at the end of the test."""
     register(test.config)
+    cluster._thread.failed_checks.expect()
     test.stash.setdefault(CLUSTERS, []).append(cluster)
 
 
@@ -45,7 +48,17 @@ def _list_clusters(test: pytest.Item) -> list[SyncFacade]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
-    yield
+    for cluster in _list_clusters(item):
+        cluster._thread.failed_checks.expect()
+    try:
+        yield
+    except BaseException as error:
+        for cluster in _list_clusters(item):
+            cluster._thread.failed_checks.add_to(error)
+        raise
+    for cluster in _list_clusters(item):
+        cluster._thread.failed_checks.check()
+
     messages = []
     for cluster in _list_clusters(item):
         messages += take_unstarted_calls(cluster)
@@ -57,6 +70,9 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
     if messages:
         pytest.fail("\n".join(messages), pytrace=False)  # no line of the test has raised it
 
+    for cluster in _list_clusters(item):
+        issue_warnings(cluster)
+
 
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
     if call.excinfo is not None:
@@ -64,5 +80,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         for cluster in _list_clusters(item):
             with_fault_rules(cluster, FaultRules.waive)
             take_unstarted_calls(cluster)
+            cluster._thread.failed_checks.waive()
+            cluster._take_warnings()
     if call.when == "teardown" and CLUSTERS in item.stash:
         del item.stash[CLUSTERS]  # pytest keeps all items, which would keep their clusters in memory

@@ -7,13 +7,14 @@ import logging
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from concurrent.futures import Future
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from copy import deepcopy
 from typing import Any, TypeVar
 
 from apiserver.client import Object, TimerClock, key_of
 from apiserver.nodes.reports import LogQuery, RejectedError
 from apiserver.nodes.simulated.container_logs import Log, LogLine, read_log
+from kvcluster.support.process.failed_checks import report_failed_check
 
 logger = logging.getLogger(__name__)
 
@@ -28,12 +29,16 @@ ExecFunction = Callable[[Object, str, list[str], str], str | tuple[int, str, str
 def call_in_thread(function: Callable[..., R], *arguments: Any) -> asyncio.Future[R]:
     """Calls a blocking function in a daemon thread, which keeps neither the process nor the event loop from exiting."""
     done: Future[R] = Future()
+    loop = asyncio.get_running_loop()
     done.set_running_or_notify_cancel()  # so that only the returned future can be cancelled, and not `done`
 
     def run() -> None:
         try:
             done.set_result(function(*arguments))
         except BaseException as error:
+            # The caller may have stopped waiting, so it cannot be relied on to report the error.
+            with suppress(RuntimeError):  # the cluster has stopped
+                loop.call_soon_threadsafe(report_failed_check, error)
             done.set_exception(error)
 
     threading.Thread(target=run, name=function.__name__, daemon=True).start()

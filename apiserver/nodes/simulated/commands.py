@@ -26,6 +26,7 @@ from apiserver.nodes.simulated.callbacks import ExecFunction, call_in_thread
 from apiserver.nodes.simulated.command_outcomes import environment_of
 from apiserver.nodes.simulated.container_logs import check_started, find_container
 from apiserver.nodes.streaming import serve_command
+from kvcluster.support.process.failed_checks import callback_errors
 
 log = logging.getLogger(__name__)
 
@@ -54,7 +55,7 @@ async def run_command(
     request: web.BaseRequest, pod: Object, container: str, callback: ExecFunction | None, clock: TimerClock
 ) -> web.StreamResponse:
     """Serves an exec request. `callback` is None if the container has none. Raises RejectedError."""
-    if not _is_running(pod, container):
+    if not is_running(pod, container):
         raise RejectedError(500, f'container not found ("{container}")')
     command, has_stdin = request.query.getall("command", []), request.query.get("input") == "1"
     if callback is not None:
@@ -103,7 +104,7 @@ def _find_problem(result: shell.Result) -> str:
     )
 
 
-def _is_running(pod: Object, container: str) -> bool:
+def is_running(pod: Object, container: str) -> bool:
     try:
         return "running" in (check_started(pod, container, previous=False).get("state") or {})
     except RejectedError:
@@ -293,6 +294,6 @@ class CallbackCommand:
                 case (int(), str(), str()):
                     return result
             raise TypeError(f"it must return a string or (exit code, stdout, stderr), not {result!r}")
-        except Exception as error:
+        except callback_errors() as error:
             log.exception("the on_exec callback failed for %s", key_of(self._pod))
             raise RuntimeFailure("", f"the on_exec callback raised {error!r}") from error

@@ -12,7 +12,7 @@ from apiserver.client import Object, TimerClock
 from apiserver.nodes.reports import RejectedError, read_log_query
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.callbacks import callback_log
-from apiserver.nodes.simulated.commands import REAL_PODS_HINT, run_command
+from apiserver.nodes.simulated.commands import REAL_PODS_HINT, is_running, run_command
 from apiserver.nodes.simulated.container_logs import ContainerLogs, check_started
 from apiserver.nodes.streaming import send_text
 from apiserver.objects.meta import int_value, milli_value
@@ -43,16 +43,17 @@ class SimulatedPods:
 
     async def send_log(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         query = read_log_query(request.query, self._clock.now_s())
+        check_started(pod, container, previous=query.previous)
         callback = self._find_callback("on_logs", pod, container)
         if callback is None:
             async with aclosing(self._logs.open(pod, container, query)) as chunks:  # type: ignore[type-var]
                 return await send_text(request, chunks)
-        check_started(pod, container, previous=query.previous)
         async with callback_log(callback, pod, container, query, self._clock) as chunks:
             return await send_text(request, chunks)
 
     async def exec(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
-        return await run_command(request, pod, container, self._find_callback("on_exec", pod, container), self._clock)
+        callback = self._find_callback("on_exec", pod, container) if is_running(pod, container) else None
+        return await run_command(request, pod, container, callback, self._clock)
 
     async def attach(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         raise RejectedError(400, f"simulated pods have no containers to attach to; {REAL_PODS_HINT}")

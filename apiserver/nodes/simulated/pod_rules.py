@@ -12,6 +12,7 @@ nodes.kvcluster/simulate has the same effect as a rule. Without rules and annota
 behavior (behaviors.py).
 
 In a test, a rule that affects no pod raises UnusedFaultError, as every other fault does (kvcluster/support/faults/rules.py).
+So does a callback for logs or exec that is never called.
 
 `use` sets the CPU and memory usage of pods. `on_logs` and `on_exec` serve requests with a callback. It runs in a
 separate thread, so it may block and use the cluster.
@@ -50,6 +51,8 @@ RULES = (
 )  # fmt: skip
 START_RULES = ("hold", "image_pull_error", "slow_start")
 """The rules that have no effect on a pod whose containers are running."""
+HANDLERS = ("on_exec", "on_logs")
+"""The rules that have an effect only when a client's request calls their callback."""
 SELECTION = ("selector", "namespace", "name", "container")
 
 
@@ -97,6 +100,12 @@ class PodRule:
         """Says that the rule has affected no pod, and shows some pods that exist."""
         pods = sorted(self.owner.list_pods(), key=self.pods.covers, reverse=True)
         lines = [f"the rule {self.method} for {self.pods} affected no pod."]
+        if self.method in HANDLERS and pods and self.pods.covers(pods[0]):
+            request = "run a command in" if self.method == "on_exec" else "read the log of"
+            return (
+                f"the handler of {self.method} for {self.pods} was never called: no client has {request} "
+                f"{key_of(pods[0])} or another pod that matches, or a newer handler has served the requests."
+            )
         if not pods:
             return f"{lines[0]} No pod is on a node."
         for pod in pods[:MAX_NEAREST]:
@@ -343,8 +352,8 @@ class PodSelection:
 
         Args:
             function: Called as `function(pod, container)`. It returns the log as a string or as lines. If it yields
-                lines, `kubectl logs -f` shows each one at once.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+                lines, `kubectl logs -f` shows each one at once. A failed `assert` in it fails the test.
+            optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -359,8 +368,8 @@ class PodSelection:
 
         Args:
             function: Called as `function(pod, container, command, stdin)`. It returns stdout as a string, or a tuple of
-                exit code, stdout and stderr.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+                exit code, stdout and stderr. A failed `assert` in it fails the test.
+            optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -421,7 +430,12 @@ class PodRules:
         for rule in self.active:
             faults = rule.original.owner._faults
             if faults is not None and rule.original in faults.unchecked and _affects(rule, pod):
-                faults.unchecked.pop(rule.original, None)  # a copy in another thread may have done so meanwhile
+                self._record_hit(rule)
+
+    def _record_hit(self, rule: PodRule) -> None:
+        faults = rule.original.owner._faults
+        if faults is not None:
+            faults.unchecked.pop(rule.original, None)  # a copy in another thread may have done so meanwhile
 
     def check_used(self, rule: PodRule) -> None:
         """Raises UnusedFaultError, once, if a rule that is not optional has affected no pod."""
@@ -446,9 +460,13 @@ class PodRules:
             rule.is_over = True
 
     def find_callback(self, method: str, pod: Object, container: str) -> Callable[..., Any] | None:
-        """Returns the callback of the newest rule that `method` added for the container, or None."""
+        """Returns the callback of the newest rule that `method` added for the container, or None.
+
+        The rule counts as used from then on, so the caller must call the callback.
+        """
         for rule in reversed(self._callbacks):
             if rule.method == method and rule.pods.container in ("", container) and rule.pods.covers(pod):
+                self._record_hit(rule)
                 return rule.action
         return None
 
@@ -468,9 +486,9 @@ def _validate_exit_code(exit_code: int) -> int:
 
 def _affects(rule: PodRule, pod: Object) -> bool:
     """Returns whether a rule can change what a pod on a working node does from now on."""
-    if not rule.pods.covers(pod):
+    if rule.method in HANDLERS or not rule.pods.covers(pod):
         return False
-    if not isinstance(rule.action, Override):  # a callback, which also serves the logs of a terminated pod
+    if not isinstance(rule.action, Override):  # the rule `use`
         return True
     if is_finished(pod):
         return False

@@ -56,7 +56,7 @@ class ClusterFacade(SyncFacade):
         return format_repr(self, lambda: self._inner.summary)
 
     def __exit__(self, *error: object) -> None:
-        check_faults_and_stop(self, error[0])
+        check_faults_and_stop(self, error[1])
 
     @property
     def urls(self) -> list[str]:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import sys
+import warnings
 from collections.abc import Callable, Iterator
 from typing import Any, Generic, TypeVar
 
@@ -96,12 +98,28 @@ def check_faults_and_stop(cluster: SyncFacade, error: object) -> None:
 
     Raises:
         UnusedFaultError: The block has ended normally, but a fault has had no effect.
-        AssertionError: The block has ended normally, but the result of a call was never entered or awaited.
+        AssertionError: The block has ended normally, but the result of a call was never entered or awaited, or a
+            check has failed in a callback.
     """
+    failed_checks = cluster._thread.failed_checks
     try:
         # After an exception, a fault is probably unused only because the block has ended early.
         if error is None:
+            failed_checks.check()
             cluster._thread.unstarted_calls.check()
             with_fault_rules(cluster, FaultRules.check)
+            # The pytest plugin handles the clusters of fixtures, whose blocks end in the teardown.
+            if os.environ.get("PYTEST_CURRENT_TEST", "").endswith("(call)"):
+                issue_warnings(cluster)
+        elif isinstance(error, BaseException):
+            failed_checks.add_to(error)
     finally:
         cluster.stop()
+    if error is None:
+        failed_checks.check()  # a callback may have failed while the cluster stopped
+
+
+def issue_warnings(cluster: SyncFacade) -> None:
+    """Issues the warnings of a cluster for a test that has passed."""
+    for warning in cluster._take_warnings():
+        warnings.warn(warning, stacklevel=1)

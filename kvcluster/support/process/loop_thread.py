@@ -24,6 +24,7 @@ from typing import Any, Concatenate, ParamSpec, Protocol, Self, TypeVar, overloa
 
 from kvcluster.support.configuration.argument_types import check_types
 from kvcluster.support.configuration.arguments import check_call
+from kvcluster.support.process.failed_checks import FailedChecks
 from kvcluster.support.process.fake_files import check_real_files
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.process.unstarted_calls import UnstartedCalls
@@ -53,11 +54,13 @@ class LoopThread:
 
     Attributes:
         unstarted_calls: The calls whose results are still to be entered or awaited, of all facades that use this thread.
+        failed_checks: The failed assertions of the callbacks that the loop has called. Replace it only before the start.
     """
 
     def __init__(self, name: str, loop_factory: Callable[[], asyncio.AbstractEventLoop] = unpatched.EventLoop) -> None:
         self.name = name
         self.unstarted_calls = UnstartedCalls()
+        self.failed_checks = FailedChecks()
         self._loop_factory = loop_factory
         self._thread: threading.Thread | None = None
         self._pid = 0
@@ -73,6 +76,7 @@ class LoopThread:
         if self.loop is None:
             self._pid = os.getpid()
             self.loop = self._loop_factory()
+            self.loop.set_exception_handler(self.failed_checks.handle_exception)
             self._thread = threading.Thread(target=self.loop.run_forever, name=self.name, daemon=True)
             self._thread.start()
         elif self._pid != os.getpid():
@@ -244,6 +248,10 @@ class SyncFacade(LoopCaller):
     def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         self._check_started()
         return super()._call(function, *arguments, **options)
+
+    def _take_warnings(self) -> list[Warning]:
+        """Returns the warnings for a test that has passed with this cluster, and forgets them."""
+        return []
 
     def __enter__(self) -> Self:
         self.start()

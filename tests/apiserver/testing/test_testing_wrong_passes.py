@@ -27,6 +27,7 @@ RULES: dict[str, dict[str, Any]] = {
     "slow_start": {"seconds": 5},
     "use": {"cpu": "1"},
 }
+HANDLERS = ("on_exec", "on_logs")
 
 
 @pytest.fixture
@@ -64,6 +65,8 @@ def test_a_predicate_whose_result_is_always_true_is_rejected(kube: LocalCluster,
 def test_every_pod_rule_needs_a_pod_unless_it_is_optional(kube: LocalCluster):
     assert set(RULES) == {name for name in dir(kube.pods()) if not name.startswith("_")}
     for method, arguments in RULES.items():
+        if method in HANDLERS:
+            continue
         name = method.replace("_", "-")
         misspelt = getattr(kube.pods(name="misspelt"), method)(**arguments)
         with (
@@ -75,6 +78,16 @@ def test_every_pod_rule_needs_a_pod_unless_it_is_optional(kube: LocalCluster):
         with pytest.raises(UnusedFaultError, match=f"the rule {method} for pods with name misspelt affected no pod"):
             misspelt.end()
         misspelt.end()  # it is reported once
+
+
+@pytest.mark.parametrize("method", HANDLERS)
+def test_a_handler_must_be_called_unless_it_is_optional(kube: LocalCluster, method: str):
+    add_handler = getattr(kube.pods(name="web"), method)
+    kube.create(pod("web"))
+    kube.wait("pod/web", "Ready")
+    add_handler(**RULES[method], optional=True).end()
+    with pytest.raises(UnusedFaultError, match=f"the handler of {method} for pods with name web was never called"):
+        add_handler(**RULES[method]).end()
 
 
 def test_a_rule_for_the_start_of_a_running_pod_has_no_effect(kube: LocalCluster):

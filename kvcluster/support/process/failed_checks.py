@@ -1,0 +1,104 @@
+"""Makes a failed `assert` or `pytest.fail` in a test's callback fail that test, although the cluster calls the callback.
+
+A cluster outlives the errors of the code that it calls: it retries a controller, and answers `kubectl exec` with an error.
+So each place that calls such code catches its errors in the same way:
+
+    try:
+        await reconcile(key)
+    except callback_errors() as error:
+        report_failed_check(error)
+        ...  # go on as after any other error
+
+`report_failed_check` calls the exception handler of the event loop, as asyncio itself does for a timer or a task that
+fails. In the loop of a LoopThread, that handler keeps the error, and the end of the test raises it
+(kvcluster/testing/unused_faults.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+import traceback
+from typing import Any, cast
+
+_CLUSTER_PACKAGES = ("apiserver", "kvcluster", "aiohttp", "asyncio", "concurrent", "contextlib")
+"""An error whose whole traceback lies in these packages does not come from a callback of the test."""
+
+
+def _check_errors() -> tuple[type[BaseException], ...]:
+    pytest = sys.modules.get("pytest")
+    return (AssertionError,) if pytest is None else (AssertionError, pytest.fail.Exception)
+
+
+def callback_errors() -> tuple[type[Exception], ...]:
+    """Returns the errors to catch from a callback. `Exception` is not enough, because that of `pytest.fail` is none."""
+    return cast(tuple[type[Exception], ...], (Exception, BaseExceptionGroup, *_check_errors()))
+
+
+def _find_failed_check(error: BaseException | None) -> BaseException | None:
+    """Returns the error, or the first one in a group, if it is a failed check in code that is not the cluster's own."""
+    if isinstance(error, BaseExceptionGroup):
+        return next(filter(None, map(_find_failed_check, error.exceptions)), None)
+    if isinstance(error, _check_errors()):
+        for frame, _ in traceback.walk_tb(error.__traceback__):
+            if str(frame.f_globals.get("__name__")).partition(".")[0] not in _CLUSTER_PACKAGES:
+                return error
+    return None
+
+
+def report_failed_check(error: BaseException) -> None:
+    """Passes an error of a callback to the running loop's exception handler if it is a failed check; ignores others."""
+    if _find_failed_check(error) is None:
+        return
+    try:
+        loop = asyncio.get_running_loop()
+    except RuntimeError:  # for example in a simulation of the scheduler, whose result shows the error
+        return
+    loop.call_exception_handler({"message": "a check has failed in a callback", "exception": error})
+
+
+class FailedChecks:
+    """The first failed check in the callbacks of one cluster. It can be used from any thread.
+
+    Later ones are only logged, because a controller that is retried fails in the same way again and again.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._first: BaseException | None = None
+        self._is_waived = False
+
+    def handle_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """The exception handler for the cluster's event loop."""
+        error = _find_failed_check(context.get("exception"))
+        with self._lock:
+            if self._first is None and not self._is_waived:
+                self._first = error
+        loop.default_exception_handler(context)
+
+    def _take(self) -> BaseException | None:
+        with self._lock:
+            error, self._first = self._first, None
+        return error
+
+    def check(self) -> None:
+        """Raises the error of the failed check, once."""
+        if (error := self._take()) is not None:
+            error.add_note("This check has failed in a callback that the cluster has called.")
+            raise error
+
+    def add_to(self, later_error: BaseException) -> None:
+        """Adds the failed check as a note to an error that it may have caused, such as the timeout of a wait."""
+        if (error := self._take()) is not None and error is not later_error:
+            lines = "".join(traceback.format_exception(error)).rstrip()
+            later_error.add_note(f"Before this error, a check had failed in a callback:\n{lines}")
+
+    def waive(self) -> None:
+        """Ignores failed checks until `expect`, because their test has failed already."""
+        with self._lock:
+            self._first, self._is_waived = None, True
+
+    def expect(self) -> None:
+        """Ends the effect of `waive`, because the next test begins."""
+        self._is_waived = False

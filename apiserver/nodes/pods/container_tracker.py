@@ -254,6 +254,11 @@ class ContainerTracker:
         """
         self.probes = [] if is_ready else [ProbeState.constant("readiness", False)]
 
+    def resume_liveness_probe(self, now_s: float) -> None:
+        """Runs the liveness probe again, after `set_probe_results` has made it succeed."""
+        if all(probe.kind != "liveness" for probe in self.probes):
+            self.probes.append(ProbeState("liveness", {**self.spec["livenessProbe"], "initialDelaySeconds": 0}, now_s))
+
     def _begin(self) -> None:
         """Resets the state for a new container in the runtime."""
         if self.current is not None and self.current.state == "exited":

@@ -38,12 +38,13 @@ from apiserver.nodes.simulated.command_outcomes import (
     COMMAND,
     ENDLESS,
     Exit,
+    Inputs,
     Predictions,
     find_probe_failure,
     predict_pod,
 )
 from apiserver.nodes.simulated.image_names import is_missing, not_found
-from apiserver.nodes.simulated.shell import SERVERS
+from apiserver.nodes.simulated.shell import SERVER_IMAGES
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
 
 SUCCESS = Exit(0.0)
@@ -130,16 +131,22 @@ SIMULATIONS: dict[str, Callable[[Object], Override]] = {
 
 
 def find_behaviors(
-    pod: Object, rules: Iterable[ScopedOverride], done: Container[object] = (), *, assume_success: bool = True
+    pod: Object,
+    rules: Iterable[ScopedOverride],
+    done: Container[object] = (),
+    inputs: Mapping[str, Inputs] = MappingProxyType({}),
+    *,
+    assume_success: bool = True,
 ) -> dict[str, Behavior]:
     """Returns the behavior of each container by name.
 
     `rules` are ordered oldest first. `done` has the (rule, container) pairs whose one-time exit has happened.
+    `inputs` has what the cluster holds for the containers that have started.
     `assume_success` is whether a pod that is meant to complete succeeds if its outcome is unknown.
     """
     spec = pod["spec"]
     unknown = ENDLESS if (spec.get("restartPolicy") or "Always") == "Always" else QUICK_EXIT
-    predictions = predict_pod(pod)
+    predictions = predict_pod(pod, inputs)
     behaviors: dict[str, Behavior] = {}
 
     def add(container: Object, unknown_exit: Exit) -> None:
@@ -216,7 +223,7 @@ def _behavior_of_image(image: str, unknown: Exit) -> Behavior:
     """Returns the behavior of a container that runs the entrypoint of its image."""
     pull_failure = _find_pull_failure(image)
     # An init container has to exit, even if its image is that of a server.
-    if unknown is ENDLESS or (unknown is not SUCCESS and short_name(image) in SERVERS):
+    if unknown is ENDLESS or (unknown is not SUCCESS and short_name(image) in SERVER_IMAGES):
         is_certain = short_name(image) == "pause"  # all that this image does is to wait
         return Behavior(ENDLESS, pull_failure=pull_failure, assumed=None if is_certain else Outcome.KEEPS_RUNNING)
     assumptions = (f"the entrypoint of {image} succeeds",)

@@ -17,6 +17,7 @@ import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from math import inf
+from types import MappingProxyType
 from typing import NamedTuple
 
 from apiserver.client import Object
@@ -36,10 +37,14 @@ from apiserver.nodes.simulated.shell import (
     UNKNOWN,
     Budget,
     Environment,
+    Files,
+    History,
+    Host,
     Input,
     Output,
     Result,
     is_standard,
+    only_latest,
     run_command,
 )
 
@@ -58,7 +63,7 @@ _CONDITIONS = ("test ", "[", "((", "case ", "grep ", "pgrep ", "cmp ")
 _IMAGES_WITHOUT_VARIABLES = frozenset(("busybox", "alpine", "debian", "ubuntu"))
 """These images set only PATH. Any other image may set any variable."""
 _FIXED_FIELDS = ("metadata.name", "metadata.namespace", "metadata.uid", "spec.nodeName", "spec.serviceAccountName")
-"""The fields of the downward API that cannot change while a container runs, so that a prediction cannot either."""
+"""The fields of the downward API that cannot change while a container runs, so that they need no Inputs."""
 
 
 class Exit(NamedTuple):
@@ -89,6 +94,7 @@ class Prediction(NamedTuple):
         failing: The one unknown condition that is assumed to fail, or "".
         cost: What the prediction has spent of its budget.
         abandoned_s: The time after its start at which a limit has ended the interpretation; inf if none has.
+        hosts: The host names that it looks up.
     """
 
     end: Exit
@@ -97,10 +103,28 @@ class Prediction(NamedTuple):
     failing: str = ""
     cost: int = 0
     abandoned_s: float = inf
+    hosts: tuple[str, ...] = ()
 
 
 Predictions = Mapping[str, Prediction]
 """The prediction for each command that a container has, by its role: COMMAND, or one of PROBES and HOOKS."""
+
+
+class Inputs(NamedTuple):
+    """What the cluster holds for one run of a container (container_inputs.py). The default knows nothing.
+
+    Attributes:
+        variables: The name and the value of all variables, as they were at the start; None if only the spec is known.
+        files: The history of its mounted files.
+        hosts: The history of each Service that its commands contact, by the host name that they use.
+    """
+
+    variables: tuple[tuple[str, str], ...] | None = None
+    files: History[Files] = ()
+    hosts: tuple[tuple[str, History[Host]], ...] = ()
+
+
+NO_INPUTS = Inputs()
 
 
 class _Variable(NamedTuple):
@@ -118,6 +142,7 @@ class _ContainerFacts(NamedTuple):
         commands: The role and the words of each command.
         has_entrypoint: Whether the words of COMMAND are only the arguments of the image's entrypoint.
         max_expansion: The container's share of MAX_EXPANSION.
+        has_secrets: Whether a variable or a file of `inputs` is from a Secret.
     """
 
     commands: tuple[tuple[str, tuple[str, ...]], ...]
@@ -127,6 +152,8 @@ class _ContainerFacts(NamedTuple):
     has_other_variables: bool
     hostname: str
     max_expansion: int
+    inputs: Inputs
+    has_secrets: bool
 
 
 # What the spec tells --------------------------------------------------------------------------------------------------
@@ -134,15 +161,27 @@ class _ContainerFacts(NamedTuple):
 
 def command_of(container: Object) -> tuple[str, ...]:
     """Returns a container's command and args, or () if it runs the entrypoint of its image."""
-    return (*(container.get("command") or ()), *(container.get("args") or ()))
+    command, arguments = container.get("command") or (), container.get("args") or ()
+    if not command and arguments and short_name(container.get("image", "")) == "curl":
+        # The entrypoint of curlimages/curl passes its arguments to curl, unless they are a command.
+        is_for_curl = arguments[0].startswith(("-", "http://", "https://"))
+        command = ("curl",) if is_for_curl else ()
+    return (*command, *arguments)
 
 
-def environment_of(pod: Object, container: Object, started_s: float | None = None) -> Environment:
-    """Returns what the pod's spec tells about a container. The values of ConfigMaps and Secrets are unknown.
+def environment_of(
+    pod: Object,
+    container: Object,
+    started_s: float | None = None,
+    inputs: Inputs = NO_INPUTS,
+    command: Sequence[str] = (),
+) -> Environment:
+    """Returns what the pod's spec and `inputs` tell about a container. `command` is one that the spec does not have.
 
     Raises RuntimeFailure if the expansion of the variables is too large.
     """
-    return _build_environment(_read_facts(pod, container), started_s)
+    facts = _read_facts(pod, container, inputs)
+    return _build_environment(facts._replace(commands=(*facts.commands, ("exec", tuple(command)))), started_s)
 
 
 def expand_command(pod: Object, container: Object, variables: Mapping[str, str]) -> list[str]:
@@ -150,7 +189,7 @@ def expand_command(pod: Object, container: Object, variables: Mapping[str, str])
     return expand_words(command_of(container), variables, SizeLimit(max_expansion_of(pod)))
 
 
-def _commands_of(container: Object) -> tuple[tuple[str, tuple[str, ...]], ...]:
+def commands_of(container: Object) -> tuple[tuple[str, tuple[str, ...]], ...]:
     """Returns the role and the words of each command that a container has."""
     handlers = {role: container.get(role) for role in PROBES} | (container.get("lifecycle") or {})
     commands = [(COMMAND, command_of(container))]
@@ -160,7 +199,7 @@ def _commands_of(container: Object) -> tuple[tuple[str, tuple[str, ...]], ...]:
     return tuple((role, words) for role, words in commands if words)
 
 
-def _read_facts(pod: Object, container: Object) -> _ContainerFacts:
+def _read_facts(pod: Object, container: Object, inputs: Inputs) -> _ContainerFacts:
     variables = []
     for variable in container.get("env") or ():
         name, source = variable["name"], variable.get("valueFrom") or {}
@@ -172,31 +211,67 @@ def _read_facts(pod: Object, container: Object) -> _ContainerFacts:
         else:
             variables.append(_Variable(name, variable.get("value") or "", is_template=True))
     image = short_name(container.get("image", ""))
+    has_unknown_sources = bool(container.get("envFrom")) and inputs.variables is None
     return _ContainerFacts(
-        commands=_commands_of(container),
+        commands=commands_of(container),
         has_entrypoint=not container.get("command"),
         image=image,
         variables=tuple(variables),
-        has_other_variables=bool(container.get("envFrom")) or image not in _IMAGES_WITHOUT_VARIABLES,
+        has_other_variables=has_unknown_sources or image not in _IMAGES_WITHOUT_VARIABLES,
         hostname=UNKNOWN if pod["spec"].get("hostNetwork") else hostname_of(pod),
         max_expansion=max_expansion_of(pod),
+        inputs=inputs,
+        has_secrets=_has_secrets(container, inputs),
     )
 
 
-def _build_environment(facts: _ContainerFacts, started_s: float | None = None) -> Environment:
+def _has_secrets(container: Object, inputs: Inputs) -> bool:
+    if any(files is not None and files.has_secrets for _, files in inputs.files):
+        return True
+    if inputs.variables is None:
+        return False
+    sources = [*(container.get("envFrom") or ()), *(each.get("valueFrom") or {} for each in container.get("env") or ())]
+    return any("secretRef" in source or "secretKeyRef" in source for source in sources)
+
+
+def _expand_spec_variables(facts: _ContainerFacts) -> dict[str, str]:
     limit = SizeLimit(facts.max_expansion)
     variables: dict[str, str] = {}
     for name, value, is_template in facts.variables:
         variables[name] = expand(value, variables, limit) if is_template else value
-    return Environment(facts.image, variables, facts.has_other_variables, facts.hostname, started_s)
+    return variables
+
+
+def _build_environment(facts: _ContainerFacts, started_s: float | None = None) -> Environment:
+    inputs = facts.inputs
+    variables = _expand_spec_variables(facts) if inputs.variables is None else dict(inputs.variables)
+    environment = Environment(facts.image, variables, facts.has_other_variables, facts.hostname, started_s)
+    if facts.has_secrets:
+        texts = [word for _, words in facts.commands for word in words]
+        texts += [variable.value for variable in facts.variables]
+        first_files = inputs.files[0][1] if inputs.files else None
+        if first_files is not None and not first_files.has_secrets:
+            texts += [text for _, text in first_files.texts]
+        environment = environment._replace(public_texts=tuple(texts))
+    return _with_histories(environment, inputs.files, dict(inputs.hosts))
+
+
+def _with_histories(environment: Environment, files: History[Files], hosts: Mapping[str, History[Host]]) -> Environment:
+    changes_s = {at_s for history in hosts.values() for at_s, _ in history} | {at_s for at_s, _ in files}
+    return environment._replace(
+        find_host=lambda name: hosts.get(name, ()), files=files, changes_s=tuple(sorted(changes_s))
+    )
 
 
 def _forget_unused_values(facts: _ContainerFacts) -> _ContainerFacts:
     """Makes the hostname and the variables unknown that no command names, directly or through another variable."""
+    if facts.inputs.files:  # A file may be a script, which names further variables.
+        return facts
     # A name such as `app.mode` is not searched for, so it counts as used.
     unused: dict[str, list[str]] = {}
     texts = [word for _, words in facts.commands for word in words]
-    for name, value, _ in facts.variables:
+    in_spec = [(variable.name, variable.value) for variable in facts.variables]
+    for name, value in (*in_spec, *(facts.inputs.variables or ())):
         if _NAME.fullmatch(name):
             unused.setdefault(name, []).append(value)
         else:
@@ -213,21 +288,29 @@ def _forget_unused_values(facts: _ContainerFacts) -> _ContainerFacts:
                 texts += unused.pop(name, ())
 
     variables = [_Variable(each.name, UNKNOWN) if each.name in unused else each for each in facts.variables]
-    return facts._replace(variables=tuple(variables), hostname=hostname)
+    inputs = facts.inputs
+    if inputs.variables is not None:
+        resolved = tuple((name, UNKNOWN if name in unused else value) for name, value in inputs.variables)
+        inputs = inputs._replace(variables=resolved)
+    return facts._replace(variables=tuple(variables), hostname=hostname, inputs=inputs)
 
 
 # Predictions ----------------------------------------------------------------------------------------------------------
 
 
-def predict_pod(pod: Object) -> dict[str, Predictions]:
-    """Predicts all commands of a pod. The keys are the names of the containers that have any command."""
+def predict_pod(pod: Object, inputs: Mapping[str, Inputs] = MappingProxyType({})) -> dict[str, Predictions]:
+    """Predicts all commands of a pod. The keys are the names of containers; those without a command are left out."""
     spec = pod["spec"]
     predictions: dict[str, Predictions] = {}
     for containers, max_cost in (
         ((*(spec.get("initContainers") or ()), *spec["containers"]), MAX_COST),
         (spec.get("ephemeralContainers") or (), MAX_EPHEMERAL_COST),
     ):
-        facts = {container["name"]: _read_facts(pod, container) for container in containers if _commands_of(container)}
+        facts = {
+            container["name"]: _read_facts(pod, container, inputs.get(container["name"], NO_INPUTS))
+            for container in containers
+            if commands_of(container)
+        }
         if facts:
             predictions.update(zip(facts, _predict_containers(tuple(facts.values()), max_cost), strict=True))
     return predictions
@@ -252,11 +335,14 @@ def _predict_within_budget(containers: tuple[_ContainerFacts, ...], max_cost: in
     all_predictions = []
     for facts in containers:
         try:
-            environment = _build_environment(facts)
+            since_start = _build_environment(facts)
         except RuntimeFailure:
             all_predictions.append({role: Prediction(TOO_LARGE) for role, _ in facts.commands})
             commands_left -= len(facts.commands)
             continue
+        # A probe and a preStop hook can start at any time, so they are predicted for the present.
+        latest_hosts = {host: only_latest(history) for host, history in facts.inputs.hosts}
+        at_present = _with_histories(since_start, only_latest(facts.inputs.files), latest_hosts)
         predictions = {}
         limit_of_probes = SizeLimit(facts.max_expansion)
         # The rule is that of pods/variable_references.py, `variables_for_probes`.
@@ -266,6 +352,7 @@ def _predict_within_budget(containers: tuple[_ContainerFacts, ...], max_cost: in
         for role, words in facts.commands:
             commands_left -= 1
             budget = Budget(cost_left - commands_left * reserved_share)
+            environment = since_start if role in (COMMAND, "postStart") else at_present
             if role in HOOKS:  # The kubelet expands no references in a hook.
                 predictions[role] = predict(words, environment, budget)
             elif _is_command_line(words[0]) and not (role == COMMAND and facts.has_entrypoint):
@@ -295,6 +382,7 @@ def predict(words: Sequence[str], environment: Environment, budget: Budget | Non
     """Predicts a program with its arguments. All interpretations of the program share `budget`."""
     budget = budget or Budget()
     result, failing = _run(words, environment, budget), ""
+    hosts = result.hosts
     if result.exit_code:
         # The failure may come from a condition, as in `if grep -q error log; then exit 1; fi`. The script fails only
         # if the opposite assumption does not help. It does not help to repeat a failing command forever.
@@ -303,13 +391,14 @@ def predict(words: Sequence[str], environment: Environment, budget: Budget | Non
             alternative = _run(words, environment, budget, command)
             if budget.is_used_up and not alternative.guesses[command]:
                 break  # The alternative has not even reached its condition, so it shows nothing.
+            hosts += alternative.hosts
             is_stuck = alternative.after_s == inf and alternative.guesses[command] > 1
             if alternative.exit_code == 0 and not is_stuck:
                 result, failing = alternative, command
                 break
     end = Exit(result.after_s, result.exit_code)
     may_serve = result.may_serve and not result.exit_code
-    return Prediction(end, tuple(result.assumptions), may_serve, failing, budget.spent, result.abandoned_s)
+    return Prediction(end, tuple(result.assumptions), may_serve, failing, budget.spent, result.abandoned_s, hosts)
 
 
 def find_probe_failure(container: Object, predictions: Predictions, kind: str) -> Exit | None:
@@ -325,14 +414,14 @@ def find_probe_failure(container: Object, predictions: Predictions, kind: str) -
 
 
 def predict_output(
-    pod: Object, container: Object, prediction: Prediction, started_s: float, budget: Budget
+    pod: Object, container: Object, prediction: Prediction, inputs: Inputs, started_s: float, budget: Budget
 ) -> list[Output]:
     """Returns what a container's command writes until `budget` is used up.
 
     `prediction` is that of the command, and `started_s` its start in seconds since the epoch.
     """
     try:
-        environment = environment_of(pod, container, started_s)
+        environment = environment_of(pod, container, started_s, inputs)
         words = expand_command(pod, container, environment.variables)
     except RuntimeFailure:
         return []

@@ -12,6 +12,7 @@ import asyncio
 import logging
 import re
 from collections import Counter
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from copy import deepcopy
 from math import inf
@@ -23,7 +24,6 @@ from apiserver.nodes.reports import RejectedError
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated import shell
 from apiserver.nodes.simulated.callbacks import ExecFunction, call_in_thread
-from apiserver.nodes.simulated.command_outcomes import environment_of
 from apiserver.nodes.simulated.container_logs import check_started, find_container
 from apiserver.nodes.streaming import serve_command
 from kvcluster.support.process.failed_checks import callback_errors
@@ -50,9 +50,17 @@ When it is used up, the command is only interpreted once its input is complete, 
 REAL_PODS_HINT = 'pods really run with `--runtime process`, or with runtime="process" in Python'
 _IMAGES_WITHOUT_PROGRAMS = re.compile(r"(?:^|/)pause(?:[:@]|$)|distroless/(?!.*debug)")
 
+BuildEnvironment = Callable[[Object, Object, list[str], bool], Awaitable[shell.Environment]]
+"""Returns what a command knows, given the pod, the container's spec, the command, and whether it has an input."""
+
 
 async def run_command(
-    request: web.BaseRequest, pod: Object, container: str, callback: ExecFunction | None, clock: TimerClock
+    request: web.BaseRequest,
+    pod: Object,
+    container: str,
+    callback: ExecFunction | None,
+    clock: TimerClock,
+    build_environment: BuildEnvironment,
 ) -> web.StreamResponse:
     """Serves an exec request. `callback` is None if the container has none. Raises RejectedError."""
     if not is_running(pod, container):
@@ -69,7 +77,7 @@ async def run_command(
         raise RejectedError(400, "you must specify at least one command for the container")
     spec, has_terminal = find_container(pod, container), request.query.get("tty") == "1"
     try:
-        environment = environment_of(pod, spec, clock.now_s())
+        environment = await build_environment(pod, spec, command, has_stdin)
     except RuntimeFailure as error:
         raise RejectedError(400, error.message) from None
     budget = shell.Budget(MAX_PARTIAL_INPUT_COST if has_stdin else shell.MAX_COST)

@@ -17,7 +17,7 @@ are kept; a dropped log is built again when it is read. callbacks.py serves the 
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from math import inf
 from typing import NamedTuple
@@ -27,7 +27,7 @@ from apiserver.nodes.reports import LogQuery, RejectedError, waiting_error
 from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE
 from apiserver.nodes.simulated.assumptions import Outcome, build_assumption, explain_unknown_outcome
 from apiserver.nodes.simulated.behaviors import Behavior
-from apiserver.nodes.simulated.command_outcomes import COMMAND, predict_output
+from apiserver.nodes.simulated.command_outcomes import COMMAND, NO_INPUTS, Inputs, predict_output
 from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
 from apiserver.objects.meta import format_micro_time, parse_time
 
@@ -94,9 +94,15 @@ class Log:
 
 
 class ContainerLogs:
-    """The logs of all pods of a fleet. `find_behaviors` returns the behavior of each container by name."""
+    """The logs of all pods of a fleet. The two callbacks return the Behavior and the Inputs of each container by name."""
 
-    def __init__(self, clock: TimerClock, find_behaviors: Callable[[Object], Mapping[str, Behavior]]) -> None:
+    def __init__(
+        self,
+        clock: TimerClock,
+        find_behaviors: Callable[[Object], Mapping[str, Behavior]],
+        find_inputs: Callable[[Object], Mapping[str, Inputs]] = lambda pod: {},
+    ) -> None:
+        self._find_inputs = find_inputs
         self._clock = clock
         self._find_behaviors = find_behaviors
         self._logs: OrderedDict[tuple[str, str], Log] = OrderedDict()
@@ -108,6 +114,17 @@ class ContainerLogs:
             log = self._logs.get((uid, name))
             if log is not None:
                 self._update(log, pod, name, self._clock.now_s())
+
+    def inputs_changed(self, pod: Object) -> None:
+        """Replaces the lines that the pod's running containers have not written yet."""
+        for name in _container_names(pod):
+            log = self._logs.get((pod["metadata"]["uid"], name))
+            running = ((_find_status(pod, name) or {}).get("state") or {}).get("running")
+            if log is not None and running is not None:
+                lines = Counter(self._lines_of_run(pod, name, running, MAX_COST))
+                lines.subtract(log.lines)
+                log.pending = deque(sorted(lines.elements(), key=lambda line: line.time_s))
+                log.wake()
 
     def on_pod_deleted(self, pod: Object) -> None:
         """Closes the pod's logs, and finishes the requests that follow them."""
@@ -203,7 +220,8 @@ class ContainerLogs:
         budget_limit = max_cost // sum(COMMAND in behavior.predictions for behavior in behaviors.values())
         if prediction.end.after_s < inf:
             budget_limit = max(budget_limit, prediction.cost)
-        outputs = predict_output(pod, find_container(pod, name), prediction, started_s, Budget(budget_limit))
+        inputs = self._find_inputs(pod).get(name, NO_INPUTS)
+        outputs = predict_output(pod, find_container(pod, name), prediction, inputs, started_s, Budget(budget_limit))
         yield from _split_into_lines(outputs, started_s, _end_of(state))
 
 

@@ -13,8 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
-from functools import partial
+from collections.abc import Container, Mapping, Sequence
 from random import Random
 
 from apiserver.client import (
@@ -39,6 +38,8 @@ from apiserver.nodes.reports import RejectedError, find_forbidden_sysctl, find_r
 from apiserver.nodes.simulated.addresses import MAX_NODES
 from apiserver.nodes.simulated.assumptions import AssumptionRecord
 from apiserver.nodes.simulated.attachments import Attachments
+from apiserver.nodes.simulated.behaviors import Behavior
+from apiserver.nodes.simulated.container_inputs import ContainerInputs
 from apiserver.nodes.simulated.container_logs import ContainerLogs
 from apiserver.nodes.simulated.devices import DeviceSource
 from apiserver.nodes.simulated.node_handle import NodeHandle
@@ -144,17 +145,21 @@ class Fleet:
         self._sources = Sources(client, self._clock)
         self._attachments = Attachments(self._pods)
         references = PodReferenceChecker(client, self._sources, self._attachments)
+        self._inputs = ContainerInputs(
+            self._informers, self._pods, self._sources, references, self._clock, self._nodes.allocatable_of,
+            self._inputs_changed,
+        )  # fmt: skip
         context = RunContext(
             client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
-            nodes,
+            nodes, self._inputs,
         )  # fmt: skip
-        self._runs = PodRuns(context, Random(seed).random, self.rules.find_behaviors, self._pods.owned_by)
+        self._runs = PodRuns(context, Random(seed).random, self._find_behaviors, self._pods.owned_by)
         self._pods.store.add_index(
             _NODE_INDEX, lambda pod: () if is_mirror(pod) else (pod["spec"].get("nodeName") or "",)
         )
         nodes.add_handler(on_add=self._node_added, on_update=self._node_updated)
-        self._logs = ContainerLogs(self._clock, partial(self.rules.find_behaviors, done=()))
+        self._logs = ContainerLogs(self._clock, self._find_behaviors, self._inputs.find)
         self._socket = socket or KubeletSocket()
         self._closes_socket = socket is None
         self.registered = asyncio.Event()  # Set when the nodes are registered, or `run` has exited.
@@ -177,7 +182,9 @@ class Fleet:
         from apiserver.nodes.simulated.pod_access import SimulatedPods  # noqa: PLC0415 - aiohttp is slow to load
         from apiserver.nodes.streaming import KubeletServer  # noqa: PLC0415 - aiohttp is slow to load
 
-        pods = SimulatedPods(self._pods.list, self.rules.find_callback, self._logs, self._clock)
+        pods = SimulatedPods(
+            self._pods.list, self.rules.find_callback, self._logs, self._clock, self._inputs.build_exec_environment
+        )
         return KubeletServer(pods, self._find_pod)
 
     async def run(self) -> None:
@@ -204,6 +211,7 @@ class Fleet:
             self.rules.close()
             self._nodes.close()
             await self._nodes.device_status.close()
+            await self._inputs.close()
             await self._runs.close()
             await self._recorder.close()
             await (self._socket.close() if self._closes_socket else self._socket.disconnect())
@@ -282,6 +290,16 @@ class Fleet:
     def _pods_on(self, node: str) -> list[Object]:
         return self._pods.store.by_index(_NODE_INDEX, node)
 
+    def _find_behaviors(self, pod: Object, done: Container[object] = ()) -> dict[str, Behavior]:
+        return self.rules.find_behaviors(pod, done, self._inputs.find(pod))
+
+    def _inputs_changed(self, pod: Object) -> None:
+        self._logs.inputs_changed(pod)
+        self._pod_changed(pod)
+        node = self._nodes.find(pod["spec"]["nodeName"])
+        if node is not None and not is_finished(pod):
+            self._runs.restore(pod, node)  # The pod may look steady, although its liveness probe now fails.
+
     def _find_rejection(self, pod: Object) -> ActionFailure | None:
         """Kubelet admission: rejects an unsafe sysctl, a taken host port, or an unscheduled pod that does not fit."""
         if forbidden := find_forbidden_sysctl(pod):
@@ -308,6 +326,8 @@ class Fleet:
 
     def _pod_added(self, pod: Object) -> None:
         self._sizes.adopt(pod)
+        if self._nodes.find_present(pod["spec"].get("nodeName") or "") is not None and not is_mirror(pod):
+            self._inputs.adopt(pod)
         self._pod_changed(pod)
 
     def _pod_changed(self, pod: Object, old: Object | None = None) -> None:
@@ -316,6 +336,7 @@ class Fleet:
             return
         self.rules.record_hits(pod)
         self._logs.pod_changed(pod)
+        self._inputs.pod_changed(pod)
         uid = pod["metadata"]["uid"]
         address = (pod.get("status") or {}).get("podIP")
         if is_finished(pod):
@@ -324,7 +345,8 @@ class Fleet:
             self._attachments.release(pod)
         elif address and not pod["spec"].get("hostNetwork"):
             node.pods.record(uid, address)
-        self._runs.update(pod, node, old)
+        if not self._inputs.is_adopting(pod):
+            self._runs.update(pod, node, old)
 
     def _resume_resize(self, pod: Object) -> None:
         """Resumes the deferred resize of a pod."""
@@ -335,6 +357,7 @@ class Fleet:
     def _pod_deleted(self, pod: Object) -> None:
         self._logs.on_pod_deleted(pod)
         self._runs.remove(pod)
+        self._inputs.remove(pod)
         self._sizes.remove(pod)
         self._attachments.release(pod)
         node = self._nodes.find_present(pod["spec"].get("nodeName") or "")

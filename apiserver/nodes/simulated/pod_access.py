@@ -12,7 +12,7 @@ from apiserver.client import Object, TimerClock
 from apiserver.nodes.reports import RejectedError, read_log_query
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.callbacks import callback_log
-from apiserver.nodes.simulated.commands import REAL_PODS_HINT, is_running, run_command
+from apiserver.nodes.simulated.commands import REAL_PODS_HINT, BuildEnvironment, is_running, run_command
 from apiserver.nodes.simulated.container_logs import ContainerLogs, check_started
 from apiserver.nodes.streaming import send_text
 from apiserver.objects.meta import int_value, milli_value
@@ -27,6 +27,7 @@ class SimulatedPods:
         find_callback: `PodRules.find_callback`.
         logs: The logs of containers that have no callback.
         clock: The cluster's clock.
+        build_environment: Returns what a command of `kubectl exec` knows.
     """
 
     def __init__(
@@ -35,7 +36,9 @@ class SimulatedPods:
         find_callback: Callable[[str, Object, str], Callable[..., Any] | None],
         logs: ContainerLogs,
         clock: TimerClock,
+        build_environment: BuildEnvironment,
     ) -> None:
+        self._build_environment = build_environment
         self._list_pods = list_pods
         self._find_callback = find_callback
         self._logs = logs
@@ -53,7 +56,7 @@ class SimulatedPods:
 
     async def exec(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         callback = self._find_callback("on_exec", pod, container) if is_running(pod, container) else None
-        return await run_command(request, pod, container, callback, self._clock)
+        return await run_command(request, pod, container, callback, self._clock, self._build_environment)
 
     async def attach(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         raise RejectedError(400, f"simulated pods have no containers to attach to; {REAL_PODS_HINT}")

@@ -29,6 +29,7 @@ from apiserver.nodes.simulated.attachments import DRIVERS, Attachments, is_exclu
 from apiserver.nodes.simulated.command_outcomes import expand_command
 from apiserver.nodes.simulated.device_driver import SLICES
 from apiserver.nodes.simulated.nodes import SimulatedNode
+from apiserver.nodes.simulated.shell import UNKNOWN
 from apiserver.objects.placement import claim_devices
 
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
@@ -59,20 +60,24 @@ class PodReferenceChecker:
             or any("subPathExpr" in mount for mount in container.get("volumeMounts") or ())
         )
 
-    async def check_env_references(self, pod: Object, container: Object, on_change: Callable[[], object]) -> None:
-        """Resolves the environment.
+    async def resolve_variables(
+        self, downward: DownwardApiSource, container: Object, on_change: Callable[[], object]
+    ) -> dict[str, str]:
+        """Returns the environment variables of a container.
 
         Raises RuntimeFailure if an object is missing, and calls `on_change` when it appears. Also raises it if the
         expansion of `$(NAME)` is too large.
         """
+        pod = downward.pod
         mounts = [mount for mount in container.get("volumeMounts") or () if "subPathExpr" in mount]
         services = (await self._client.list_all("services"))[0] if mounts else ()
         env = [_stub_file_key_ref(variable) for variable in container.get("env") or ()]
         find = self._finder(pod, on_change)
-        variables = await build_environment(_downward_source(pod), {**container, "env": env}, services, find)
+        variables = await build_environment(downward, {**container, "env": env}, services, find)
         expand_command(pod, container, variables)
         for mount in mounts:
             expand_sub_path(mount, variables)
+        return variables
 
     # ------------------------------------------------------------------------------------------------ volumes and devices
 
@@ -85,7 +90,7 @@ class PodReferenceChecker:
     async def check_volumes(
         self, pod: Object, node: SimulatedNode, on_change: Callable[[], object]
     ) -> Mapping[str, Objects]:
-        """Returns the devices of each container, as in allocatedResourcesStatus. Raises as `check_env_references` does."""
+        """Returns the devices of each container, as in allocatedResourcesStatus. Raises as `resolve_variables` does."""
         find = self._finder(pod, on_change)
 
         async def issue(source: Object) -> str:
@@ -151,9 +156,9 @@ def _downward_source(pod: Object) -> DownwardApiSource:
 
 
 def _stub_file_key_ref(variable: Object) -> Object:
-    """Replaces a fileKeyRef with a placeholder value, because simulated pods have no files."""
+    """Replaces a fileKeyRef with an unknown value, because the file is written by a container."""
     is_from_file = "fileKeyRef" in (variable.get("valueFrom") or {})
-    return {"name": variable["name"], "value": variable["name"]} if is_from_file else variable
+    return {"name": variable["name"], "value": UNKNOWN} if is_from_file else variable
 
 
 def _is_checked(volume: Object) -> bool:

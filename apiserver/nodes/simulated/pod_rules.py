@@ -20,7 +20,7 @@ separate thread, so it may block and use the cluster.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Self
@@ -40,7 +40,7 @@ from apiserver.nodes.simulated.behaviors import (
     find_behaviors,
 )
 from apiserver.nodes.simulated.callbacks import ExecFunction, LogFunction
-from apiserver.nodes.simulated.command_outcomes import Exit
+from apiserver.nodes.simulated.command_outcomes import Exit, Inputs
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.support.faults.rules import MAX_NEAREST, FaultRules
 from kvcluster.support.process.user_files import read_file
@@ -470,12 +470,12 @@ class PodRules:
                 return rule.action
         return None
 
-    def find_behaviors(self, pod: Object, done: Container[object]) -> dict[str, Behavior]:
-        """Returns the behavior of each container by name. `done` is passed to `behaviors.find_behaviors`."""
+    def find_behaviors(self, pod: Object, done: Container[object], inputs: Mapping[str, Inputs]) -> dict[str, Behavior]:
+        """Returns the behavior of each container by name. See `behaviors.find_behaviors` for the arguments."""
         rules = [
             ScopedOverride(rule, rule.action, rule.pods.container) for rule in self._rules if rule.pods.covers(pod)
         ]
-        return find_behaviors(pod, rules, done, assume_success=self._assume_success)
+        return find_behaviors(pod, rules, done, inputs, assume_success=self._assume_success)
 
 
 def _validate_exit_code(exit_code: int) -> int:

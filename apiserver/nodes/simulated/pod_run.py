@@ -36,6 +36,7 @@ from apiserver.nodes.pods import (
     PROBE_ERROR,
     RESOURCES,
     ActionFailure,
+    DownwardApiSource,
     HostInfo,
     PodAction,
     PodStateMachine,
@@ -64,6 +65,7 @@ from apiserver.nodes.simulated.command_outcomes import (
     expand_command,
     find_probe_failure,
 )
+from apiserver.nodes.simulated.container_inputs import ContainerInputs
 from apiserver.nodes.simulated.image_names import not_found
 from apiserver.nodes.simulated.node_images import NEVER_PULL, find_image_failure
 from apiserver.nodes.simulated.nodes import SimulatedNode
@@ -108,6 +110,7 @@ class RunContext(NamedTuple):
     delays: DelayTable
     assumptions: AssumptionRecord
     nodes: Informer
+    inputs: ContainerInputs
 
 
 RELEVANT_METADATA = ("generation", "deletionTimestamp", "deletionGracePeriodSeconds")
@@ -216,6 +219,7 @@ class PodRun:
             return
         if behaviors != self._behaviors:
             self._behaviors = behaviors
+            self._update_post_start_hooks()
             self.state_machine.retry()
             self._report_containers(self._context.clock.now_s())
         self.settle()
@@ -361,6 +365,7 @@ class PodRun:
             self._containers[container.id] = container._replace(
                 state="exited", finished_s=now_s, exit_code=exit_code, reason=reason, message=message
             )
+            self._context.inputs.stop(self.state_machine.pod, container.name)
             once_for = self._behaviors[container.name].once_for
             if once_for is not None and container.id not in self._stops:
                 self._done.add((once_for, container.name))
@@ -378,6 +383,8 @@ class PodRun:
             if tracker.is_running:
                 self._record_running(name)
                 is_ready, predictions = self._behaviors[name].is_ready, self._behaviors[name].predictions
+                if is_ready and _find_exec_failure(tracker.spec, predictions, "liveness"):
+                    tracker.resume_liveness_probe(now_s)  # It may have succeeded until a Service or a file has changed.
                 if is_ready and any(
                     _find_probe_failure(tracker.spec, predictions, probe.kind) for probe in tracker.probes
                 ):
@@ -410,10 +417,9 @@ class PodRun:
                 except RuntimeFailure as error:
                     self.state_machine.finish(action, now_s, ActionFailure(error.reason, error.message))
                     return
-                if self._context.references.has_env_references(spec):
-                    self._spawn(
-                        action, self._context.references.check_env_references(self.state_machine.pod, spec, self.retry)
-                    )
+                predictions = self._behaviors[action.name].predictions
+                if self._context.inputs.are_needed(self.state_machine.pod, spec, predictions):
+                    self._spawn(action, self._load_inputs(spec))
                     return
                 self._start(action, now_s)
             case "probe":
@@ -461,6 +467,14 @@ class PodRun:
             self._devices = await references.check_volumes(machine.pod, self._node, self.retry)
 
         self._spawn(mount, check())
+
+    async def _load_inputs(self, container: Object) -> None:
+        """Reads what the cluster holds for a container that is about to start. Raises as `ContainerInputs.load` does."""
+        status = (self._context.nodes.get(self._node.name) or {}).get("status") or {}
+        address, allocatable = self._sandboxes[-1].ip, status.get("allocatable") or {}
+        downward = DownwardApiSource(self.state_machine.pod, address, self._node.address, allocatable)
+        await self._context.inputs.load(downward, container, self.retry)
+        self._behaviors = self._find_behaviors(self.state_machine.pod)
 
     def _run_sandbox(self, action: PodAction, now_s: float) -> ActionFailure | None:
         metadata = self.state_machine.pod["metadata"]
@@ -535,6 +549,15 @@ class PodRun:
         exit_code = end.exit_code if after_s < action.time_s else KILLED
         after_s = max(after_s, self._context.delays.pod_stop_s)
         self._stops[action.id] = now_s + min(after_s, action.time_s), exit_code
+
+    def _update_post_start_hooks(self) -> None:
+        """Predicts the running postStart hooks again, because one may wait for a Service."""
+        running = [
+            action for _, action, _ in self._hooks if action.detail == "postStart" and action.id in self._containers
+        ]
+        self._hooks = [hook for hook in self._hooks if hook[1] not in running]
+        for action in running:
+            self._run_hook(action, self._containers[action.id].started_s)
 
     def _run_hook(self, action: PodAction, now_s: float) -> None:
         """Simulates a hook.

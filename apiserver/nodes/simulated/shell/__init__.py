@@ -2,11 +2,13 @@
 
 budget        limits the work of all modules below
 syntax        parses a script
+surroundings  the hosts and files that a command can observe, over time
 process       the state of a simulated process, and what a run records
 arithmetic    evaluates `$((…))`
 patterns      matches the patterns of `case`
 expansion     expands the words of a command
 programs      the programs that are understood, such as echo, test and sleep
+network_clients  curl, wget, nc and nslookup
 interpreter   control flow and the shell's own commands
 
 What is not understood is never ignored. A program such as `./migrate` is assumed to succeed, and the result lists that
@@ -17,12 +19,20 @@ Specification: POSIX.1-2017, "Shell Command Language".
 
 from apiserver.nodes.simulated.shell.budget import MAX_COST, Budget
 from apiserver.nodes.simulated.shell.interpreter import run_command
+from apiserver.nodes.simulated.shell.network_clients import NETWORK_CLIENTS
 from apiserver.nodes.simulated.shell.process import STDOUT, UNKNOWN, Environment, Input, Output, Result
-from apiserver.nodes.simulated.shell.programs import SERVERS, is_standard
+from apiserver.nodes.simulated.shell.programs import SERVER_IMAGES, is_standard
+from apiserver.nodes.simulated.shell.surroundings import Files, History, Host, only_latest, value_at
 
 __all__ = [
     "MAX_COST",
-    "SERVERS",
+    "NETWORK_CLIENTS",
+    "SERVER_IMAGES",
+    "Files",
+    "History",
+    "Host",
+    "only_latest",
+    "value_at",
     "STDOUT",
     "UNKNOWN",
     "Budget",

@@ -10,7 +10,7 @@ import re
 from collections import deque
 from collections.abc import Callable
 
-from apiserver.nodes.simulated.shell.process import UNKNOWN, Process, quote
+from apiserver.nodes.simulated.shell.process import UNKNOWN, Process
 from apiserver.nodes.simulated.shell.syntax import NAME
 
 INTEGER = re.compile(r"[-+]?(?:0|[1-9][0-9]{0,17})")
@@ -66,7 +66,7 @@ def calculate(process: Process, expression: str) -> str:
         except _UnknownValueError:
             pass
     # The expression may assign to its variables, as `i += 1` does, so they become unknown too.
-    process.run.assume(f"the expansion {quote(f'$(({expression}))')} succeeds")
+    process.run.assume(f"the expansion {process.run.quote(f'$(({expression}))')} succeeds")
     process.forget_variables_in(expression)
     return UNKNOWN
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from glob import escape
 
 from apiserver.nodes.simulated.shell.arithmetic import calculate
-from apiserver.nodes.simulated.shell.process import UNKNOWN, Process, quote
+from apiserver.nodes.simulated.shell.process import UNKNOWN, Process
 from apiserver.nodes.simulated.shell.syntax import (
     ALL_ARGUMENTS,
     NAME,
@@ -96,7 +96,7 @@ class Expander:
                     text = calculate(self._process, self.text(part.expression).strip())
                 case OtherParameter():
                     self._budget.spend(characters=len(part.text))
-                    self._process.run.assume(f"the expansion {quote(part.text)} succeeds")
+                    self._process.run.assume(f"the expansion {self._process.run.quote(part.text)} succeeds")
                     text = UNKNOWN
                 case Parameter():
                     value = self._parameter(part)
@@ -117,11 +117,11 @@ class Expander:
         self._budget.spend(items=1)
         is_doubtful = value == UNKNOWN and name not in process.variables and NAME.fullmatch(name)
         if is_doubtful and parameter.operator.endswith(("-", "=")):  # The script expects that it may not be set.
-            process.run.assume(f"${name} is not set")
+            process.run.assume(f"${process.run.mention(name)} is not set")
             value = None
         elif value and self._is_unknown(value):
             if parameter.operator.endswith("?") or (is_doubtful and "nounset" in process.options):
-                process.run.assume(f"${name} is set")
+                process.run.assume(f"${process.run.mention(name)} is set")
             return UNKNOWN
         is_missing = value is None or (not value and parameter.operator.startswith(":"))
         match parameter.operator.removeprefix(":"):

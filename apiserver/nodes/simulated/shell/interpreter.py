@@ -6,12 +6,13 @@ its own time, and their outputs are sorted at the end.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from itertools import takewhile
-from math import inf
+from math import ceil, inf
 
 from apiserver.nodes.simulated.shell import patterns, syntax
 from apiserver.nodes.simulated.shell.arithmetic import INTEGER
@@ -30,9 +31,9 @@ from apiserver.nodes.simulated.shell.process import (
     Process,
     Result,
     Run,
-    quote,
 )
 from apiserver.nodes.simulated.shell.programs import is_standard, run_program
+from apiserver.nodes.simulated.shell.surroundings import value_at
 from apiserver.nodes.simulated.shell.syntax import NAME, InvalidSyntaxError, Parser, UnsupportedError
 
 MAX_SCRIPT = 32 * 1024
@@ -41,6 +42,8 @@ MAX_DEPTH = 24
 """Commands and calls that are nested more deeply are not understood. The limit protects Python's stack."""
 MAX_ITERATIONS = 2000
 """A `while` loop that has not ended after this many iterations is assumed to be infinite, and writes nothing more."""
+MIN_PERIOD_S = 0.001
+"""A loop with shorter iterations counts as a busy loop, which notices a change at once."""
 
 _SHELLS = {"sh": Dialect.ANY, "dash": Dialect.DASH, "ash": Dialect.BUSYBOX, "bash": Dialect.BASH, "zsh": Dialect.BASH}
 _SH_OF_IMAGE = {"busybox": Dialect.BUSYBOX, "alpine": Dialect.BUSYBOX, "debian": Dialect.DASH, "ubuntu": Dialect.DASH}
@@ -102,7 +105,8 @@ def run_command(
     outputs = [output for output in run.outputs if output.after_s <= process.now_s]
     outputs.sort(key=lambda output: output.after_s)
     exit_code = 0 if process.now_s == inf else process.status
-    return Result(process.now_s, exit_code, outputs, list(run.assumptions), run.guesses, run.may_serve, run.abandoned_s)
+    assumptions, hosts = list(run.assumptions), tuple(run.hosts)
+    return Result(process.now_s, exit_code, outputs, assumptions, run.guesses, run.may_serve, run.abandoned_s, hosts)
 
 
 # Processes ------------------------------------------------------------------------------------------------------------
@@ -136,7 +140,7 @@ def _run_child(parent: Process, child: Process, main: Callable[[], object]) -> N
 
 
 def _run_shell(parent: Process, words: list[str]) -> None:
-    """Runs `sh -c SCRIPT`, or a shell that reads its script from stdin."""
+    """Runs `sh -c SCRIPT`, `sh FILE`, or a shell that reads its script from stdin."""
     parent.run.budget.spend(commands=2, items=len(parent.exported))
     shell = Process(parent.run, Input())
     shell.now_s, shell.depth, shell.files = parent.now_s, parent.depth, dict(parent.files)
@@ -153,6 +157,9 @@ def _run_shell(parent: Process, words: list[str]) -> None:
     if operands and "command" in shell.options and UNKNOWN not in operands[0]:
         shell.arguments = operands[1:] or shell.arguments
         _run_child(parent, shell, partial(_run_script, shell, operands[0]))
+    elif operands and "command" not in shell.options and (script := shell.read_file(operands[0])) is not None:
+        shell.arguments = operands
+        _run_child(parent, shell, partial(_run_script, shell, script))
     elif operands == [] and "command" not in shell.options and isinstance(stdin, Input) and UNKNOWN not in stdin.text:
         script, stdin.text = stdin.text, ""
         shell.files[STDIN] = Input(UNKNOWN)  # A command that reads would consume a part of the script.
@@ -393,7 +400,7 @@ def _run_iteration(shell: Process, body: syntax.Commands) -> bool:
 def _run_for(shell: Process, command: syntax.For) -> None:
     values = Expander(shell, _substitute).fields(command.words)
     if any(UNKNOWN in value for value in values):
-        shell.run.assume(f"the loop `for {command.name}` runs once for a list that is unknown")
+        shell.run.assume(f"the loop `for {shell.run.mention(command.name)}` runs once for a list that is unknown")
     if not values:
         shell.status = 0
     for value in values:
@@ -404,14 +411,16 @@ def _run_for(shell: Process, command: syntax.For) -> None:
 
 def _run_while(shell: Process, command: syntax.While) -> None:
     run, status = shell.run, 0
-    previous_state = None
+    previous_state, previous_s = None, shell.now_s
     for _ in range(MAX_ITERATIONS):
-        if run.environment.started_s is None:  # An iteration that has changed nothing will be repeated forever.
+        if (
+            run.environment.started_s is None
+        ):  # An iteration that has changed nothing is repeated until its surroundings change.
             run.budget.spend(items=1, entries=len(shell.variables) + len(shell.arguments))
             state = (dict(shell.variables), shell.arguments, set(shell.options), shell.status)
             if state == previous_state:
-                shell.wait_until(inf)
-            previous_state = state
+                _skip_iterations(shell, previous_s)
+            previous_state, previous_s = state, shell.now_s
 
         guess_count = run.guess_count
         with _Testing(shell):
@@ -430,6 +439,19 @@ def _run_while(shell: Process, command: syntax.While) -> None:
     run.assume(f"a loop that has run {MAX_ITERATIONS} times runs forever")
     run.abandoned_s = min(run.abandoned_s, shell.now_s)
     shell.wait_until(inf)
+
+
+def _skip_iterations(shell: Process, last_start_s: float) -> None:
+    """Skips the repetitions of an iteration that began at `last_start_s`, up to the next change of a host or a file."""
+    changes_s = shell.run.environment.changes_s
+    position = bisect_right(changes_s, last_start_s)
+    change_s = changes_s[position] if position < len(changes_s) else inf
+    period_s = shell.now_s - last_start_s
+    if change_s == inf or period_s < MIN_PERIOD_S:
+        shell.wait_until(change_s)
+    elif change_s > shell.now_s:
+        iterations_before_change = ceil((change_s - shell.now_s) / period_s) - 1
+        shell.wait_until(shell.now_s + iterations_before_change * period_s)
 
 
 # Simple commands ------------------------------------------------------------------------------------------------------
@@ -464,8 +486,10 @@ def _redirect(shell: Process, redirections: list[syntax.Redirection]) -> None:
             shell.files[descriptor] = shell.files[_DEVICES[target]]
         elif target == "/dev/null":
             shell.files[descriptor] = Input()
+        elif operator == "<" and (text := shell.read_file(target)) is not None:
+            shell.files[descriptor] = Input(text)
         else:
-            shell.run.assume(f"the redirection {quote(operator + target)} succeeds")
+            shell.run.assume(f"the redirection {shell.run.quote(operator + target)} succeeds")
             shell.files[descriptor] = Input(UNKNOWN)
         if operator.startswith("&"):
             shell.files[STDERR] = shell.files[descriptor]
@@ -504,6 +528,10 @@ def _run_simple(shell: Process, command: syntax.Simple) -> None:
         shell.write(f"+ {' '.join(words)}\n", STDERR)
     with _redirected(shell, command.redirections) if command.redirections else nullcontext():
         if not words:
+            is_reading = [redirection.operator for redirection in command.redirections] == ["<"]
+            if is_reading and isinstance(shell.files.get(STDOUT), list):  # In bash, `$(<FILE)` is the file's content.
+                stdin = shell.files.get(STDIN)
+                shell.write(stdin.text if shell.dialect is Dialect.BASH and isinstance(stdin, Input) else UNKNOWN)
             shell.status = shell.last_substitution
             return
         try:
@@ -539,8 +567,23 @@ def _call(shell: Process, words: list[str]) -> None:
         _run_child(shell, child, partial(_exec, child, wrapped))
     elif program == "timeout" and len(arguments) > 1 and INTEGER.fullmatch(arguments[0]) and int(arguments[0]) > 0:
         _run_with_timeout(shell, int(arguments[0]), arguments[1:])
+    elif shebang := _find_shebang(shell, name):
+        _run_shell(shell, [*shebang, *words])
     else:
         shell.status = run_program(shell, words)
+
+
+def _find_shebang(shell: Process, path: str) -> list[str]:
+    """Returns the shell with its option that runs an executable file; [] unless the file is a known shell script."""
+    files = value_at(shell.run.environment.files, shell.now_s)
+    if files is None or path not in files.executables:
+        return []
+    script = shell.read_file(path) or ""
+    words = script.partition("\n")[0].removeprefix("#!").split() if script.startswith("#!") else []
+    if words[:1] == ["/usr/bin/env"]:
+        del words[0]
+    is_shell = len(words) in (1, 2) and is_standard(words[0]) and words[0].rpartition("/")[2] in _SHELLS
+    return words if is_shell else []
 
 
 def _run_with_timeout(shell: Process, timeout_s: int, words: list[str]) -> None:
@@ -576,7 +619,7 @@ def _read_number(shell: Process, command: str, arguments: list[str], default: in
     if INTEGER.fullmatch(arguments[0]) and (int(arguments[0]) >= 0 or shell.dialect is Dialect.BASH):
         return int(arguments[0])
     if UNKNOWN in arguments[0] or arguments[0].isdigit():
-        raise UnsupportedError(quote(f"{command} {arguments[0]}"))
+        raise UnsupportedError(shell.run.quote(f"{command} {arguments[0]}"))
     raise shell.abort(f"{command}: Illegal number: {arguments[0]}")
 
 
@@ -619,7 +662,12 @@ def _eval(shell: Process, arguments: list[str]) -> int:
 
 
 def _source(shell: Process, arguments: list[str], command: str = ".") -> int:
-    """Runs unknown commands in this shell. They may set any variable."""
+    """Runs the commands of a file in this shell. If they are unknown, they may set any variable."""
+    if command == "." and len(arguments) == 1 and (script := shell.read_file(arguments[0])) is not None:
+        shell.status = 0
+        with suppress(_ReturnError):
+            _run_script(shell, script)
+        return shell.status
     shell.run.budget.spend(entries=len(shell.variables))
     shell.has_other_variables = True
     shell.variables = dict.fromkeys(shell.variables, UNKNOWN)
@@ -658,7 +706,7 @@ def _assign(shell: Process, arguments: list[str]) -> int:
     for argument in arguments:
         name, is_assignment, value = argument.partition("=")
         if not NAME.fullmatch(name):
-            shell.run.assume(f"{quote(argument)} is a valid argument")
+            shell.run.assume(f"{shell.run.quote(argument)} is a valid argument")
         elif is_assignment:
             shell.variables[name] = value
     return 0

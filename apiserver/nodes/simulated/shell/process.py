@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from copy import copy
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -12,6 +12,7 @@ from math import inf
 from typing import NamedTuple
 
 from apiserver.nodes.simulated.shell.budget import Budget
+from apiserver.nodes.simulated.shell.surroundings import Files, History, Host, value_at
 from apiserver.nodes.simulated.shell.syntax import NAME, Command
 
 UNKNOWN = "\ud800"
@@ -19,12 +20,17 @@ UNKNOWN = "\ud800"
 STDIN, STDOUT, STDERR = 0, 1, 2
 MAX_COMMAND_CHARACTERS = 60
 """A longer command is truncated in a message."""
+MAX_HOST_CHARACTERS = 253
+"""The limit of DNS."""
 
 _SET_BY_OTHERS = re.compile(
     r"PATH|HOME|HOSTNAME|TERM|PWD|OLDPWD|PPID|SHLVL|SHELL|E?UID|RANDOM|SECONDS|LINENO|OPTIND|PS[124]|PIPESTATUS|_"
     r"|(BASH|EPOCH|OSTYPE|FUNCNAME).*"
 )
 """The variables that the shell or the runtime may set, although the pod's spec does not."""
+_PUBLIC_WORD = re.compile(r"""[^\s;|&()<>`"']+""")
+_IRREGULAR_PATH = re.compile(rf"{UNKNOWN}|/[./]|/\Z")
+"""A path that may be another name of a known file, such as /config/..data/mode."""
 
 
 class Environment(NamedTuple):
@@ -37,6 +43,11 @@ class Environment(NamedTuple):
         hostname: The pod's hostname.
         started_s: The start of the command in seconds since the epoch. With None, only the exit is of interest: the
             date is unknown, and a loop is left as soon as it is known to be infinite.
+        find_host: Returns the history of a lower-case host name; () if the host is unknown.
+        files: The history of the files that are known.
+        changes_s: The times at which a host or a file changes, in ascending order.
+        public_texts: None, unless a variable or a file may hold the value of a Secret. Then an assumption shows only words
+            that occur in these texts, such as the command as it is written in the pod's spec.
     """
 
     image: str
@@ -44,6 +55,10 @@ class Environment(NamedTuple):
     has_other_variables: bool
     hostname: str = UNKNOWN
     started_s: float | None = None
+    find_host: Callable[[str], History[Host]] = lambda name: ()
+    files: History[Files] = ()
+    changes_s: tuple[float, ...] = ()
+    public_texts: tuple[str, ...] | None = None
 
 
 class Output(NamedTuple):
@@ -63,6 +78,7 @@ class Result(NamedTuple):
         guesses: How often the status of each command was assumed.
         may_serve: Whether an unknown program has run, which could also be a server that never exits.
         abandoned_s: The time at which a limit has ended the interpretation, so that the rest is unknown; else inf.
+        hosts: The host names that a client has looked up.
     """
 
     after_s: float
@@ -72,6 +88,7 @@ class Result(NamedTuple):
     guesses: Counter[str]
     may_serve: bool
     abandoned_s: float = inf
+    hosts: tuple[str, ...] = ()
 
 
 @dataclass
@@ -87,6 +104,10 @@ class Dialect(Enum):
     BUSYBOX = auto()
     BASH = auto()
     ANY = auto()  # the `sh` of an unknown image
+
+
+class Missing(Enum):
+    FILE = auto()  # a file that certainly does not exist
 
 
 class ExitError(Exception):
@@ -110,6 +131,37 @@ class Run:
         self.guess_count = 0  # the sum of `guesses`
         self.may_serve = False
         self.abandoned_s = inf
+        self.hosts: dict[str, None] = {}
+        self._public_words: set[str] | None = None
+
+    def quote(self, command: str) -> str:
+        """Formats a command for an assumption."""
+        words = command.split(maxsplit=MAX_COMMAND_CHARACTERS)  # Further words are truncated anyway.
+        if self.environment.public_texts is not None:
+            self.budget.spend(items=len(words))
+            mentions, words = [self.mention(word) for word in words], []
+            for mention in mentions:
+                if mention != "…" or words[-1:] != ["…"]:  # Even the number of words is a part of a Secret.
+                    words.append(mention)
+        line = " ".join(words).replace(UNKNOWN, "…")
+        if len(line) > MAX_COMMAND_CHARACTERS:
+            line = f"{line[:MAX_COMMAND_CHARACTERS]}…"
+        return f"`{line}`"
+
+    def mention(self, word: str) -> str:
+        """Returns a word of a script for an assumption, or "…" if it may come from a Secret.
+
+        Searching for the values of Secrets would not be enough, because a script can split them or calculate with them.
+        """
+        public_texts = self.environment.public_texts
+        if public_texts is None:
+            return word
+        if self._public_words is None:
+            self.budget.spend(items=len(public_texts), entries=sum(map(len, public_texts)))
+            self._public_words = set()
+            for text in public_texts:
+                self._public_words.update(_PUBLIC_WORD.findall(text), NAME.findall(text))
+        return word if word in self._public_words else "…"
 
     def assume(self, clause: str) -> None:
         self.budget.spend(items=2, characters=len(clause))
@@ -121,7 +173,7 @@ class Run:
         self.guesses[command] += 1
         self.guess_count += 1
         has_failed = command == self.failing
-        self.assume(f"{quote(command)} {'fails' if has_failed else 'succeeds'}")
+        self.assume(f"{self.quote(command)} {'fails' if has_failed else 'succeeds'}")
         return int(has_failed)
 
 
@@ -178,6 +230,40 @@ class Process:
             return UNKNOWN
         return None
 
+    def find_host(self, name: str) -> Host | None:
+        """Returns what a client finds under a host name now, or None if that is unknown."""
+        self.run.budget.spend(commands=1, characters=4 * len(name))
+        if UNKNOWN in name or len(name) > MAX_HOST_CHARACTERS:
+            return None
+        self.run.hosts[name.lower()] = None
+        return value_at(self.run.environment.find_host(name.lower()), self.now_s)
+
+    def find_file(self, path: str) -> str | Missing | None:
+        """Returns the content of a regular file, which may be UNKNOWN, or None if it is unknown whether the file exists."""
+        files = value_at(self.run.environment.files, self.now_s)
+        if files is None:
+            return None
+        self.run.budget.spend(
+            items=1, entries=2 * (len(files.texts) + len(files.directories)), characters=2 * len(path)
+        )
+        as_directory = f"{path}/"
+        for known_path, text in files.texts:
+            if known_path == path:
+                return text
+            if known_path.startswith(as_directory):
+                return None
+        if path.startswith(files.directories) and not _IRREGULAR_PATH.search(path):
+            return Missing.FILE
+        return None
+
+    def read_file(self, path: str) -> str | None:
+        """Returns the content of a file, or None unless the file exists and its content is known."""
+        text = self.find_file(path)
+        if not isinstance(text, str) or text == UNKNOWN:
+            return None
+        self.run.budget.spend(characters=len(text))
+        return text
+
     def forget_variables_in(self, text: str) -> None:
         """Makes each variable unknown that is named in a text which may assign to it, such as `i += 1`."""
         self.run.budget.spend(entries=len(text))
@@ -207,12 +293,3 @@ class Process:
 def _may_describe_service(name: str) -> bool:
     """Returns whether the kubelet may set this variable for a Service, as it sets WEB_SERVICE_HOST and WEB_PORT."""
     return "_SERVICE_" in name or "_PORT_" in name or name.endswith("_PORT")
-
-
-def quote(command: str) -> str:
-    """Formats a command for a message."""
-    words = command.split(maxsplit=MAX_COMMAND_CHARACTERS)  # Further words are truncated anyway.
-    line = " ".join(words).replace(UNKNOWN, "…")
-    if len(line) > MAX_COMMAND_CHARACTERS:
-        line = f"{line[:MAX_COMMAND_CHARACTERS]}…"
-    return f"`{line}`"

@@ -15,6 +15,7 @@ from itertools import takewhile
 from math import inf
 
 from apiserver.nodes.simulated.shell.arithmetic import INTEGER
+from apiserver.nodes.simulated.shell.network_clients import NETWORK_CLIENTS
 from apiserver.nodes.simulated.shell.process import (
     STDERR,
     STDIN,
@@ -22,24 +23,43 @@ from apiserver.nodes.simulated.shell.process import (
     UNKNOWN,
     Dialect,
     Input,
+    Missing,
     Process,
-    quote,
 )
 
-SERVERS = frozenset(
+SERVER_IMAGES = frozenset(
     (
-        "pause", "nginx", "httpd", "apache2", "caddy", "haproxy", "envoy", "traefik", "redis", "redis-server", "memcached",
-        "postgres", "mysql", "mysqld", "mariadb", "mongo", "mongod", "rabbitmq", "registry",
+        "pause", "nginx", "httpd", "apache2", "caddy", "haproxy", "envoy", "traefik", "redis", "memcached", "postgres",
+        "mysql", "mariadb", "mongo", "rabbitmq", "registry",
     )
 )  # fmt: skip
-"""The programs and images that are assumed to run forever."""
-_NOT_SERVING = frozenset(("-s", "-t", "-v", "--version", "--help"))
-"""With these options, such a program exits at once, as `nginx -s quit` does."""
+"""The images whose entrypoint is assumed to run forever. A program of the same name may be a client, as `mysql` is."""
+_SERVERS = {
+    "pause": ("-v",),
+    "nginx": ("-s", "-t", "-T", "-v", "-V"),
+    "httpd": ("-k", "-t", "-v", "-V", "-S", "-M"),
+    "apache2": ("-k", "-t", "-v", "-V", "-S", "-M"),
+    "caddy": ("version", "validate", "fmt", "adapt", "reload", "stop", "hash-password"),
+    "haproxy": ("-c", "-v", "-vv"),
+    "envoy": ("validate", "--mode=validate"),
+    "traefik": ("version", "healthcheck"),
+    "redis-server": ("-v", "--test-memory"),
+    "memcached": ("-V",),
+    "postgres": ("-V", "-C", "--single"),
+    "mysqld": ("-V", "--initialize", "--initialize-insecure", "--validate-config"),
+    "mariadbd": ("-V", "--bootstrap"),
+    "mongod": ("--repair", "--shutdown", "--fork"),
+    "mongos": ("--fork",),
+    "rabbitmq-server": ("-detached",),
+    "registry": ("-v", "garbage-collect"),
+}
+"""The programs that are assumed to run forever, each with the arguments that make it exit, as `nginx -s quit` does."""
 _SHORT_LIVED = frozenset(
     (
         "[", "[[", "test", "echo", "printf", "date", "hostname", "id", "ls", "pwd", "uname", "whoami", "touch", "mkdir",
         "rm", "cp", "mv", "ln", "chmod", "chown", "cd", "env", "printenv", "cat", "seq", "grep", "head", "wc", "read",
-        "export",
+        "export", "curl", "wget", "nslookup", "mysql", "mysqladmin", "mysqldump", "mariadb", "mariadb-admin", "mongo",
+        "mongosh", "psql", "pg_isready", "pg_dump", "redis-cli", "rabbitmqctl",
     )
 )  # fmt: skip
 """The programs that are no servers, even if their result is unknown."""
@@ -47,6 +67,8 @@ _SHORT_LIVED = frozenset(
 _UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _DURATION = re.compile(r"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)([smhd]?)")
 _ECHO_FLAGS = re.compile(r"-[neE]+")
+_GREP_FLAGS = re.compile(r"-[qsEFiwxov]+")
+_LITERAL_PATTERN = re.compile(r"""[\w \t"':=,/@-]+""", re.A)
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\"}
 _DATE_FORMAT = re.compile(r"\+(?:[^%\0\ud800-\udfff]|%[YmdHMSFTabeZz%s])*")
 _NUMERIC_TESTS = {
@@ -62,8 +84,8 @@ _NUMERIC_TESTS = {
 def run_program(process: Process, words: list[str]) -> int:
     """Returns the status of a program, which is assumed if the program is not understood."""
     name, command = words[0].rpartition("/")[2], " ".join(words)
-    if name in SERVERS and _NOT_SERVING.isdisjoint(words):
-        process.run.assume(f"{quote(command)} runs until it is stopped")
+    if name in _SERVERS and {"--version", "--help", *_SERVERS[name]}.isdisjoint(words):
+        process.run.assume(f"{process.run.quote(command)} runs until it is stopped")
         process.wait_until(inf)
     if name in _PROGRAMS and is_standard(words[0]):
         status = _PROGRAMS[name](process, words[1:])
@@ -142,6 +164,11 @@ def _test(process: Process, arguments: list[str]) -> int | None:
             is_true = text != ""
         case ["-z", text]:
             is_true = text == ""
+        case ["-e" | "-f" | "-r" | "-s" as sign, path]:
+            content = process.find_file(path)
+            if content is None or (content == UNKNOWN and sign in ("-r", "-s")):
+                return None
+            is_true = content is not Missing.FILE and (sign != "-s" or content != "")
         case [left, "=" | "!=" as sign, right]:
             is_true = (left == right) == (sign == "=")
         case [left, "==", right] if process.dialect in (Dialect.BASH, Dialect.BUSYBOX):
@@ -196,24 +223,58 @@ def _tail(process: Process, arguments: list[str]) -> int | None:
     if not any(argument.startswith(("-f", "-F", "--follow")) for argument in arguments):
         return None
     if arguments[-1] != "/dev/null":
-        process.run.assume(f"{quote(' '.join(['tail', *arguments]))} finds its file, which stays empty")
+        process.run.assume(f"{process.run.quote(' '.join(['tail', *arguments]))} finds its file, which stays empty")
     process.wait_until(inf)
     return 0
 
 
 def _cat(process: Process, arguments: list[str]) -> int | None:
-    if not set(arguments) <= {"-", "/dev/null", "/etc/hostname"}:
+    contents = {path: process.find_file(path) for path in arguments if path not in ("-", "/dev/null", "/etc/hostname")}
+    if any(content in (None, UNKNOWN) for content in contents.values()):
         return None
+    status = 0
     for path in arguments or ["-"]:
         stdin = process.files.get(STDIN)
-        if path == "/etc/hostname":
+        content = contents.get(path)
+        if content is Missing.FILE:
+            process.write(f"cat: {path}: No such file or directory\n", STDERR)
+            status = 1
+        elif content is not None:
+            process.write(content)
+        elif path == "/etc/hostname":
             _hostname(process, [])
         elif path == "-" and isinstance(stdin, Input):
             process.write(stdin.text)
             stdin.text = ""
             if not stdin.is_complete:
                 process.wait_until(inf)
-    return 0
+    return status
+
+
+def _grep(process: Process, arguments: list[str]) -> int | None:
+    """Searches a known text for a literal string. An empty text, as after a failed `curl`, matches no pattern at all."""
+    options = list(takewhile(_GREP_FLAGS.fullmatch, arguments))
+    flags, stdin = "".join(options), process.files.get(STDIN)
+    match arguments[len(options) :]:
+        case [pattern] if isinstance(stdin, Input) and stdin.is_complete:
+            text: str | None = stdin.text
+        case [pattern, path]:
+            text, stdin = process.read_file(path), None
+        case _:
+            return None
+    if text is None or pattern.startswith("-"):
+        return None
+    process.run.budget.spend(characters=2 * len(text))
+    is_literal = _LITERAL_PATTERN.fullmatch(pattern) and set(flags) <= set("-qsEF")
+    if text and (UNKNOWN in text or not is_literal):
+        return None
+    if isinstance(stdin, Input):
+        stdin.text = ""
+    process.run.budget.spend(entries=text.count("\n"), characters=len(text) * len(pattern) // 8)
+    matches = [line for line in text.split("\n") if pattern in line] if text else []
+    if "q" not in flags:
+        process.write("".join(f"{line}\n" for line in matches))
+    return 0 if matches else 1
 
 
 def _hostname(process: Process, arguments: list[str]) -> int | None:
@@ -292,4 +353,6 @@ _PROGRAMS: dict[str, Callable[[Process, list[str]], int | None]] = {
     "printenv": _printenv,
     "date": _date,
     "seq": _seq,
+    "grep": _grep,
+    **NETWORK_CLIENTS,
 }

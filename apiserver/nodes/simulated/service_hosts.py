@@ -1,0 +1,178 @@
+"""What a client in a simulated pod finds under the name of a Service, as CoreDNS and kube-proxy would decide it.
+
+    web                                the Service in the pod's namespace
+    web.shop.svc[.cluster.local]       the Service in the namespace shop
+    db-0.db.shop.svc[.cluster.local]   one of its ready endpoints
+
+Any other name, even `web.shop`, could be a host outside the cluster, and is unknown.
+
+Specification: Kubernetes DNS-Based Service Discovery 1.0.1.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Hashable, Iterator
+from typing import NamedTuple
+
+from apiserver.client import Informer, InformerFactory, Object, key_of
+from apiserver.nodes.pods import hostname_of
+from apiserver.nodes.simulated.shell import Host
+from apiserver.objects.placement import is_endpoint_ready, is_headless
+
+SLICES = "discovery.k8s.io/v1/endpointslices"
+SERVICE_NAME = "kubernetes.io/service-name"
+API_SERVER = "default/kubernetes"
+_SERVICE_INDEX = "service"
+_SHORT_NAME = re.compile(r"(?![0-9]+\Z)[a-z0-9_-]+")
+"""A name without a dot. A number is an IPv4 address."""
+_FULL_NAME = re.compile(r"([a-z0-9_.-]+)\.svc(?:\.cluster\.local\.?)?")
+_LOCAL_NAMES = ("localhost", "ip6-localhost", "ip6-loopback")
+"""They are in the /etc/hosts of every pod."""
+
+
+class ServiceName(NamedTuple):
+    """A host name, resolved as far as the pod's spec allows. `endpoint` is "" for the Service itself."""
+
+    service_key: str
+    endpoint: str = ""
+
+
+def parse_service_name(pod: Object, host: str) -> ServiceName | None:
+    """Returns the Service that a lower-case host name stands for in a pod, or None if it may be anything else."""
+    spec = pod["spec"]
+    policy = spec.get("dnsPolicy") or "ClusterFirst"
+    has_cluster_dns = policy == "ClusterFirstWithHostNet" or (policy == "ClusterFirst" and not spec.get("hostNetwork"))
+    aliases = [name for alias in spec.get("hostAliases") or () for name in alias.get("hostnames") or ()]
+    if not has_cluster_dns or host in aliases:
+        return None
+    if _SHORT_NAME.fullmatch(host):
+        has_other_domains = bool((spec.get("dnsConfig") or {}).get("searches"))
+        if has_other_domains or host in (*_LOCAL_NAMES, hostname_of(pod), spec.get("nodeName")):
+            return None
+        return ServiceName(f"{pod['metadata']['namespace']}/{host}")
+    full_name = _FULL_NAME.fullmatch(host)
+    if full_name is None:
+        return None
+    rest, _, namespace = full_name[1].rpartition(".")
+    endpoint, _, service = rest.rpartition(".")
+    if (endpoint, service, namespace) == (hostname_of(pod), spec.get("subdomain"), pod["metadata"]["namespace"]):
+        return None  # The pod's own name is in its /etc/hosts, even while the pod is not ready.
+    return ServiceName(f"{namespace}/{service}", endpoint)
+
+
+class ServiceHosts:
+    """Resolves the names of Services, and reports when a result changes.
+
+    It watches Services and EndpointSlices only after the first `start`, so a cluster without such clients pays nothing.
+    `on_change` is called with a watcher, as given to `watch`.
+    """
+
+    def __init__(self, informers: InformerFactory, on_change: Callable[[Hashable], object]) -> None:
+        self._informers = informers
+        self._on_change = on_change
+        self._caches: tuple[Informer, Informer] | None = None
+        self._hosts: dict[str, dict[ServiceName, Host | None]] = {}  # The watched names, by the key of their Service.
+        self._watchers: dict[ServiceName, dict[Hashable, None]] = {}  # The inner dict serves as an ordered set.
+
+    async def start(self) -> None:
+        """Waits until the other methods can be called."""
+        if self._caches is None:
+            services, slices = self._caches = self._informers.informer("services"), self._informers.informer(SLICES)
+            slices.store.add_index(_SERVICE_INDEX, lambda endpoint_slice: (_service_key_of(endpoint_slice),))
+            services.add_handler(on_change=self._service_changed, on_delete=self._service_changed)
+            slices.add_handler(
+                on_add=self._slices_changed, on_update=self._slices_changed, on_delete=self._slices_changed
+            )
+        for informer in self._caches:
+            await informer.synced()
+
+    def find(self, name: ServiceName) -> Host | None:
+        """Returns what a client finds under a name now, or None if that is unknown."""
+        if name in self._watchers:
+            return self._hosts[name.service_key][name]
+        return self._resolve(name)
+
+    def watch(self, name: ServiceName, watcher: Hashable) -> None:
+        host = self.find(name)
+        self._hosts.setdefault(name.service_key, {})[name] = host
+        self._watchers.setdefault(name, {})[watcher] = None
+
+    def unwatch(self, name: ServiceName, watcher: Hashable) -> None:
+        watchers = self._watchers.get(name)
+        if watchers is None:
+            return
+        watchers.pop(watcher, None)
+        if not watchers:
+            del self._watchers[name], self._hosts[name.service_key][name]
+            if not self._hosts[name.service_key]:
+                del self._hosts[name.service_key]
+
+    def _service_changed(self, service: Object) -> None:
+        self._refresh(key_of(service))
+
+    def _slices_changed(self, *versions: Object) -> None:
+        for service_key in dict.fromkeys(map(_service_key_of, versions)):
+            self._refresh(service_key)
+
+    def _refresh(self, service_key: str) -> None:
+        """Most changes, such as a second ready pod, change nothing for a client, and do not reach the watchers."""
+        hosts = self._hosts.get(service_key, {})
+        for name, before in list(hosts.items()):
+            hosts[name] = self._resolve(name)
+            if hosts[name] != before:
+                for watcher in self._watchers[name]:
+                    self._on_change(watcher)
+
+    def _resolve(self, name: ServiceName) -> Host | None:
+        assert self._caches is not None
+        services, slices = self._caches
+        service = services.store.find(name.service_key)
+        if service is None:
+            return Host(resolves=False)
+        spec = service["spec"]
+        if spec.get("type") == "ExternalName":
+            return None
+        own_slices = slices.store.by_index(_SERVICE_INDEX, name.service_key)
+
+        # These names lead to a pod directly, so the ports of the Service do not matter.
+        if name.endpoint or is_headless(spec):
+            hostnames = (hostname for each in own_slices for hostname in _ready_hostnames(each))
+            is_found = any(name.endpoint in ("", hostname) for hostname in hostnames)
+            return Host(resolves=True, ports=None) if is_found else Host(resolves=False)
+
+        # A port of the Service has the name of the slice's port. A slice lacks a named targetPort that its pods lack.
+        served_names = {
+            port.get("name") or ""
+            for endpoint_slice in own_slices
+            if any(map(_receives_traffic, endpoint_slice.get("endpoints") or ()))
+            for port in endpoint_slice.get("ports") or ()
+        }
+        ports = frozenset(
+            port["port"]
+            for port in spec.get("ports") or ()
+            if (port.get("protocol") or "TCP") == "TCP" and (port.get("name") or "") in served_names
+        )
+        if (
+            name.service_key == API_SERVER
+        ):  # A fake cluster without TLS has port 80, but scripts are written for a real one.
+            ports |= {443}
+        return Host(resolves=True, ports=ports)
+
+
+def _service_key_of(endpoint_slice: Object) -> str:
+    metadata = endpoint_slice["metadata"]
+    return f"{metadata['namespace']}/{(metadata.get('labels') or {}).get(SERVICE_NAME, '')}"
+
+
+def _receives_traffic(endpoint: Object) -> bool:
+    """Without a ready endpoint, kube-proxy uses those that are terminating and still serving."""
+    conditions = endpoint.get("conditions") or {}
+    return is_endpoint_ready(endpoint) or bool(conditions.get("serving") and conditions.get("terminating"))
+
+
+def _ready_hostnames(endpoint_slice: Object) -> Iterator[str]:
+    """Yields the DNS label of each ready endpoint. Without a hostname, the label is the address with dashes."""
+    for endpoint in endpoint_slice.get("endpoints") or ():
+        if is_endpoint_ready(endpoint):
+            yield endpoint.get("hostname") or re.sub(r"[.:]", "-", endpoint["addresses"][0])

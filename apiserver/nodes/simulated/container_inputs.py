@@ -9,6 +9,7 @@ cluster has no Inputs, and costs nothing here.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import re
 import sys
@@ -17,6 +18,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
+from weakref import WeakValueDictionary
 
 from apiserver.client import Informer, InformerFactory, Object, ServerUnreachableError, TimerClock, key_of
 from apiserver.errors import StatusError
@@ -49,7 +51,8 @@ MAX_ROUNDS = 3
 """How often the commands are interpreted, at a start or after a change, to find the hosts that they name.
 
 A host is unknown in the first round, so its client succeeds. The second round finds the hosts that are tried after a failure,
-as in `nc -z a 80 || nc -z b 80`. The hosts that would need more rounds stay unknown.
+as in `nc -z a 80 || nc -z b 80`. No round starts after the earlier ones have together spent the budget of a pod. The
+hosts that would need more rounds stay unknown.
 """
 MAX_VARIABLE_CHARACTERS = 256 * 1024
 """The names and values that are kept for one container. With more, only the variables in its spec are known."""
@@ -114,6 +117,7 @@ class ContainerInputs:
         self._stale: dict[_Run, None] = {}  # An ordered set.
         self._is_refreshing = False
         self._adopting: set[str] = set()
+        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # By the pod's UID.
         self._tasks = Tasks()
 
     def find(self, pod: Object) -> Mapping[str, Inputs]:
@@ -163,7 +167,11 @@ class ContainerInputs:
                     run.inputs = Inputs(variables=shared)
             if _names_a_mount(pod, container, values):
                 run.inputs = run.inputs._replace(files=((0.0, await self._read_files(run)),))
-            await self._add_services(run)
+            if commands_of(container):
+                # New Inputs cost a prediction of the whole pod. So its containers take turns, and let the server run.
+                async with self._turns.setdefault(pod["metadata"]["uid"], asyncio.Lock()):
+                    await unpatched.sleep(0)
+                    await self._add_services(run)
         except BaseException:
             self._unwatch(run)
             raise
@@ -224,11 +232,15 @@ class ContainerInputs:
     async def _add_services(self, run: _Run) -> None:
         """Adds the Services that the container's commands name to its Inputs, and watches them."""
         pod, name = run.downward.pod, run.container["name"]
-        if not commands_of(run.container):
-            return
+        cost = 0
         for _ in range(MAX_ROUNDS):
-            predictions = predict_pod(pod, {**self.find(pod), name: run.inputs})[name]
-            found = [pair for pair in _find_services(pod, predictions).items() if pair[0] not in run.services]
+            if cost >= shell.MAX_COST:
+                return
+            predictions = predict_pod(pod, {**self.find(pod), name: run.inputs})
+            cost += sum(
+                prediction.cost for of_container in predictions.values() for prediction in of_container.values()
+            )
+            found = [pair for pair in _find_services(pod, predictions[name]).items() if pair[0] not in run.services]
             del found[MAX_HOSTS - len(run.services) :]
             if not found:
                 return

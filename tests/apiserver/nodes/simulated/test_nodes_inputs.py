@@ -281,6 +281,18 @@ def test_files_follow_their_source_but_variables_and_sub_paths_do_not(cluster: L
     assert (outcome_of(cluster, "reader"), cluster.logs("pod/reader")) == (0, "fast fast\n")
 
 
+def test_a_service_that_changes_too_often_becomes_unknown(cluster: LocalCluster, monkeypatch) -> None:
+    monkeypatch.setattr(container_inputs, "MAX_CHANGES", 2)
+    run(cluster, "client", "until nc -z db 80; do sleep 1; done")
+    cluster.settle()
+    create_service(cluster, "db")
+    cluster.advance(5)
+    assert outcome_of(cluster, "client") == "running"
+    cluster.delete("service/db")
+    cluster.advance(5)
+    assert outcome_of(cluster, "client") == "assumed"
+
+
 def test_a_loop_still_waits_in_a_restored_cluster(cluster: LocalCluster) -> None:
     run(cluster, "client", "until nc -z db 80; do sleep 1; done")
     cluster.settle()

@@ -47,7 +47,9 @@ func main() {
 		log.Fatal(err)
 	}
 
-	scenarios := map[string]func(*kubernetes.Clientset){"api": api, "selectors": selectors, "scheduler": scheduler}
+	scenarios := map[string]func(*kubernetes.Clientset){
+		"api": api, "selectors": selectors, "watches": watches, "scheduler": scheduler,
+	}
 	scenarios[os.Args[1]](client)
 }
 
@@ -177,6 +179,34 @@ func selectors(client *kubernetes.Clientset) {
 		must(pods.Patch(ctx, podName(i), types.MergePatchType, patch, meta.PatchOptions{}))
 	}, func() {
 		waitUntil("each patch has reached its watcher", time.Millisecond, func() bool { return modified.Load() == patches })
+	})
+}
+
+// watches opens 1,000 watches of one client on the same objects, and then changes one object.
+func watches(client *kubernetes.Clientset) {
+	const count, changes = 1000, 100
+	configMaps := client.CoreV1().ConfigMaps(namespace)
+	created := must(configMaps.Create(ctx, &core.ConfigMap{ObjectMeta: meta.ObjectMeta{Name: "watched"}}, meta.CreateOptions{}))
+	options := meta.ListOptions{ResourceVersion: created.ResourceVersion}
+	must(configMaps.Watch(ctx, options)).Stop() // the first watch may build the server's cache
+
+	received := make(chan struct{}, count)
+	phase("open-watch-in-turn", count, 1, func(int) {
+		events := must(configMaps.Watch(ctx, options))
+		go func() {
+			for {
+				expectEvent(events, watch.Modified)
+				received <- struct{}{}
+			}
+		}()
+	})
+	// An operation is one event of one watch. The next change waits for all of them, so that no events are batched.
+	phase("event-for-each-watch", changes*count, 1, func(i int) {
+		if i%count == 0 {
+			patch := []byte(fmt.Sprintf(`{"data":{"change":"%d"}}`, i))
+			must(configMaps.Patch(ctx, created.Name, types.MergePatchType, patch, meta.PatchOptions{}))
+		}
+		<-received
 	})
 }
 

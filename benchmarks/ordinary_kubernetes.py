@@ -39,6 +39,7 @@ from benchmarks.phases import (
     build_client,
     format_medians,
     format_phases,
+    format_ratios,
     list_ratios,
     measure_pairs,
     run_phases,
@@ -92,6 +93,13 @@ SCENARIOS = {
             "resume-of-node": "resume the watch of one node, 4,000 changes behind",
             "open-watch": "open one of 2,000 watches with different label selectors",
             "patch-under-watches": "patch a pod under those 2,000 watches",
+        },
+    ),
+    "watches": Scenario(
+        "The API server, with 1,000 watches of one client",
+        {
+            "open-watch-in-turn": "open one of 1,000 watches of one client, one after the other",
+            "event-for-each-watch": "send an event to one of those 1,000 watches",
         },
     ),
     "scheduler": Scenario(
@@ -165,6 +173,11 @@ def build_table(results: Mapping[str, Any]) -> str:
             "",
             f"Peak memory, now / before / {ORIGINAL}: {format_medians(figures['peak_mb'], ORIGINAL)} MB.",
         ]
+        if memory_kb := figures.get("open-watch-in-turn memory_kb"):
+            lines.append(
+                f"Memory of one watch, now / before / {ORIGINAL}: {format_medians(memory_kb, ORIGINAL)} KB; "
+                f"now / before: {format_ratios(memory_kb, 'before')}."
+            )
         sections.append("\n".join(lines))
     return "\n\n".join(sections)
 

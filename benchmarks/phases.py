@@ -12,13 +12,16 @@ import subprocess
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 
-from benchmarks.servers import peak_rss_mb, precise_cpu_s
+from benchmarks.servers import peak_rss_mb, precise_cpu_s, rss_mb
 
 BEFORE = "977b393b"
 """The last commit that was tuned only for uniform work: small values, and identical pods in JSON."""
 
 Figures = dict[str, float]
-"""The result of one run: "PHASE per_s", "PHASE cpu_us" (the servers' CPU time per operation), and "peak_mb"."""
+"""The result of one run: "PHASE per_s", "PHASE cpu_us" (the servers' CPU time per operation), and "peak_mb".
+
+"PHASE memory_kb" is the growth of the servers' resident memory per operation.
+"""
 Samples = dict[str, list[float]]
 """One figure in each pair, for each side: "now", "before" and the original server."""
 
@@ -55,6 +58,7 @@ def run_phases(
                 if phase in skipped:
                     print("skip", file=process.stdin, flush=True)
                     continue
+                before_mb = sum(map(rss_mb, pids))
                 before_s = sum(map(precise_cpu_s, pids))
                 print("run", file=process.stdin, flush=True)
                 line = process.stdout.readline()
@@ -64,6 +68,7 @@ def run_phases(
                 _, operations, seconds = line.split()
                 figures[f"{phase} per_s"] = int(operations) / float(seconds)
                 figures[f"{phase} cpu_us"] = cpu_s / int(operations) * 1e6
+                figures[f"{phase} memory_kb"] = (sum(map(rss_mb, pids)) - before_mb) / int(operations) * 1e3
         finally:
             process.kill()
     figures["peak_mb"] = sum(map(peak_rss_mb, pids))

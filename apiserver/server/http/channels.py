@@ -6,13 +6,10 @@ A channel only frames. The rules about an exchange, such as deadlines, limits an
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from apiserver.server.http.requests import SharedConnection
 from apiserver.server.storage import EncodedLines
-
-if TYPE_CHECKING:
-    from apiserver.server.http.exchanges import Exchange
 
 Fields = tuple[tuple[str, str], ...]
 """Header fields as (name, value). They contain no control characters."""
@@ -34,16 +31,14 @@ class Channel(Protocol):
     wait or raise: `drain` applies the backpressure, and reports that the client is gone.
 
     Attributes:
-        exchange: The exchange that is being served. It is told when `expires_s` has passed.
         transport: The transport of the connection; None after it is lost.
-        expires_s: The next deadline, on the clock of the event loop.
+        expires_s: The next deadline, on the clock of the event loop. The channel then calls `Exchange.expire`.
         certificate: The client certificate (DER), verified by TLS; b"" without one.
         is_from_pod: As in Request.
         http2_connection: As in Request.
         has_body: Whether the request has a body, as far as its head tells.
     """
 
-    exchange: Exchange | None
     transport: asyncio.Transport | None
     expires_s: float
     certificate: bytes

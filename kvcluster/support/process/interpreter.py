@@ -1,7 +1,7 @@
 """Builds the command line of every Python process that this project starts.
 
-`python -m` and `python -c` put the working directory first on `sys.path`. A file such as `selectors.py` or `secrets.py`
-in that directory would then run in place of the standard library's module, whoever has put it there.
+`python -m` and `python -c` put the working directory first on `sys.path`. A file there with the name of a module of the
+standard library, such as `selectors` or `secrets`, would then run in place of that module, whoever has put it there.
 tests/architecture/test_architecture_processes.py rejects any other way to start Python.
 """
 

@@ -1,4 +1,4 @@
-"""Sans-I/O HTTP/2 and gRPC framing for clients and servers. The hpack library does header compression.
+"""Sans-I/O HTTP/2 and gRPC framing for clients and servers.
 
 method         the interface between services and transports
 server         ServerConnection: receives requests, calls handlers, sends responses

@@ -602,6 +602,11 @@ class Http2:
             stream.receive_window += size_bytes - window
 
     @property
+    def are_settings_acknowledged(self) -> bool:
+        """Whether the peer has confirmed that it knows our latest SETTINGS."""
+        return not self._unacknowledged_settings
+
+    @property
     def sent_data_bytes(self) -> int:
         """The number of bytes that were sent in DATA frames so far."""
         return DEFAULT_WINDOW + self._granted - self.outbox.window

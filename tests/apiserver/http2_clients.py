@@ -122,13 +122,19 @@ class Stream:
 
 
 class Http2Client:
-    """One connection. `goaway` is the (error code, last stream) of the server's GOAWAY, once it has arrived."""
+    """One connection.
+
+    Attributes:
+        goaway: The (error code, last stream) of the server's GOAWAY, once it has arrived.
+        open_at_goaway: The streams whose response had not ended by then.
+    """
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, window_bytes: int) -> None:
         config = h2.config.H2Configuration(validate_outbound_headers=False, normalize_outbound_headers=False)
         self.h2 = _Connection(config)
         self.writer = writer
         self.goaway: tuple[int, int] | None = None
+        self.open_at_goaway: list[Stream] = []
         self.pongs = 0
         self.has_settings = self.is_closed = False
         self._streams: dict[int, Stream] = {}
@@ -190,6 +196,7 @@ class Http2Client:
                 self.has_settings = True
             case h2.events.ConnectionTerminated():
                 self.goaway = event.error_code, event.last_stream_id
+                self.open_at_goaway = [stream for stream in self._streams.values() if not stream.is_ended]
             case h2.events.PingAckReceived():
                 self.pongs += 1
             case h2.events.InformationalResponseReceived():
@@ -205,7 +212,9 @@ class Http2Client:
 
 
 @asynccontextmanager
-async def connect_http2(url: str, *, window_bytes: int = 4 << 20) -> AsyncIterator[Http2Client]:
+async def connect_http2(
+    url: str, *, window_bytes: int = 4 << 20, waits_for_settings: bool = True
+) -> AsyncIterator[Http2Client]:
     """Connects to an HTTPS URL without credentials. The default window of a stream is that of client-go."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -215,7 +224,8 @@ async def connect_http2(url: str, *, window_bytes: int = 4 << 20) -> AsyncIterat
     assert writer.get_extra_info("ssl_object").selected_alpn_protocol() == "h2"
     client = Http2Client(reader, writer, window_bytes)
     try:
-        await client.wait(lambda: client.has_settings)
+        if waits_for_settings:
+            await client.wait(lambda: client.has_settings)
         yield client
     finally:
         writer.transport.abort()

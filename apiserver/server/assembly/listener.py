@@ -237,7 +237,12 @@ class Listener:
         return self.trust._replace(certificate=admin.certificate, key=admin.key)
 
     def stop_accepting(self) -> None:
-        """Closes the port. Open connections stay. Idempotent."""
+        """Closes the port, and sends GOAWAY over HTTP/2. Open connections stay. Idempotent.
+
+        Call it before the watches end, so that their clients do not resume them on a connection that is about to close.
+        """
+        if self.web is not None:
+            self.web.go_away()
         if self._tls_server is not None:
             self._tls_server.close()
         if self._server is not None:

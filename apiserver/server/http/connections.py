@@ -110,6 +110,11 @@ class HttpServer:
             excess_bytes -= buffer.buffered_bytes
             buffer.abort()
 
+    def go_away(self) -> None:
+        """Sends GOAWAY on all HTTP/2 connections. Their open requests and watches go on."""
+        for connection in self._http2_connections:
+            connection.go_away()
+
     async def shutdown(self, grace_s: float) -> None:
         """Accepts no new requests, and gives those that are being served `grace_s` seconds to finish."""
         self._shared.is_stopping = True

@@ -59,8 +59,9 @@ after 4.6 MB.
 
 _CONTINUE = encode_block([(b":status", b"100")])
 _PSEUDO_HEADERS = (b":method", b":path", b":scheme", b":authority")
-_CONNECTION_HEADERS = frozenset({b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"})
-"""The headers that HTTP/2 forbids (RFC 9113 §8.2.2)."""
+_CONNECTION_HEADERS = (b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade")
+"""The headers that HTTP/2 forbids (RFC 9113 §8.2.2), in the order in which kube-apiserver looks for them."""
+_RESTRICTED_HEADERS = frozenset({*_CONNECTION_HEADERS, b"te"})
 _NAME = re.compile(rb"[a-z0-9!#$%&'*+.^_`|~-]+")
 _METHOD = re.compile(rb"[A-Z-]{1,32}")
 _PATH = re.compile(rb"\*|/[^\x00-\x20\x7f]*")
@@ -89,12 +90,12 @@ class _ParsedHeaders(NamedTuple):
 
     Attributes:
         content_length: The size that the body must have; None if the request does not tell.
-        forbidden_header: The name of a header that HTTP/2 forbids, or "". The request then gets status 400.
+        rejection: The message of status 400 if the request has a header that HTTP/2 forbids; otherwise "".
     """
 
     head: RequestHead
     content_length: int | None
-    forbidden_header: str
+    rejection: str
 
 
 def parse_request_headers(header_list: list[tuple[bytes, bytes]]) -> _ParsedHeaders | None:
@@ -105,7 +106,7 @@ def parse_request_headers(header_list: list[tuple[bytes, bytes]]) -> _ParsedHead
     pseudo: dict[bytes, bytes] = {}
     fields: list[tuple[bytes, bytes]] = []
     content_length = None
-    forbidden_header = ""
+    has_restricted_header = False
     for name, value in header_list:
         if _CONTROLS.search(value):
             return None
@@ -120,8 +121,8 @@ def parse_request_headers(header_list: list[tuple[bytes, bytes]]) -> _ParsedHead
             if content_length is not None or not _LENGTH.fullmatch(value):
                 return None
             content_length = int(value)
-        elif name in _CONNECTION_HEADERS or (name == b"te" and value != b"trailers"):
-            forbidden_header = forbidden_header or name.decode().title()
+        elif name in _RESTRICTED_HEADERS:
+            has_restricted_header = True
         fields.append((name, value))
 
     method, path = pseudo.get(b":method", b""), pseudo.get(b":path", b"")
@@ -130,7 +131,20 @@ def parse_request_headers(header_list: list[tuple[bytes, bytes]]) -> _ParsedHead
     if b":authority" in pseudo:
         fields.append((b"host", pseudo[b":authority"]))
     head = RequestHead(method.decode(), path.decode("utf-8", "replace"), read_headers(tuple(fields)))
-    return _ParsedHeaders(head, content_length, forbidden_header)
+    rejection = _describe_forbidden_header(fields) if has_restricted_header else ""
+    return _ParsedHeaders(head, content_length, rejection)
+
+
+def _describe_forbidden_header(fields: list[tuple[bytes, bytes]]) -> str:
+    """Returns kube-apiserver's message about a header that HTTP/2 forbids, or "" if there is none."""
+    names = {name for name, _ in fields}
+    for name in _CONNECTION_HEADERS:
+        if name in names:
+            return f'request header "{name.decode().title()}" is not valid in HTTP/2\n'
+    encodings = [value for name, value in fields if name == b"te"]
+    if encodings not in ([], [b""], [b"trailers"]):
+        return 'request header "TE" may only be "trailers" in HTTP/2\n'
+    return ""
 
 
 class Http2Connection(asyncio.Protocol):
@@ -287,7 +301,9 @@ class Http2Connection(asyncio.Protocol):
         stream.remote_ended = end_stream
         http2.open(stream)
         if len(http2.streams) > self.settings.max_streams:
-            http2.fail_stream(stream, frames.REFUSED_STREAM)
+            # Like Go's server, it invites a retry only from a client that could not know the limit yet.
+            code = frames.PROTOCOL_ERROR if http2.are_settings_acknowledged else frames.REFUSED_STREAM
+            http2.fail_stream(stream, code)
         elif headers is None or (headers.content_length and end_stream):
             http2.fail_stream(stream, frames.PROTOCOL_ERROR)
         else:
@@ -309,8 +325,8 @@ class Http2Connection(asyncio.Protocol):
     async def _serve(self, channel: Http2Channel, headers: _ParsedHeaders) -> None:
         channel.exchange = exchange = Exchange(self.shared, channel, headers.head)
         try:
-            if headers.forbidden_header:
-                response = text_response(f'request header "{headers.forbidden_header}" is not valid in HTTP/2\n', 400)
+            if headers.rejection:
+                response = text_response(headers.rejection, 400)
             else:
                 response = await exchange.get_response()
             assert response.tunnel is None, "an upgrade needs headers that HTTP/2 forbids"
@@ -344,6 +360,9 @@ class Http2Connection(asyncio.Protocol):
             self._is_going_away = True
             self._busy_s = self._loop.time()
             self.http2.go_away()
+            # kube-apiserver sends GOAWAY in a TLS record of its own. Clients that are built on the library h2 raise
+            # another error if they read it together with the response.
+            self._flush()
 
     def shut_down(self) -> None:
         """Sends GOAWAY because the server stops, and closes the connection as soon as it has no stream."""

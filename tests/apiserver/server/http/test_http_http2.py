@@ -73,18 +73,27 @@ async def test_the_tls_port_offers_http2_unless_it_is_disabled(is_disabled: bool
 
 
 @pytest.mark.parametrize(("setting", "limit"), [(0, 100), (3, 3)])
-async def test_a_stream_beyond_the_limit_is_refused_so_that_its_client_can_retry(setting: int, limit: int):
+async def test_a_stream_beyond_the_limit_is_a_protocol_error(setting: int, limit: int):
     config = ApiServerConfig(access=AccessConfig(http2_max_streams_per_connection=setting))
     async with serve(config) as http, connect_http2(await open_tls(http.server)) as client:
         assert client.h2.remote_settings.max_concurrent_streams == limit
         watches = [await watch(client) for _ in range(limit)]
         client.h2.remote_settings.max_concurrent_streams = limit + 1  # the client ignores the limit
         client.h2.remote_settings.acknowledge()
-        with pytest.raises(StreamResetError) as refused:
+        with pytest.raises(StreamResetError) as reset:
             await watch(client)
-        assert refused.value.code == frames.REFUSED_STREAM
+        assert reset.value.code == frames.PROTOCOL_ERROR
         watches[0].cancel()
         await check_usable(client)
+
+
+async def test_a_client_that_cannot_know_the_limit_yet_may_retry_the_stream_beyond_it():
+    config = ApiServerConfig(access=AccessConfig(http2_max_streams_per_connection=1))
+    async with serve(config) as http, connect_http2(await open_tls(http.server), waits_for_settings=False) as client:
+        first, second = client.open("GET", WATCH), client.open("GET", WATCH)
+        with pytest.raises(StreamResetError) as reset:
+            await second.status()
+        assert (await first.status(), reset.value.code) == (200, frames.REFUSED_STREAM)
 
 
 async def test_a_reset_or_a_lost_connection_ends_the_watch(http: Http, client: Http2Client):
@@ -133,10 +142,21 @@ async def test_a_body_of_another_length_than_announced_is_not_stored(http: Http,
     assert (await http.call("GET", f"{CONFIGMAPS}/a"))[0] == 404
 
 
-async def test_upgrades_need_http1(client: Http2Client):
-    stream = client.open("GET", WATCH, [("connection", "Upgrade"), ("upgrade", "websocket")])
-    assert await stream.status() == 400
-    assert await stream.read() == b'request header "Connection" is not valid in HTTP/2\n'
+@pytest.mark.parametrize(
+    ("headers", "status", "body"),
+    [
+        ([("upgrade", "websocket"), ("connection", "Upgrade")], 400, '"Connection" is not valid in HTTP/2\n'),
+        ([("te", "gzip"), ("keep-alive", "1")], 400, '"Keep-Alive" is not valid in HTTP/2\n'),
+        ([("te", "gzip")], 400, '"TE" may only be "trailers" in HTTP/2\n'),
+        ([("te", "trailers"), ("te", "trailers")], 400, '"TE" may only be "trailers" in HTTP/2\n'),
+        ([("te", "trailers")], 200, "ok"),
+        ([("te", "")], 200, "ok"),
+    ],
+)
+async def test_upgrades_and_other_headers_of_a_connection_need_http1(client: Http2Client, headers, status, body):
+    stream = client.open("GET", "/healthz", headers)
+    assert await stream.status() == status
+    assert (await stream.read()).decode().removeprefix("request header ") == body
 
 
 # -- one client, or one stream, never stops the others ------------------------------------------------------------------
@@ -256,12 +276,14 @@ async def test_a_connection_goes_away_after_90_s_without_a_stream(http: Http, cl
     await client.wait(lambda: client.is_closed)
 
 
-async def test_a_shutdown_sends_goaway_and_ends_the_watches(http: Http, client: Http2Client):
+async def test_a_shutdown_sends_goaway_before_it_ends_the_watches(http: Http, client: Http2Client):
+    """Otherwise the client would resume its watch on the connection that is about to close."""
     stream = await watch(client, "none")
     await http.server.stop()
     await client.wait(lambda: client.is_closed)
     assert client.goaway == (frames.NO_ERROR, stream.id)
     assert stream.is_ended
+    assert client.open_at_goaway == [stream]
 
 
 async def test_goaway_chance_is_the_share_of_requests_that_end_their_connection(monkeypatch):

@@ -6,6 +6,7 @@ import asyncio
 import queue
 import threading
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from subprocess import PIPE
 
@@ -133,13 +134,14 @@ def kubelet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FakeKubelet]:
     thread.stop()
 
 
-@pytest.fixture(scope="module")
-def kube(kubelet: FakeKubelet) -> Iterator[LocalCluster]:
-    with LocalCluster(nodes=0) as kube:
+@contextmanager
+def run_cluster(kubelet: FakeKubelet, *, tls: bool = False) -> Iterator[LocalCluster]:
+    """Runs a cluster whose pod `web` is running on the kubelet."""
+    with LocalCluster(nodes=0, tls=tls) as kube:
         annotations = {"nodes.kvcluster/kubelet-socket": str(kubelet.path)}
         kube.apply({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "real", "annotations": annotations}})
         kube.apply(POD)
-        kubernetes_client = kubernetes.client.ApiClient(kubernetes.client.Configuration(host=kube.url))
+        kubernetes_client = kubernetes.config.new_client_from_config(str(kube.kubeconfig_path))
         state = {"name": "shell", "image": "none", "imageID": "none", "ready": True, "restartCount": 0}
         status = {
             "phase": "Running",
@@ -147,4 +149,10 @@ def kube(kubelet: FakeKubelet) -> Iterator[LocalCluster]:
             "containerStatuses": [{**state, "state": {"running": {}}}],
         }
         kubernetes.client.CoreV1Api(kubernetes_client).patch_namespaced_pod_status("web", "default", {"status": status})
+        yield kube
+
+
+@pytest.fixture(scope="module")
+def kube(kubelet: FakeKubelet) -> Iterator[LocalCluster]:
+    with run_cluster(kubelet) as kube:
         yield kube

@@ -20,6 +20,7 @@ from kr8s.asyncio.objects import Pod
 from kubernetes.stream import portforward, stream
 
 from apiserver import LocalCluster
+from tests.apiserver.nodes.streaming.conftest import run_cluster
 from tests.processes import find_binary, run_process
 from tests.waiting import WAIT_S
 
@@ -101,6 +102,15 @@ def test_a_port_is_forwarded_for_many_connections_at_once(kubectl):
     with forwarding(*kubectl, "port-forward", "web", ":80") as address, ThreadPoolExecutor(20) as pool:
         names = [f"{number}" * 1000 for number in range(100)]
         assert list(pool.map(send, [address] * len(names), names)) == [b"hello %b\n" % name.encode() for name in names]
+
+
+@pytest.mark.parametrize("binary", KUBECTLS, ids=lambda path: Path(path).name)
+def test_kubectl_upgrades_over_http1_although_it_reads_the_pod_over_http2(kubelet, binary: str):
+    with run_cluster(kubelet, tls=True) as kube, kube.goaway(verb="get", resource="pods"):  # it requires HTTP/2
+        kubectl = [binary, "--kubeconfig", str(kube.kubeconfig_path)]
+        assert run(*kubectl, "exec", "-i", "web", "--", "cat", stdin=b"text").stdout == b"text"
+        with forwarding(*kubectl, "port-forward", "web", ":80") as address:
+            assert send(address, "you") == b"hello you\n"
 
 
 def test_a_connection_to_a_port_without_a_server_is_closed(kubectl):

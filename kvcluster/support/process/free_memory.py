@@ -27,20 +27,22 @@ _M_MMAP_THRESHOLD: Final = -3
 
 
 @cache
-def _find_trim() -> Callable[[int], int]:
+def _find_allocator_function(name: str) -> Callable[..., int] | None:
+    """Returns a function of glibc's allocator; None with another allocator, or on a Python that was built without ctypes."""
     if sys.platform != "linux":
-        return abs
-    import ctypes  # noqa: PLC0415 - members start faster without it
-
-    trim: Callable[[int], int] = getattr(
-        ctypes.CDLL(None), "malloc_trim", abs
-    )  # other allocators return memory themselves
-    return trim
+        return None
+    try:
+        import ctypes  # noqa: PLC0415 - members start faster without it
+    except ImportError:
+        return None
+    return getattr(ctypes.CDLL(None), name, None)
 
 
 def return_free_memory() -> None:
-    """Calls malloc_trim. Does nothing if the system's allocator is not glibc's."""
-    _find_trim()(0)
+    """Calls malloc_trim. Does nothing if the system's allocator is not glibc's: others return memory themselves."""
+    trim = _find_allocator_function("malloc_trim")
+    if trim is not None:
+        trim(0)
 
 
 def keep_free_memory() -> None:
@@ -48,11 +50,7 @@ def keep_free_memory() -> None:
 
     By default, glibc returns the buffers of large responses to the system, and the next responses fault their pages in again.
     """
-    if sys.platform != "linux":
-        return
-    import ctypes  # noqa: PLC0415 - as above
-
-    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    mallopt = _find_allocator_function("mallopt")
     if mallopt is not None:
         mallopt(_M_TRIM_THRESHOLD, STEP_BYTES)
         mallopt(_M_MMAP_THRESHOLD, STEP_BYTES // 2)  # the ratio that glibc keeps when it adjusts both by itself

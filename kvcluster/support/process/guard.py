@@ -155,8 +155,11 @@ def adopt_orphans() -> None:
 
 
 def _prctl(option: int, value: int) -> None:
-    import ctypes  # noqa: PLC0415 - the parent need not load it
-
+    """Calls prctl(2). Does nothing on a Python that was built without ctypes, which then works as on other systems."""
+    try:
+        import ctypes  # noqa: PLC0415 - the parent need not load it
+    except ImportError:
+        return
     ctypes.CDLL(None).prctl(option, *map(ctypes.c_ulong, (value, 0, 0, 0)))
 
 

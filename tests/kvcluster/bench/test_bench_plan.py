@@ -28,6 +28,9 @@ pytestmark = pytest.mark.integration
         ({"workload": "put", "val_size": 10**9}, "val_size must be at most"),
         ({"workload": "put", "endpoints": []}, "endpoints must name at least one server"),
         ({"workload": "put", "prefix": ""}, "prefix must not be empty"),
+        # A plan with a range_key skips the check for other clients' keys, so it must not be able to write.
+        ({"workload": "put", "range_key": "a"}, "range_key needs the workload range, not put"),
+        ({"workload": "watch", "range_key": "a"}, "range_key needs the workload range, not watch"),
         ({"workload": "range", "consistency": "x"}, "consistency must be one of l, s"),
         ({"workload": "watch", "watched": "all"}, "watched must be one of prefix, key, overlapping"),
     ],

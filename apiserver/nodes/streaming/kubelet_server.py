@@ -26,6 +26,8 @@ SHUTDOWN_S = 0.2
 
 It is short, because followed logs and exec sessions never end by themselves.
 """
+MAX_REQUEST_LINE_BYTES = 1024 * 1024
+"""The command of an exec is part of the URL, and may be a whole script. This is the kubelet's limit; aiohttp's is 8 KB."""
 _Pod = TypeVar("_Pod")
 _PodContra = TypeVar("_PodContra", contravariant=True)
 
@@ -66,7 +68,9 @@ class KubeletServer:
         self._find_pod = find_pod
         self._handlers = handlers
         self._check = check
-        self._web = web.Server(self._handle, handler_cancellation=True, access_log=None)
+        self._web = web.Server(
+            self._handle, handler_cancellation=True, access_log=None, max_line_size=MAX_REQUEST_LINE_BYTES
+        )
 
     def connect(self) -> asyncio.BaseProtocol:
         """Returns the asyncio protocol for a new connection."""

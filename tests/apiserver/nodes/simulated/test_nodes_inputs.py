@@ -318,6 +318,17 @@ def test_exec_knows_the_same(shop: LocalCluster) -> None:
     assert "it would have to assume that `curl -u … web` succeeds" in execute('curl -u "$PASSWORD" web').stderr
 
 
+def test_exec_accepts_a_command_of_many_kilobytes(shop: LocalCluster) -> None:
+    run(shop, "long-command", "sleep infinity")
+    shop.settle()
+    text = "a" * 10_000
+    command = [*kubectl_command(shop.kubeconfig_path), "exec", "long-command", "--", "echo", text]
+
+    result = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S)
+
+    assert result.stdout == text + "\n", result.stderr
+
+
 def test_skipping_iterations_gives_the_result_of_running_them() -> None:
     random = Random(0)
     for _ in range(100):

@@ -539,7 +539,7 @@ class PodRun:
             message = f'Successfully pulled image "{image}" in 0s (0s including waiting). Image size: 0 bytes.'
         else:
             message = f'Container image "{image}" already present on machine'
-            if is_enabled("KubeletEnsureSecretPulledImages"):
+            if is_enabled("PulledEventNamesAccess"):
                 message += " and can be accessed by the pod"
         self._record("Normal", "Pulled", message, name)
 

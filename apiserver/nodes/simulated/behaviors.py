@@ -64,7 +64,7 @@ class Behavior(NamedTuple):
         is_ready: The result of its readiness probe.
         once_for: The rule that makes the container exit only once. With None, `end` applies to every run.
         assumptions: The guesses on which `end` rests, as clauses. There are none if a rule or an annotation sets `end`.
-        predictions: What its command, its probes and its hooks do. No rule changes them.
+        predictions: What its command, its probes and its hooks do. See also `_ignore_inputs_in_checks`.
         assumed: The outcome that `end` stands for if it is a guess; None if it is certain, or a rule or an annotation sets it.
     """
 
@@ -167,9 +167,13 @@ def find_behaviors(
     if annotations and any(name.startswith(PREFIX) for name in annotations):
         behaviors |= {name: _apply_annotations(pod, behaviors[name], is_server=unknown is ENDLESS) for name in main}
         rules = (*_annotation_overrides(pod), *rules)
+    knows_inputs = set(inputs)
     for rule in rules:
         for name in [rule.container] if rule.container else main:
             if name in behaviors and (rule.key, name) not in done:
+                if "end" in rule.override.fields and name in knows_inputs:
+                    knows_inputs.remove(name)
+                    behaviors[name] = _ignore_inputs_in_checks(pod, name, behaviors[name])
                 behaviors[name] = behaviors[name]._replace(**_fields(rule))
     if unknown is not ENDLESS:
         for container in spec["containers"]:
@@ -177,6 +181,22 @@ def find_behaviors(
                 name = container["name"]
                 behaviors[name] = _decide_completion(behaviors[name], assume_success=assume_success)
     return behaviors
+
+
+def _ignore_inputs_in_checks(pod: Object, name: str, behavior: Behavior) -> Behavior:
+    """Returns a behavior whose probes and hooks know only the pod's spec, and neither Services nor values of the cluster.
+
+    A test that states what a container does need not also create the database that the container's probe asks for.
+    """
+    if behavior.predictions.keys() <= {COMMAND}:
+        return behavior
+    predictions = dict(predict_pod(pod)[name])
+    if COMMAND in predictions:
+        predictions[COMMAND] = behavior.predictions[COMMAND]  # The log still shows the values.
+    containers = (*pod["spec"]["containers"], *(pod["spec"].get("initContainers") or ()))
+    container = next(container for container in containers if container["name"] == name)
+    is_ready = find_probe_failure(container, predictions, "readiness") is None
+    return behavior._replace(is_ready=is_ready, predictions=predictions)
 
 
 def _decide_completion(behavior: Behavior, *, assume_success: bool) -> Behavior:

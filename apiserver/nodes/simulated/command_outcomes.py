@@ -60,8 +60,10 @@ HOOKS = ("postStart", "preStop")
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _CONDITIONS = ("test ", "[", "((", "case ", "grep ", "pgrep ", "cmp ")
 """The commands that ask a question, so that a failure is as normal as a success. All other programs succeed."""
-_IMAGES_WITHOUT_VARIABLES = frozenset(("busybox", "alpine", "debian", "ubuntu"))
-"""These images set only PATH. Any other image may set any variable."""
+_BASE_IMAGES = frozenset(("busybox", "alpine", "debian", "ubuntu"))
+"""These images have no entrypoint, and set only PATH. Any other image may have one, and may set any variable."""
+_SUBCOMMANDS = frozenset(("test", "export", "set", "unset", "eval", "exec", "wait", "source", "local", "read"))
+"""Commands of the shell that, as the first of `args`, are rather meant for the image's entrypoint, as in `go test ./...`."""
 _FIXED_FIELDS = ("metadata.name", "metadata.namespace", "metadata.uid", "spec.nodeName", "spec.serviceAccountName")
 """The fields of the downward API that cannot change while a container runs, so that they need no Inputs."""
 
@@ -162,10 +164,13 @@ class _ContainerFacts(NamedTuple):
 def command_of(container: Object) -> tuple[str, ...]:
     """Returns a container's command and args, or () if it runs the entrypoint of its image."""
     command, arguments = container.get("command") or (), container.get("args") or ()
-    if not command and arguments and short_name(container.get("image", "")) == "curl":
-        # The entrypoint of curlimages/curl passes its arguments to curl, unless they are a command.
-        is_for_curl = arguments[0].startswith(("-", "http://", "https://"))
-        command = ("curl",) if is_for_curl else ()
+    if not command and arguments:
+        image = short_name(container.get("image", ""))
+        if image == "curl" and arguments[0].startswith(("-", "http://", "https://")):
+            # The entrypoint of curlimages/curl passes its arguments to curl, unless they are a command.
+            return ("curl", *arguments)
+        if image not in _BASE_IMAGES and arguments[0] in _SUBCOMMANDS:
+            return ()
     return (*command, *arguments)
 
 
@@ -217,7 +222,7 @@ def _read_facts(pod: Object, container: Object, inputs: Inputs) -> _ContainerFac
         has_entrypoint=not container.get("command"),
         image=image,
         variables=tuple(variables),
-        has_other_variables=has_unknown_sources or image not in _IMAGES_WITHOUT_VARIABLES,
+        has_other_variables=has_unknown_sources or image not in _BASE_IMAGES,
         hostname=UNKNOWN if pod["spec"].get("hostNetwork") else hostname_of(pod),
         max_expansion=max_expansion_of(pod),
         inputs=inputs,

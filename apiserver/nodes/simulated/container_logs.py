@@ -209,10 +209,12 @@ class ContainerLogs:
         if prediction is None or prediction.assumptions:
             yield LogLine(started_s, f"{name} started")
         if behaviors[name].assumed is Outcome.UNKNOWN:
-            # The predicted output is left out, because it may end with a line such as "all tests have passed".
             assumption = build_assumption(pod, find_container(pod, name), Outcome.UNKNOWN)
             yield LogLine(started_s, FROM_NODE + explain_unknown_outcome(assumption))
-            return
+            # The predicted output is left out, because it may end with a line such as "all tests have passed".
+            # A script that runs for a while before the budget is used up, such as a counter, never gets to its end.
+            if prediction is None or not 0 < prediction.abandoned_s < inf:
+                return
         if assumptions := behaviors[name].assumptions:
             yield LogLine(started_s, ASSUMING + _join(assumptions))
         if prediction is None:

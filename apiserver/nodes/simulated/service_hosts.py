@@ -153,9 +153,8 @@ class ServiceHosts:
             for port in spec.get("ports") or ()
             if (port.get("protocol") or "TCP") == "TCP" and (port.get("name") or "") in served_names
         )
-        if (
-            name.service_key == API_SERVER
-        ):  # A fake cluster without TLS has port 80, but scripts are written for a real one.
+        if name.service_key == API_SERVER:
+            # A fake cluster without TLS has port 80, but scripts are written for a real one.
             ports |= {443}
         return Host(resolves=True, ports=ports)
 

@@ -132,7 +132,7 @@ def _run_child(parent: Process, child: Process, main: Callable[[], object]) -> N
     """Runs a child process, waits for it, and takes its status."""
     try:
         _run_to_exit(child, main)
-    except UnsupportedError:
+    except (UnsupportedError, LimitError):  # The interpretation ends at the child's time.
         parent.now_s = child.now_s
         raise
     parent.wait_until(child.now_s)
@@ -413,9 +413,8 @@ def _run_while(shell: Process, command: syntax.While) -> None:
     run, status = shell.run, 0
     previous_state, previous_s = None, shell.now_s
     for _ in range(MAX_ITERATIONS):
-        if (
-            run.environment.started_s is None
-        ):  # An iteration that has changed nothing is repeated until its surroundings change.
+        # An iteration that has changed nothing is repeated until its surroundings change.
+        if run.environment.started_s is None:
             run.budget.spend(items=1, entries=len(shell.variables) + len(shell.arguments))
             state = (dict(shell.variables), shell.arguments, set(shell.options), shell.status)
             if state == previous_state:
@@ -685,6 +684,7 @@ def _assign_unknown(command: str, shell: Process, arguments: list[str]) -> int:
 def _set(shell: Process, arguments: list[str]) -> int:
     operands = _read_options(shell, arguments)
     if operands is None or not arguments:
+        shell.write_unknown_output()
         return shell.run.guess_status(" ".join(["set", *arguments]))
     if operands or "--" in arguments:
         shell.arguments = [shell.arguments[0], *operands]
@@ -741,6 +741,7 @@ def _unset(shell: Process, arguments: list[str]) -> int:
 def _trap(shell: Process, arguments: list[str]) -> int:
     """Only the trap for EXIT matters, because the node decides how a container reacts to a signal."""
     if len(arguments) < 2:
+        shell.write_unknown_output()
         return shell.run.guess_status(" ".join(["trap", *arguments]))
     if {"EXIT", "0"} & {signal.upper() for signal in arguments[1:]}:
         shell.exit_trap = "" if arguments[0] == "-" else arguments[0]

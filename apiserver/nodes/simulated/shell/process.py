@@ -278,6 +278,13 @@ class Process:
             self.run.budget.spend(items=1 + text.count("\n"))  # A log handles each line on its own.
             self.run.outputs.append(Output(self.now_s, file, text))
 
+    def write_unknown_output(self) -> None:
+        """Tells a pipe or a command substitution that a command may have written to it. The log gets nothing."""
+        if isinstance(self.files.get(STDOUT), list):
+            self.write(UNKNOWN)
+        if isinstance(self.files.get(STDERR), list) and self.files[STDERR] is not self.files.get(STDOUT):
+            self.write(UNKNOWN, STDERR)
+
     def wait_until(self, at_s: float) -> None:
         self.now_s = max(self.now_s, at_s)
         if self.now_s == inf:

@@ -19,7 +19,6 @@ from apiserver.nodes.simulated.shell.network_clients import NETWORK_CLIENTS
 from apiserver.nodes.simulated.shell.process import (
     STDERR,
     STDIN,
-    STDOUT,
     UNKNOWN,
     Dialect,
     Input,
@@ -93,8 +92,7 @@ def run_program(process: Process, words: list[str]) -> int:
             return status
     if name not in _SHORT_LIVED:
         process.run.may_serve = True
-    if isinstance(process.files.get(STDOUT), list):
-        process.write(UNKNOWN)
+    process.write_unknown_output()
     return process.run.guess_status(command)
 
 

@@ -121,6 +121,10 @@ def test_a_job_with_an_unknown_outcome_fails_without_a_retry(strict: LocalCluste
         ([script("./check"), script("sleep infinity", "proxy")], "Failed", "OutcomeUnknown"),
         ([script("i=0; while [ $i -lt 5000 ]; do i=$((i + 1)); done; echo PASSED")], "Failed", "OutcomeUnknown"),
         ([script("coproc ./check; echo PASSED")], "Failed", "OutcomeUnknown"),
+        ([container("c", "tests:1", args=["test", "./..."])], "Failed", "OutcomeUnknown"),
+        ([container("c", "tests:1", args=["export", "report"])], "Failed", "OutcomeUnknown"),
+        ([container("c", "tests:1", args=["sh", "-c", "test a = a"])], "Succeeded", None),
+        ([container("c", "busybox", args=["test", "a", "=", "a"])], "Succeeded", None),
         ([script("./check; exit 3")], "Failed", None),
         ([script("echo hello")], "Succeeded", None),
         ([script("while true; do ./work; sleep 1; done")], "Running", None),
@@ -139,3 +143,12 @@ def test_only_an_unknown_exit_code_fails_a_pod(
     )
     if reason:
         assert strict.logs("pod/p", container="c").splitlines() == ["c started", f"simulated node: {status['message']}"]
+
+
+def test_a_loop_that_counts_runs_for_as_long_as_it_can_be_interpreted(strict: LocalCluster):
+    counter = script("i=0; while true; do echo $i; i=$((i + 1)); sleep 1; done")
+    run(strict, pod(restartPolicy="Never", containers=[counter]), seconds=600)
+    assert strict.get("pod/p")["status"]["phase"] == "Running"
+    assert "500" in strict.logs("pod/p").splitlines()
+    strict.advance(hours=1)
+    assert strict.get("pod/p")["status"]["reason"] == "OutcomeUnknown"

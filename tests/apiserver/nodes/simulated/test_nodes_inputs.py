@@ -164,6 +164,12 @@ def test_what_is_certain_is_not_assumed(shop: LocalCluster) -> None:
     assert {text: outcome_of(shop, f"case-{number}") for number, text in enumerate(CASES)} == CASES
 
 
+@pytest.mark.parametrize("command", ["./check 2>&1 >/dev/null", "set", "trap"])
+def test_grep_does_not_take_an_unknown_output_for_an_empty_one(command: str) -> None:
+    environment = shell.Environment("busybox", {}, has_other_variables=False)
+    assert shell.run_command(["sh", "-c", f"{command} | grep -q word"], environment, shell.Input()).exit_code == 0
+
+
 def test_a_name_is_unknown_if_the_pod_may_resolve_it_elsewhere(shop: LocalCluster) -> None:
     specs: dict[str, Object] = {
         "alias": {"hostAliases": [{"ip": "192.0.2.1", "hostnames": ["absent"]}]},
@@ -192,6 +198,45 @@ def test_a_pod_rule_overrides_a_certain_failure(shop: LocalCluster) -> None:
     shop.pods("app=ruled").finish()
     run(shop, "ruled", "curl absent")
     assert status_of(shop, "ruled")["phase"] == "Succeeded"
+
+
+def test_a_stated_outcome_also_overrides_probes_and_hooks_that_need_a_service(cluster: LocalCluster) -> None:
+    check = {"exec": {"command": ["nc", "-z", "db", "80"]}}
+    checks = {
+        "startupProbe": check,
+        "readinessProbe": check,
+        "livenessProbe": check,
+        "lifecycle": {"postStart": check},
+    }
+    cluster.pods(name="ruled").keep_running()
+    create(cluster, "Pod", "ruled", spec={"containers": [script("./serve", **checks)]})
+    create(cluster, "Pod", "ruled-later", spec={"containers": [script("./serve", readinessProbe=check)]})
+    assert not status_of(cluster, "ruled-later")["containerStatuses"][0]["ready"]
+    cluster.pods(name="ruled-later").keep_running()
+    cluster.advance(60)
+    for name in ("ruled", "ruled-later"):
+        [status] = status_of(cluster, name)["containerStatuses"]
+        assert (status["ready"], status["restartCount"]) == (True, 0), name
+
+
+def test_endpoints_that_are_managed_by_hand_count(cluster: LocalCluster) -> None:
+    for name in ("with-endpoints", "with-slice"):
+        create(cluster, "Service", name, spec={"ports": [{"port": 80}]})
+    create(
+        cluster, "Endpoints", "with-endpoints", subsets=[{"addresses": [{"ip": "192.0.2.1"}], "ports": [{"port": 81}]}]
+    )
+    cluster.create(
+        {
+            "apiVersion": "discovery.k8s.io/v1",
+            "kind": "EndpointSlice",
+            "metadata": {"name": "own", "labels": {"kubernetes.io/service-name": "with-slice"}},
+            "addressType": "IPv4",
+            "endpoints": [{"addresses": ["192.0.2.1"]}],
+            "ports": [{"port": 81}],
+        }
+    )
+    run(cluster, "client", "curl with-endpoints && curl with-slice")
+    assert status_of(cluster, "client")["phase"] == "Succeeded"
 
 
 @pytest.mark.parametrize(

@@ -21,14 +21,22 @@ def index_of(pod: Object) -> int | None:
     return _annotated_number(pod, COMPLETION_INDEX)
 
 
-def parse_indexes(value: str, completions: int) -> set[int]:
-    """Returns the indexes in a string such as "1,3-5" that are below `completions`. Invalid intervals are ignored."""
-    indexes: set[int] = set()
+def parse_intervals(value: str, completions: int) -> list[range]:
+    """Returns the intervals in a string such as "1,3-5", cut off at `completions`. Invalid and empty ones are left out."""
+    intervals = []
     for interval in value.split(","):
         first, dash, last = interval.partition("-")
         start, end = _number(first), _number(last if dash else first)
-        if start is not None and end is not None:
-            indexes.update(range(start, min(end + 1, completions, MAX_INDEXES)))
+        if start is not None and end is not None and start <= end and start < completions:
+            intervals.append(range(start, min(end + 1, completions)))
+    return intervals
+
+
+def parse_indexes(value: str, completions: int) -> set[int]:
+    """Returns the indexes in a string such as "1,3-5" that are below `completions`. Invalid intervals are ignored."""
+    indexes: set[int] = set()
+    for interval in parse_intervals(value, min(completions, MAX_INDEXES)):
+        indexes.update(interval)
     return indexes
 
 
@@ -59,4 +67,5 @@ def _annotated_number(pod: Object, annotation: str) -> int | None:
 
 
 def _number(value: str) -> int | None:
-    return int(value) if value.isascii() and value.isdigit() and len(value) < 10 else None
+    """Returns None unless the text is a number of at most ten digits, which every int32 is."""
+    return int(value) if value.isascii() and value.isdigit() and len(value) <= 10 else None

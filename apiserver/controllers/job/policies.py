@@ -5,11 +5,12 @@ Upstream: pkg/controller/job/pod_failure_policy.go and success_policy.go.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable
 from typing import NamedTuple
 
 from apiserver.client import Object, key_of
-from apiserver.controllers.job.indexes import parse_indexes
+from apiserver.controllers.job.indexes import parse_intervals
 from apiserver.controllers.workload.pods import container_statuses
 
 FAIL_JOB = "FailJob"
@@ -60,12 +61,24 @@ def match_success(job: Object, succeeded: Iterable[int]) -> str:
     policy = job["spec"].get("successPolicy")
     if not policy:
         return ""
-    done = set(succeeded)
+    done = sorted(succeeded)
     completions = int(job["spec"].get("completions") or 0)
     for index, rule in enumerate(policy.get("rules") or ()):
-        wanted = parse_indexes(rule["succeededIndexes"], completions) if rule.get("succeededIndexes") else None
-        counted = done if wanted is None else done & wanted
-        count = rule.get("succeededCount")
-        if (count is not None and len(counted) >= count) or (count is None and wanted is not None and wanted <= done):
+        if _is_rule_met(rule, done, completions):
             return f"Matched rules at index {index}"
     return ""
+
+
+def _is_rule_met(rule: Object, done: list[int], completions: int) -> bool:
+    """Returns whether the succeeded indexes `done`, in ascending order, meet one rule of a successPolicy."""
+    required_count: int | None = rule.get("succeededCount")
+    if not rule.get("succeededIndexes"):
+        return required_count is not None and len(done) >= required_count
+    # A few characters can name millions of indexes, so the intervals are never expanded. Validation rejects overlaps.
+    intervals = parse_intervals(rule["succeededIndexes"], completions)
+    if not intervals:
+        return False
+    if required_count is None:
+        required_count = sum(len(interval) for interval in intervals)
+    done_count = sum(bisect_left(done, interval.stop) - bisect_left(done, interval.start) for interval in intervals)
+    return done_count >= required_count

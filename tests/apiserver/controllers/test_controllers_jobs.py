@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.controllers.job.indexes import COMPLETION_INDEX, format_indexes, index_of, parse_indexes
+from apiserver.controllers.job.indexes import COMPLETION_INDEX, MAX_INDEXES, format_indexes, index_of, parse_indexes
 from apiserver.controllers.job.plan import count_pods, plan
+from apiserver.controllers.job.policies import match_success
 from apiserver.controllers.workload.pod_control import BURST
 from apiserver.errors import StatusError
 from tests.builders import job
@@ -321,6 +322,31 @@ async def test_a_success_policy_completes_a_job_early(jobs):
     met = ("True", "SuccessPolicy")
     assert await conditions(jobs) == [("SuccessCriteriaMet", *met), ("Complete", *met)]
     assert not (await status(jobs)).get("failed")
+
+
+async def test_a_success_policy_waits_for_an_index_that_is_too_high_to_be_expanded(jobs):
+    policy = {"rules": [{"succeededIndexes": f"0,{MAX_INDEXES}"}]}
+    await jobs.client.create(JOBS, job(completionMode="Indexed", completions=MAX_INDEXES + 1, successPolicy=policy))
+    await jobs.settle()
+    await jobs.finish(await pod_of_index(jobs, 0))
+    await jobs.settle()
+    assert await conditions(jobs) == []
+
+
+@pytest.mark.parametrize(
+    ("rule", "is_met"),
+    [
+        ({"succeededIndexes": "1-2,5"}, True),
+        ({"succeededIndexes": "1-3,5"}, False),
+        ({"succeededIndexes": "2-4,6", "succeededCount": 1}, True),
+        ({"succeededIndexes": "2-4,6", "succeededCount": 2}, False),
+        ({"succeededCount": 3}, True),
+        ({"succeededCount": 4}, False),
+    ],
+)
+def test_a_success_rule_counts_the_succeeded_indexes_that_it_names(rule, is_met):
+    indexed_job = job(completionMode="Indexed", completions=8, successPolicy={"rules": [rule]})
+    assert bool(match_success(indexed_job, {1, 2, 5})) == is_met
 
 
 async def test_a_job_managed_by_another_controller_is_ignored(jobs):

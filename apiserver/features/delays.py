@@ -1,4 +1,4 @@
-"""The delays between a request and its effect: none by default, and those of Kubernetes with `delays="realistic"`.
+"""The delays between a request and its effect: almost none by default, and those of Kubernetes with `delays="realistic"`.
 
 A fast cluster hides a missing wait. For example, a test that deletes a namespace and creates it again passes, although
 Kubernetes responds with 409 for five seconds. docs/limits.md has this table for users.
@@ -55,4 +55,10 @@ REALISTIC = DelayTable(
     pod_stop_s=1.5,
 )
 
-DELAY_TABLES: dict[Delays, DelayTable] = {"fast": DelayTable(), "realistic": REALISTIC}
+FAST = DelayTable(
+    # `kubectl apply --prune` deletes a CRD and then its objects, and fails if one of them is gone. In eight runs on Kubernetes
+    # 1.34.3, an object outlived the deletion of its CRD by 0.011 to 0.049 s.
+    crd_deletion_s=0.05,
+)
+
+DELAY_TABLES: dict[Delays, DelayTable] = {"fast": FAST, "realistic": REALISTIC}

@@ -15,7 +15,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Protocol
 from weakref import WeakValueDictionary
 
-from apiserver.errors import conflict, too_large
+from apiserver.errors import StatusError, conflict
 from apiserver.features import FeatureSet
 from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.meta import Object, check_deadline, deep_copy, encode, encode_sorted, without_deadline
@@ -30,6 +30,11 @@ from kvcluster.client import Client
 from kvcluster.errors import RequestTooLargeError
 from kvcluster.support.timing.clock import Clock
 
+MAX_SENT_BYTES = 2 * 1024 * 1024
+"""The largest request that kube-apiserver's etcd client sends, whatever the store accepts (defaultMaxCallSendMsgSize).
+
+Upstream also counts the key and the framing of the transaction, which are about a hundred bytes.
+"""
 MAX_CONFLICTS = 100
 """The attempts of a write before its client gets 409; upstream retries until the request times out.
 
@@ -212,7 +217,7 @@ class Persistence(ServedResources):
         """Stores `obj`, which is read-only afterwards. Returns None if `old` or an object in `related` has changed.
 
         If the object is too large for the store, it is written without managedFields, unless `needs_owners` is true.
-        `raw_texts` are the texts to store for its raw fields. Raises RequestEntityTooLarge, or 504 after the deadline.
+        `raw_texts` are the texts to store for its raw fields. Raises 500 if it is too large, or 504 after the deadline.
         """
         check_deadline()
         store, lifetime_s = self.store(resource), resource.lifetime_s
@@ -222,6 +227,11 @@ class Persistence(ServedResources):
             cache = self._find_cache(resource)
         try:
             value = encode_value(with_texts(obj, raw_texts) if raw_texts else obj, resource.is_custom)
+            if len(value) > MAX_SENT_BYTES:
+                raise RequestTooLargeError(
+                    "rpc error: code = ResourceExhausted desc = "
+                    f"trying to send message larger than max ({len(value)} vs. {MAX_SENT_BYTES})"
+                )
             if cache is not None:
                 # Before the write, because the store watch may deliver the event before the response arrives.
                 cache.expect(key, value, obj)
@@ -232,7 +242,8 @@ class Persistence(ServedResources):
         except RequestTooLargeError as error:
             # As upstream, an object is worth more than its managedFields, unless the write depends on them.
             if needs_owners or not obj["metadata"].pop("managedFields", None):
-                raise too_large(error.message) from None
+                # kube-apiserver has no reason for the store's error. Only a body that is too large gets 413.
+                raise StatusError(500, "", str(error)) from None
             return await self._write(
                 resource, namespace, name, old, obj, needs_owners=True, related=related, raw_texts=raw_texts
             )

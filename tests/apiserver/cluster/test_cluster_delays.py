@@ -129,6 +129,26 @@ def test_the_deletion_of_a_crd_takes_longer_than_a_creation_and_does_not_delay_o
         runner.run(check())
 
 
+def test_with_fast_delays_too_the_objects_of_a_deleted_crd_outlast_the_next_request():
+    """`kubectl apply --prune` deletes a CRD and then its objects, and fails if one of them is gone."""
+    clock = VirtualClock("manual")
+
+    async def check() -> None:
+        async with AsyncLocalCluster(nodes=0, time=clock) as cluster:
+            client, crds = cluster.client(), "apiextensions.k8s.io/v1/customresourcedefinitions"
+            await cluster.objects.apply(CRD)
+            await cluster.objects.apply({"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"name": "a"}})
+            await client.delete(crds, "things.example.com")
+            await clock.advance(0.04)
+            await client.delete("example.com/v1/things", "a")
+            await clock.advance(0.02)
+            with pytest.raises(StatusError, match="not found"):
+                await client.get(crds, "things.example.com")
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(check())
+
+
 @pytest.mark.parametrize("time", ["manual", "auto"])
 def test_the_methods_of_a_cluster_outlast_the_delays_of_a_crd(time: TimeMode):
     thing = {"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"name": "a"}}

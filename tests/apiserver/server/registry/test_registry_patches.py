@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.apiserver.server.registry.conftest import CONFIGMAPS, DEPLOYMENTS, JSON_PATCH, MERGE, STRATEGIC
@@ -262,16 +264,42 @@ async def test_duplicate_owner_references_cause_a_warning(api):
     assert "duplicate UID(s) observed: u" in api.headers["warning"]
 
 
-async def test_too_large_objects_lose_their_managed_fields_or_are_rejected(api):
+SEND_LIMIT = r"rpc error: code = ResourceExhausted desc = trying to send message larger than max \(\d+ vs\. 2097152\)"
+
+
+@pytest.mark.parametrize("verb", ["create", "update", "patch", "apply"])
+@pytest.mark.parametrize(
+    ("size", "code", "reason", "message"),
+    [
+        (1_573_000, 500, None, "etcdserver: request is too large"),
+        (2_096_000, 500, None, "etcdserver: request is too large"),
+        (2_098_000, 500, None, SEND_LIMIT),
+        (3_145_000, 500, None, SEND_LIMIT),
+        (3_146_000, 413, "RequestEntityTooLarge", "Request entity too large: limit is 3145728"),
+    ],
+    ids=["over 1.5 MiB", "under 2 MiB", "over 2 MiB", "under 3 MiB", "over 3 MiB"],
+)
+async def test_an_object_that_is_too_large_for_the_store_gets_500(api, verb, size, code, reason, message):
+    """The responses are those of kube-apiserver 1.34.3 on etcd 3.5.16."""
+    roles = "/apis/rbac.authorization.k8s.io/v1/clusterroles"
+    small = {"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "r"}}
+    large = {**small, "rules": [{"verbs": ["get"], "nonResourceURLs": ["/" * size]}]}
+    if verb != "create":
+        await api.ok("POST", roles, small)
+    method, path, content_type = {
+        "create": ("POST", roles, "application/json"),
+        "update": ("PUT", f"{roles}/r", "application/json"),
+        "patch": ("PATCH", f"{roles}/r", "application/merge-patch+json"),
+        "apply": ("PATCH", f"{roles}/r?fieldManager=me&force=true", "application/apply-patch+yaml"),
+    }[verb]
+    status, error = await api.call(method, path, large, type=content_type)
+    assert (status, error.get("reason"), error.get("details")) == (code, reason, None)
+    assert re.fullmatch(message, error["message"])
+
+
+async def test_an_object_that_is_too_large_with_its_managed_fields_loses_them(api):
     path = "/apis/apps/v1/namespaces/default/controllerrevisions"
     body = {"apiVersion": "apps/v1", "kind": "ControllerRevision", "metadata": {"name": "r"}, "revision": 1}
-    body["data"] = {"text": "x" * 2_000_000}
-    status, error = await api.call("POST", path, body)
-    assert (status, error["reason"], error["message"]) == (
-        413,
-        "RequestEntityTooLarge",
-        "etcdserver: request is too large",
-    )
     # This object fits without its managedFields, which repeat the names of all labels.
     body["metadata"]["labels"] = {f"label-{number:05}": "v" for number in range(20_000)}
     body["data"] = {"text": "x" * 1_000_000}

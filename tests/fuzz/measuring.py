@@ -52,11 +52,12 @@ class Group(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """requests: how many the other client has sent."""
+    """requests: how many the other client has sent. peak_mb: the most memory after any of them."""
 
     requests: int
     longest_wait_s: float
     before_mb: float
+    peak_mb: float
     after_mb: float
 
     @property
@@ -75,7 +76,7 @@ async def measure(target: Target, attack: Attack, pause_s: float = PAUSE_S) -> O
     loop = asyncio.get_running_loop()
     for _ in range(20):
         await target.request()
-    before_mb = memory_mb(target.pid)
+    before_mb = peak_mb = memory_mb(target.pid)
     requests, longest_wait_s = 0, 0.0
     running = asyncio.ensure_future(asyncio.to_thread(attack, target))
     is_last = False
@@ -84,6 +85,7 @@ async def measure(target: Target, attack: Attack, pause_s: float = PAUSE_S) -> O
         begin_s = loop.time()
         await target.request()
         longest_wait_s = max(longest_wait_s, loop.time() - begin_s)
+        peak_mb = max(peak_mb, memory_mb(target.pid))
         requests += 1
         await asyncio.sleep(pause_s)
     await running
@@ -92,7 +94,7 @@ async def measure(target: Target, attack: Attack, pause_s: float = PAUSE_S) -> O
     while after_mb > before_mb + MAX_GROWTH_MB and loop.time() < deadline_s:
         await target.request()
         after_mb = memory_mb(target.pid)
-    return Outcome(requests, longest_wait_s, before_mb, after_mb)
+    return Outcome(requests, longest_wait_s, before_mb, peak_mb, after_mb)
 
 
 async def withstand(target: Target, attack: Attack) -> None:

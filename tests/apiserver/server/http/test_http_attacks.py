@@ -11,6 +11,7 @@ import pytest
 import pytest_asyncio
 
 from tests.fuzz.apiserver_attacks import API_SERVER
+from tests.fuzz.apiserver_http2_attacks import API_SERVER_OVER_HTTP2
 from tests.fuzz.measuring import Target, withstand
 
 pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
@@ -26,3 +27,8 @@ async def api_server() -> AsyncIterator[Target]:
 @pytest.mark.parametrize("name", API_SERVER.attacks)
 async def test_an_attack_does_not_stop_other_clients(api_server: Target, name: str) -> None:
     await withstand(api_server, API_SERVER.attacks[name])
+
+
+@pytest.mark.parametrize("name", API_SERVER_OVER_HTTP2.attacks)
+async def test_an_attack_over_http2_does_not_stop_other_clients(api_server: Target, name: str) -> None:
+    await withstand(api_server, API_SERVER_OVER_HTTP2.attacks[name])

@@ -22,7 +22,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from kvcluster.wire import frames
-from kvcluster.wire.blocks import BlockDecoder, BlockError
+from kvcluster.wire.blocks import FIELD_OVERHEAD_BYTES, MAX_CACHED_BLOCK_BYTES, BlockDecoder, BlockError
 from kvcluster.wire.frames import (
     ACK,
     DATA,
@@ -56,6 +56,15 @@ HEADER_BLOCK_CHECKS: Final = 30
 
 With a check each second, it equals the timeout for the headers of HTTP/1.1 (server/http1.py).
 """
+
+HEADER_BYTES_PER_FRAME: Final = 512
+"""The part of a large header list that counts as one frame in `handled_count`.
+
+Decoding so many bytes of Huffman code takes about as long as serving a small request.
+"""
+
+MAX_SETTINGS: Final = 100
+"""The settings in one frame, as in Go's server. Each of them may change the window of every stream."""
 
 OVERHEAD_DECAY: Final = 5
 """The amount by which each `decay_overhead` lowers the count of overhead frames.
@@ -153,7 +162,7 @@ class Http2:
         self._header_block_checks = 0
         self._highest_id = 0
         self.handled_count = 0
-        """Number of frames and messages handled by the current `receive`."""
+        """Number of frames and messages handled by the current `receive`. A costly frame counts several times."""
         self.has_more = False
         """Whether input is left over. If so, call `receive` again after serving other connections, even with b""."""
         self._overhead_frames = 0
@@ -293,10 +302,11 @@ class Http2:
             self.received[stream] = None
         if end_stream:
             stream.remote_ended = True
-        elif not stream.is_paused:
+        else:
             if not payload:
                 self.count_overhead()
-            self._replenish_window(stream)
+            if not stream.is_paused:
+                self._replenish_window(stream)
         self._handler.on_data(stream, payload, end_stream)
 
     def _replenish_connection_window(self) -> None:
@@ -364,7 +374,13 @@ class Http2:
         except BlockError as error:
             raise Http2ConnectionError(frames.COMPRESSION_ERROR, str(error)) from error
         headers = self._handler.parse_headers(header_list)
-        if is_stable:
+        # A short block can name long fields of the table many times, so its cost is that of the decoded list.
+        list_bytes = 0
+        for name, value in header_list:
+            list_bytes += len(name) + len(value) + FIELD_OVERHEAD_BYTES
+        if list_bytes > MAX_CACHED_BLOCK_BYTES:
+            self.handled_count += list_bytes // HEADER_BYTES_PER_FRAME
+        elif is_stable:
             self._blocks.store(block, headers)
         return headers
 
@@ -381,7 +397,10 @@ class Http2:
         if flags & ACK:
             self._receive_settings_ack()
             return
+        if len(payload) > 6 * MAX_SETTINGS:
+            raise Http2ConnectionError(PROTOCOL_ERROR, "too many settings in one frame")
         self._is_between_blocks = True
+        self.handled_count += len(payload) // 6
         self.count_overhead()
         for key, value in frames.parse_settings(payload):
             self._receive_setting(key, value)
@@ -553,9 +572,9 @@ class Http2:
 
     def fail_stream(self, stream: Any, code: int) -> None:
         """Resets a stream because of a stream error (§5.4.2), and notifies the handler."""
-        self.count_overhead()
         self.reset(stream, code)
         self._handler.on_reset(stream, code)
+        self.count_overhead()  # last, because it may raise, and the stream must not stay open
 
     def forget(self, stream: Http2Stream) -> None:
         """Removes a closed stream and drops its queued data."""

@@ -88,8 +88,8 @@ class HttpServer:
     def _sweep(self) -> None:
         loop = asyncio.get_running_loop()
         self._shared.date = formatdate(usegmt=True)
+        self._sweeper = loop.call_later(SWEEP_S, self._sweep)  # first, so that no error ends the timeouts for good
         self.expire(loop.time())
-        self._sweeper = loop.call_later(SWEEP_S, self._sweep)
 
     def expire(self, now_s: float) -> None:
         """Times out the requests and connections that are past their deadline at `now_s`."""

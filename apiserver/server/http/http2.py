@@ -5,7 +5,9 @@
 All output of one turn of the event loop is one write, so the events for many watches of a client share TLS records.
 
 A connection's memory is bounded by its number of streams. The body of a request gets no window beyond STREAM_WINDOW_BYTES
-until the pipeline reads it. A response waits in the queue of its stream, where exchanges.py sees and limits it, so a watch
+until the pipeline reads it, and is discarded once the response begins.
+
+A response waits in the queue of its stream, where exchanges.py sees and limits it, so a watch
 that is not read delays no other stream.
 
 Upstream: golang.org/x/net/http2/server.go, as configured in apiserver/pkg/server/secure_serving.go.
@@ -45,6 +47,12 @@ FRAMES_PER_TURN = 64
 """The number of frames of one connection that are handled before other connections get their turn.
 
 A frame may start a request, and 64 small requests take about 10 ms.
+"""
+PAUSE_PER_FRAME_S = 0.0005
+"""How long a connection is not read for each frame that it was charged, if that was more than two turns' worth.
+
+Only a huge header block is charged so much, because it cannot be decoded in parts. The pause is about three times the work.
+Other clients need several turns of the event loop for a request, and would otherwise wait for such a block in each of them.
 """
 OVERHEAD_FRAMES_PER_SWEEP = 50
 """The frames without data that a client may send each second for ever (WireLimits.max_overhead_frames), as in the store."""
@@ -205,6 +213,9 @@ class Http2Connection(asyncio.Protocol):
         self.http2.receive(data)
         if self.http2.is_closed:
             self.close()
+        elif self.http2.handled_count > 2 * FRAMES_PER_TURN:
+            transport.pause_reading()
+            self._loop.call_later(self.http2.handled_count * PAUSE_PER_FRAME_S, self._continue_reading)
         elif self.http2.has_more:
             transport.pause_reading()
             self._loop.call_soon(self._continue_reading)
@@ -284,7 +295,10 @@ class Http2Connection(asyncio.Protocol):
     @property
     def buffered_bytes(self) -> int:
         """The output that has left the queues of the streams, and that the socket has not taken."""
-        return 0 if self.transport is None else self.transport.get_write_buffer_size() + self.http2.outbox.data_bytes
+        if self.transport is None:
+            return 0
+        # Header blocks count too: they have no flow control, and a response to HEAD frees its stream at once.
+        return self.transport.get_write_buffer_size() + sum(map(len, self.http2.outbox.output))
 
     # ---- streams ----
 
@@ -409,7 +423,7 @@ class Http2Channel:
     __slots__ = (
         "stream", "exchange", "transport", "expires_s", "certificate", "is_from_pod", "task", "missing_body_bytes", "has_body",
         "http2_connection",
-        "_outbox", "_body", "_changed", "_is_cancelled",
+        "_outbox", "_body", "_is_body_wanted", "_changed", "_is_cancelled",
     )  # fmt: skip
 
     def __init__(self, connection: Http2Connection, stream: RequestStream) -> None:
@@ -426,6 +440,7 @@ class Http2Channel:
         self.http2_connection = connection
         self._outbox = connection.http2.outbox
         self._body = bytearray()
+        self._is_body_wanted = self.has_body
         self._changed: asyncio.Event | None = None  # exists while a task waits for the body, or for the queue to drain
         self._is_cancelled = False
 
@@ -437,8 +452,9 @@ class Http2Channel:
             if self.missing_body_bytes < 0 or (self.stream.remote_ended and self.missing_body_bytes):
                 self.http2_connection.http2.fail_stream(self.stream, frames.PROTOCOL_ERROR)
                 return
-        self._body += data
-        self._wake()
+        if self._is_body_wanted:
+            self._body += data
+            self._wake()
 
     def on_trailers(self, end_stream: bool) -> None:
         """Handles the client's trailers, which only end its body."""
@@ -509,6 +525,8 @@ class Http2Channel:
     def respond(self, status: int, common: Fields, own: Fields, body: bytes, rest: bytes) -> None:
         if self._is_cancelled:
             return
+        if self._is_body_wanted:
+            self._discard_body()
         self._outbox.headers(self.stream, _encode_head(status, common, own), end_stream=not body and not rest)
         if body:
             self._outbox.data(self.stream, body, end_stream=not rest)
@@ -516,8 +534,15 @@ class Http2Channel:
             self._outbox.data(self.stream, rest, end_stream=True)
 
     def send_head(self, status: int, common: Fields, own: Fields, *, has_length: bool) -> None:
+        if self._is_body_wanted:
+            self._discard_body()
         if not self._is_cancelled:
             self._outbox.headers(self.stream, _encode_head(status, common, own))
+
+    def _discard_body(self) -> None:
+        """Frees a body that the pipeline has not read. No limit counts it, and the response may wait long for a window."""
+        self._is_body_wanted = False
+        self._body.clear()
 
     def write(self, data: bytes) -> int:
         if self._is_cancelled:

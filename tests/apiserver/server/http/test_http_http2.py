@@ -18,6 +18,9 @@ from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
 from apiserver.server.http import connections, exchanges, http2, parsing
 from kvcluster.support.errors import UnusedFaultError
 from kvcluster.wire import frames
+from kvcluster.wire.blocks import encode_block
+from kvcluster.wire.http2 import Http2, Http2Handler
+from kvcluster.wire.limits import WireLimits
 from tests.apiserver.http2_clients import Http2Client, Stream, StreamResetError, connect_http2, open_tls
 from tests.apiserver.server.http.conftest import CONFIGMAPS, Http, serve, until
 from tests.clocks import ManualTimerClock
@@ -247,6 +250,60 @@ async def test_a_flood_closes_its_connection_and_no_other(http: Http, client: Ht
         await check_usable(client)
         await flooding.wait(lambda: flooding.is_closed)
         assert flooding.goaway[0] == frames.ENHANCE_YOUR_CALM
+
+
+@pytest.mark.parametrize("flood", ["malformed requests", "empty data", "long settings"])
+async def test_a_flood_of_raw_frames_leaves_nothing_behind(http: Http, client: Http2Client, flood: str):
+    http.connections._sweeper.cancel()  # so no time passes, which would make up for some of the frames
+    async with connect_http2(await open_tls(http.server)) as flooding:
+        stream = flooding.open("POST", CONFIGMAPS, JSON, has_body=True)
+        await flooding.ping()
+        if flood == "malformed requests":
+            for _ in range(12):  # the client's library obeys the limit of streams
+                opened = [flooding.open("GET", "/healthz", [("X-Upper", "a")]) for _ in range(90)]
+                await flooding.wait(lambda last=opened[-1]: last.reset_code is not None or flooding.is_closed)
+        elif flood == "empty data":
+            flooding.writer.write(frames.frame(frames.DATA, 0, stream.id) * 1200)
+        else:
+            flooding.writer.write(frames.frame(frames.SETTINGS, 0, 0, bytes(6) * 101))
+        await flooding.wait(lambda: flooding.is_closed)
+    await until(lambda: len(http.connections.connections) == 1)
+    let_time_pass(http, 0)
+    await check_usable(client)
+
+
+async def test_a_large_header_list_takes_the_turn_of_its_connection_and_is_not_cached(http: Http, client: Http2Client):
+    (connection,) = http.connections.connections
+    for _ in range(2):  # the second block is short, because it refers to the table
+        assert await client.open("GET", "/healthz", [("x-a", "b" * 2000)] * 40).read() == b"ok"
+    assert not connection.http2._blocks.cache
+
+    receiver = Http2(Http2Handler(), is_client=False, limits=WireLimits(max_frames_per_receive=64), on_output=list)
+    block = encode_block([(b"x-a", b"b" * 16_000)])
+    requests = [frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, block) for stream_id in (1, 3, 5)]
+    receiver.receive(frames.PREFACE + frames.settings_frame({}) + b"".join(requests))
+    assert receiver.has_more
+
+
+async def test_the_body_of_a_request_is_not_kept_after_its_response_has_begun(http: Http, client: Http2Client):
+    stream = client.open("GET", WATCH, has_body=True)
+    await stream.send(b"before", end=False)
+    assert await stream.status() == 200
+    await stream.send(b"after", end=False)
+    await client.ping()
+    (connection,) = http.connections.connections
+    assert [channel._body for channel in connection.channels()] == [b""]
+
+
+async def test_the_limit_on_unread_responses_counts_header_blocks(http: Http, client: Http2Client, monkeypatch):
+    monkeypatch.setattr(connections, "MAX_UNREAD_BYTES", 1000)
+    (connection,) = http.connections.connections
+    connection.pause_writing()  # as if the socket were full
+    for _ in range(20):
+        client.open("HEAD", "/healthz")
+    await until(lambda: connection.buffered_bytes > 1000)
+    let_time_pass(http, 0)
+    await client.wait(lambda: client.is_closed)
 
 
 async def test_a_client_that_keeps_opening_and_stopping_watches_stays_connected(http: Http, client: Http2Client):

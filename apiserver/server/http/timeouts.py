@@ -35,17 +35,19 @@ class RequestTimeout:
         self._is_expired = False
 
     def expire(self) -> None:
-        assert self._task is not None
-        self._is_expired = True
-        self._task.cancel()
+        if self._task is not None:
+            self._is_expired = True
+            self._task.cancel()
 
     def __enter__(self) -> None:
         pass
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        # A cancelled task keeps its exception, whose frames lead here. That cycle would keep the request's body in memory.
+        task, self._task = self._task, None
         if self._timer is not None:
             self._timer.cancel()
         if self._is_expired and error_type is asyncio.CancelledError:
-            assert self._task is not None
-            self._task.uncancel()
+            assert task is not None
+            task.uncancel()
             raise TimeoutError

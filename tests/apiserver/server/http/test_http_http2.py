@@ -6,6 +6,7 @@ The numbers are those of kube-apiserver 1.34.3.
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import ssl
 from collections.abc import AsyncIterator
@@ -293,6 +294,27 @@ async def test_the_body_of_a_request_is_not_kept_after_its_response_has_begun(ht
     await client.ping()
     (connection,) = http.connections.connections
     assert [channel._body for channel in connection.channels()] == [b""]
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"], ids=["watch", "unfinished body"])
+async def test_a_request_that_is_reset_is_freed_without_the_garbage_collector(client: Http2Client, method: str):
+    """A full collection is rare, and each request may hold megabytes of its body until then."""
+
+    def count_exchanges() -> int:
+        return sum(type(obj) is exchanges.Exchange for obj in gc.get_objects())
+
+    gc.collect()
+    gc.disable()
+    try:
+        before = count_exchanges()
+        stream = client.open(method, WATCH if method == "GET" else CONFIGMAPS, JSON, has_body=method == "POST")
+        await check_usable(client)
+        stream.cancel()
+        await check_usable(client)
+        await client.ping()
+        assert count_exchanges() == before
+    finally:
+        gc.enable()
 
 
 async def test_the_limit_on_unread_responses_counts_header_blocks(http: Http, client: Http2Client, monkeypatch):

@@ -78,6 +78,7 @@ class FaultyApi:
     """
 
     def __init__(self, server: ApiServer, store: AsyncCluster) -> None:
+        self.server = server
         self.url = server.url
         self._transport = server.in_process_transport(shares_objects=True)
         self._store = store.member(0).store

@@ -7,6 +7,7 @@ import logging
 import os
 from pathlib import Path
 
+import aiohttp
 import pytest
 
 from apiserver.client import Client
@@ -15,6 +16,7 @@ from apiserver.errors import StatusError
 from apiserver.server import ApiServer
 from apiserver.server.audit import LogFile
 from kvcluster import AsyncCluster
+from tests.apiserver.http2_clients import HTTP1, HTTP2, reach
 from tests.apiserver.servers import running
 
 POLICY = """
@@ -60,6 +62,24 @@ async def events(tmp_path: Path) -> list[dict]:
         await stream.close()
     assert log.stat().st_mode & 0o077 == 0
     return [event for event in map(json.loads, log.read_text().splitlines()) if event.get("userAgent") == "test/1"]
+
+
+async def test_both_protocols_give_the_same_event(tmp_path: Path):
+    (tmp_path / "policy.yaml").write_text(POLICY)
+    log = tmp_path / "audit.log"
+    config = ApiServerConfig(audit=AuditConfig(str(log), str(tmp_path / "policy.yaml")))
+    audit_ids = []
+    async with AsyncCluster(members=1) as store, running(ApiServer(config, store.client())) as server:
+        for protocol in (HTTP1, HTTP2):
+            async with reach(server, protocol) as url, aiohttp.ClientSession(url) as session:
+                response = await session.get("/api/v1/namespaces/default/configmaps/none?timeout=9s")
+                audit_ids.append(response.headers["Audit-Id"])
+    by_id = {event.pop("auditID"): event for event in map(json.loads, log.read_text().splitlines())}
+    first, second = (by_id[audit_id] for audit_id in audit_ids)
+    for event in (first, second):
+        del event["requestReceivedTimestamp"], event["stageTimestamp"]
+    assert first == second
+    assert first["sourceIPs"] == ["127.0.0.1"]
 
 
 async def test_the_level_determines_whether_events_contain_objects(events: list[dict]):

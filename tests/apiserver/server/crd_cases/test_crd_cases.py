@@ -13,6 +13,7 @@ import pytest
 
 from apiserver.config import ApiServerConfig
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
+from apiserver.features.delays import DELAY_TABLES, DelayTable
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.server.crd_cases import cases
@@ -23,6 +24,12 @@ from tests.waiting import WAIT_S
 
 FILES = sorted(cases.TESTDATA.glob("*.jsonl"))
 NEWER = {line for line in (cases.TESTDATA / "newer.txt").read_text().splitlines() if line and not line.startswith("#")}
+
+
+@pytest.fixture(autouse=True)
+def without_delays(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The cases delete hundreds of CRDs, one after the other."""
+    monkeypatch.setitem(DELAY_TABLES, "fast", DelayTable())
 
 
 async def play(version: KubernetesVersion, played: Iterable[cases.Case], known: Container[str] = ()) -> dict[str, str]:

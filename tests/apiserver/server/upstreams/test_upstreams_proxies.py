@@ -12,6 +12,7 @@ from aiohttp import web
 
 from apiserver.errors import StatusError
 from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION
+from tests.apiserver.http2_clients import connect_http2, open_tls
 from tests.waiting import WAIT_S
 
 Send = Callable[..., Awaitable[tuple[int, dict[str, str], bytes]]]
@@ -59,6 +60,8 @@ async def _echo(request: web.BaseRequest) -> web.StreamResponse:
         await socket.send_str("message")
         await socket.close()
         return socket
+    if request.path == "/large":
+        return web.Response(body=bytes(10_000_000))
     if request.path == "/old":
         return web.Response(status=302, headers={"Location": "/new?a=1"})
     if request.path == "/invalid":
@@ -106,6 +109,16 @@ async def test_requests_are_forwarded_without_credentials(send: Send):
         assert (status, received["path"], received["method"], received["body"]) == (200, "/a/b%20c?x=1", "POST", "text")
         assert received["headers"]["color"] == "red"
         assert "authorization" not in received["headers"]
+
+
+async def test_a_client_of_http2_sends_a_body_and_reads_a_response_that_exceeds_its_window(send: Send, api):
+    async with connect_http2(await open_tls(api.server)) as client:
+        large = client.open("GET", f"{PODS}/web/proxy/large")
+        await client.wait(lambda: len(large.unread) == 4 << 20)  # the whole window
+        echo = client.open("POST", f"{PODS}/web/proxy/a", has_body=True)
+        await echo.send(b"text")
+        assert json.loads(await echo.read())["body"] == "text"
+        assert len(await large.read()) == 10_000_000
 
 
 async def test_all_methods_are_forwarded(send: Send):

@@ -101,6 +101,13 @@ class Http2Handler:
 
     def on_drain(self, stream: Any) -> None: ...
 
+    def defer_reset(self, stream: Any) -> bool:
+        """Handles a stream whose response is complete before its request. Only called on servers.
+
+        Returns whether the handler sends the RST_STREAM itself, later. Otherwise it is sent at once.
+        """
+        return False
+
     def on_queue_closed(self, stream: Any) -> None:
         """Handles the end of a stream that had a queue, whose data is now sent or dropped. It must not send."""
 
@@ -562,7 +569,10 @@ class Http2:
         if stream.remote_ended:
             self.forget(stream)
         elif not self._is_client:
-            self.reset(stream, frames.NO_ERROR)
+            if self._handler.defer_reset(stream):
+                self.forget(stream)
+            else:
+                self.reset(stream, frames.NO_ERROR)
 
     def reset(self, stream: Http2Stream, code: int) -> None:
         """Closes a stream with RST_STREAM, at the handler's request."""

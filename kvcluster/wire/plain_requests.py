@@ -29,13 +29,23 @@ class RequestStream(Http2Stream):
 
 
 class RequestHandler(Http2Handler):
-    """The handler of a connection whose streams are RequestStreams. The arguments are as the methods of Http2Handler."""
+    """The handler of a connection whose streams are RequestStreams.
+
+    Args:
+        parse_headers: As the method of Http2Handler.
+        on_open: As the method of Http2Handler.
+        reset_later: Gets the id of a stream whose response is complete before its request. The caller must reset it.
+    """
 
     def __init__(
-        self, parse_headers: Callable[[list[tuple[bytes, bytes]]], Any], on_open: Callable[[int, Any, bool], object]
+        self,
+        parse_headers: Callable[[list[tuple[bytes, bytes]]], Any],
+        on_open: Callable[[int, Any, bool], object],
+        reset_later: Callable[[int], object],
     ) -> None:
         self._parse_headers = parse_headers
         self._on_open = on_open
+        self._reset_later = reset_later
 
     def parse_headers(self, header_list: list[tuple[bytes, bytes]]) -> Any:
         return self._parse_headers(header_list)
@@ -54,6 +64,10 @@ class RequestHandler(Http2Handler):
     def on_reset(self, stream: RequestStream, code: int) -> None:
         if stream.receiver is not None:
             stream.receiver.on_reset()
+
+    def defer_reset(self, stream: RequestStream) -> bool:
+        self._reset_later(stream.id)
+        return True
 
     def on_drain(self, stream: RequestStream) -> None:
         if stream.receiver is not None:

@@ -58,6 +58,12 @@ OVERHEAD_FRAMES_PER_SWEEP = 50
 """The frames without data that a client may send each second for ever (WireLimits.max_overhead_frames), as in the store."""
 GOAWAY_LINGER_S = 1.0
 """How long a connection stays open after its GOAWAY and its last stream, so that the client can read them. It is Go's."""
+RESET_DELAY_S = 0.1
+"""The time between an early response, such as 403 to a request that is still uploading, and the reset that stops the upload.
+
+curl 7.88 discards a response that it reads together with the reset. kube-apiserver sends them in separate writes, and curl
+nearly always shows its response. The delay gives a client on a busy host a turn of the CPU between the two.
+"""
 MAX_COUNTED_WINDOW_BYTES = WATCH_BUFFER_BYTES - 512 * 1024
 """How much of a stream's window counts as unread, once the client has let it run out.
 
@@ -190,7 +196,7 @@ class Http2Connection(asyncio.Protocol):
             max_header_list_bytes=MAX_HEADER_BYTES,
             max_frames_per_receive=FRAMES_PER_TURN,
         )
-        handler = RequestHandler(parse_request_headers, self._open_stream)
+        handler = RequestHandler(parse_request_headers, self._open_stream, self._reset_later)
         self.http2 = Http2(handler, is_client=False, limits=limits, on_output=self._schedule_flush)
 
     # ---- the socket ----
@@ -327,6 +333,15 @@ class Http2Connection(asyncio.Protocol):
             channel.task = self._loop.create_task(self._serve(channel, headers))
             channel.task.add_done_callback(self._forget_task)
             self._tasks.add(channel.task)
+
+    def _reset_later(self, stream_id: int) -> None:
+        """Tells the client to stop sending the body of a request that has got its response (RFC 9113 §8.1)."""
+
+        def reset() -> None:
+            if not self.http2.is_closed:
+                self.http2.outbox.put(frames.rst_stream(stream_id, frames.NO_ERROR))
+
+        self._loop.call_later(RESET_DELAY_S, reset)
 
     def _forget_task(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)

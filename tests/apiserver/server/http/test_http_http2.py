@@ -231,6 +231,16 @@ async def test_a_request_that_waits_gets_no_window_beyond_the_first(client: Http
     assert await stream.status() == 404
 
 
+@pytest.mark.parametrize(("delay_s", "reset_code"), [(3600, None), (0, frames.NO_ERROR)])
+async def test_an_upload_is_stopped_only_some_time_after_its_rejection(client, monkeypatch, delay_s, reset_code):
+    """curl discards a response that arrives together with the reset."""
+    monkeypatch.setattr(http2, "RESET_DELAY_S", delay_s)
+    stream = client.open("POST", CONFIGMAPS, [("te", "gzip")], has_body=True)
+    assert b"may only be" in await stream.read()
+    await check_usable(client)
+    assert stream.reset_code == reset_code
+
+
 async def test_a_request_that_takes_too_long_gets_504(http: Http, client: Http2Client, faults: ApiFaults):
     with faults.hang(verb="list") as hanging:
         stream = client.open("GET", CONFIGMAPS)

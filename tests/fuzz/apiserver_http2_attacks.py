@@ -168,7 +168,10 @@ def lists_with_a_closed_window(target: Target) -> None:
     path = CONFIGMAPS.replace("default", "kube-public")
     send(target, "POST", path, objects, ADMIN)
     block = request_block("GET", path, ADMIN)
-    send_frames(target, [NO_WINDOW, *(headers(stream, block) for stream in STREAMS)], 4)
+    with connections(target, 4) as opened:
+        for connection in opened:
+            connection.sendall(NO_WINDOW + b"".join(headers(stream, block) for stream in STREAMS))
+        time.sleep(2)  # until the server has checked its limit on unread responses
     send(target, "DELETE", path, [b""], ADMIN)
 
 

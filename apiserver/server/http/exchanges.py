@@ -224,8 +224,8 @@ class Exchange:
                 channel.send_head(response.status, common, own, has_length=True)
                 for offset in range(0, size, CHUNK_BYTES):
                     channel.write(response.body[offset : offset + CHUNK_BYTES])
-                    await channel.drain()
                     await unpatched.sleep(0)
+                    await channel.drain()  # last, because it also decides whose turn it is to encode a chunk
                 channel.end()
             await channel.drain()
             return True
@@ -264,8 +264,8 @@ class Exchange:
                     channel.expires_s = loop.time() + REQUEST_TIMEOUT_S  # for this chunk
                 if lines.data:
                     channel.write(lines.data)
-                    await channel.drain()
                     await unpatched.sleep(0)
+                    await channel.drain()  # last, because it also decides whose turn it is to encode a chunk
             self.lift_deadline()
             live = _LiveWatch(self, channel)
             stream.attach(live)

@@ -31,6 +31,7 @@ from apiserver.server.http.parsing import read_headers
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, Response, text_response
 from apiserver.server.storage import EncodedLines
 from kvcluster.support.process.listening import acknowledged_bytes
+from kvcluster.support.timing import unpatched
 from kvcluster.wire import frames
 from kvcluster.wire.blocks import encode_block, encode_field
 from kvcluster.wire.http2 import Http2
@@ -53,6 +54,11 @@ PAUSE_PER_FRAME_S = 0.0005
 
 Only a huge header block is charged so much, because it cannot be decoded in parts. The pause is about three times the work.
 Other clients need several turns of the event loop for a request, and would otherwise wait for such a block in each of them.
+"""
+LARGE_CHUNK_BYTES = 64 * 1024
+"""After a chunk of this size, the other streams of its connection take turns. Smaller ones cost less than a turn does.
+
+Otherwise 100 lists would each encode megabytes in one turn of the event loop, before any limit or other client is served.
 """
 OVERHEAD_FRAMES_PER_SWEEP = 50
 """The frames without data that a client may send each second for ever (WireLimits.max_overhead_frames), as in the store."""
@@ -185,6 +191,9 @@ class Http2Connection(asyncio.Protocol):
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_going_away = False
         self._is_flush_scheduled = False
+        self._has_large_chunk = False
+        """Whether a stream has written a large chunk in this turn of the event loop."""
+        self._turn = asyncio.Lock()
         self._is_socket_full = False
         self._silences = 0
         """The number of injected faults that keep the connection from reading and writing."""
@@ -238,6 +247,7 @@ class Http2Connection(asyncio.Protocol):
 
     def _flush(self) -> None:
         self._is_flush_scheduled = False
+        self._has_large_chunk = False
         # While the socket is full, frames stay in the outbox, which limits them.
         if self.transport is not None and not self.transport.is_closing() and self.http2.outbox.is_writable:
             self.transport.writelines(self.http2.take_output())
@@ -307,6 +317,16 @@ class Http2Connection(asyncio.Protocol):
         return self.transport.get_write_buffer_size() + sum(map(len, self.http2.outbox.output))
 
     # ---- streams ----
+
+    def record_large_chunk(self) -> None:
+        self._has_large_chunk = True
+        self._schedule_flush()
+
+    async def wait_for_turn(self) -> None:
+        """Lets the streams go on one after the other, in the order of their calls, while they write large chunks."""
+        if self._has_large_chunk or self._turn.locked():
+            async with self._turn:
+                await unpatched.sleep(0)
 
     def channels(self) -> list[Http2Channel]:
         return [stream.receiver for stream in self.http2.streams.values()]
@@ -563,6 +583,8 @@ class Http2Channel:
         if self._is_cancelled:
             return 0
         self._outbox.data(self.stream, data)
+        if len(data) >= LARGE_CHUNK_BYTES:
+            self.http2_connection.record_large_chunk()
         return len(data)
 
     def write_lines(self, lines: EncodedLines) -> int:
@@ -576,6 +598,8 @@ class Http2Channel:
     async def drain(self) -> None:
         while self.stream.is_slow and not self._is_cancelled:
             await self._wait_for_change()
+        if not self.stream.local_ended:
+            await self.http2_connection.wait_for_turn()
         if self._is_cancelled:
             raise ConnectionResetError("the stream was reset")
 

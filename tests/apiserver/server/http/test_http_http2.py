@@ -10,6 +10,7 @@ import gc
 import json
 import ssl
 from collections.abc import AsyncIterator
+from itertools import pairwise
 from urllib.parse import urlsplit
 
 import pytest
@@ -325,6 +326,19 @@ async def test_a_request_that_is_reset_is_freed_without_the_garbage_collector(cl
         assert count_exchanges() == before
     finally:
         gc.enable()
+
+
+async def test_the_large_lists_of_one_connection_take_turns_with_other_work(http: Http):
+    for name in ("a", "b"):
+        await http.create(name, filler="x" * 600_000)
+    async with connect_http2(await open_tls(http.server), window_bytes=1000) as client:
+        (connection,) = (each for each in http.connections.connections if isinstance(each, http2.Http2Connection))
+        streams = [client.open("GET", f"{CONFIGMAPS}?resourceVersion=0") for _ in range(10)]
+        counts = [0]  # of the lists that have written a chunk, after each turn of the event loop
+        while counts[-1] < len(streams):
+            await asyncio.sleep(0)
+            counts.append(sum(channel.buffered_bytes > 100_000 for channel in connection.channels()))
+        assert max(after - before for before, after in pairwise(counts)) <= 2
 
 
 async def test_the_limit_on_unread_responses_counts_header_blocks(http: Http, client: Http2Client, monkeypatch):

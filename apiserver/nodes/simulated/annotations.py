@@ -40,4 +40,9 @@ def seconds_of(pod: Object, name: str) -> float | None:
 def exit_code_of(pod: Object, default: int = 0, name: str = EXIT_CODE) -> int:
     """Returns the exit code in an annotation, or `default` if it is missing or invalid."""
     value = annotation_of(pod, name)
-    return int(value) if value.isascii() and value.isdigit() and len(value) < 4 else default
+    return int(value) if is_exit_code(value) else default
+
+
+def is_exit_code(value: str) -> bool:
+    """Returns whether the value of an annotation is a valid exit code: a number of at most three digits."""
+    return value.isascii() and value.isdigit() and len(value) < 4

@@ -31,6 +31,7 @@ from apiserver.nodes.simulated.annotations import (
     TERMINATION_CODE,
     annotation_of,
     exit_code_of,
+    is_exit_code,
     seconds_of,
 )
 from apiserver.nodes.simulated.assumptions import Outcome
@@ -264,7 +265,7 @@ def _apply_annotations(pod: Object, behavior: Behavior, *, is_server: bool) -> B
     complete_s, term_s = seconds_of(pod, COMPLETE_AFTER), seconds_of(pod, TERMINATE_AFTER)
     if complete_s is not None and not is_server:
         end = Exit(complete_s)
-    if annotation_of(pod, EXIT_CODE):
+    if is_exit_code(annotation_of(pod, EXIT_CODE)):
         end = end._replace(exit_code=exit_code_of(pod))
     on_term = Exit(term_s or 0.0, exit_code_of(pod, TERMINATED.exit_code, TERMINATION_CODE))
     if end is not behavior.end:
@@ -293,3 +294,6 @@ def validate_annotations(pod: Object) -> Iterator[str]:
         yield f"{SIMULATE}: {name!r} is unknown; valid values: {', '.join(SIMULATIONS)}"
     if seconds and seconds_of(pod, START_AFTER) is None:
         yield f"{START_AFTER}: {seconds!r} is not a number of seconds"
+    for annotation in (EXIT_CODE, TERMINATION_CODE):
+        if (value := annotation_of(pod, annotation)) and not is_exit_code(value):
+            yield f"{annotation}: {value!r} is not an exit code"

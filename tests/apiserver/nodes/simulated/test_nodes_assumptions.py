@@ -152,3 +152,17 @@ def test_a_loop_that_counts_runs_for_as_long_as_it_can_be_interpreted(strict: Lo
     assert "500" in strict.logs("pod/p").splitlines()
     strict.advance(hours=1)
     assert strict.get("pod/p")["status"]["reason"] == "OutcomeUnknown"
+
+
+@pytest.mark.parametrize("value", ["-1", "one", "1 ", "1000"])
+def test_an_invalid_exit_code_in_an_annotation_states_no_outcome(strict: LocalCluster, value: str):
+    metadata = {"annotations": {"nodes.kvcluster/exit-code": value}}
+    run(
+        strict,
+        pod("unknown", restartPolicy="Never", metadata=metadata, containers=[script("./check")]),
+        pod("fails", restartPolicy="Never", metadata=metadata, containers=[script("exit 3")]),
+    )
+    assert strict.get("pod/unknown")["status"].get("reason") == "OutcomeUnknown"
+    assert strict.get("pod/fails")["status"]["phase"] == "Failed"
+    messages = [event["message"] for event in strict.list("events")]
+    assert f"nodes.kvcluster/exit-code: {value!r} is not an exit code" in messages

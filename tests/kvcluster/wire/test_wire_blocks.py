@@ -38,7 +38,8 @@ def test_the_blocks_of_a_connection_are_decoded_through_evictions_and_resizes(st
     encoder, decoder = Encoder(), BlockDecoder(65536)
     for step in steps:
         if isinstance(step, int):
-            encoder.header_table_size = step
+            if step != encoder.header_table_size:  # findings/h2-forgets-a-table-size-that-is-set-twice.sh
+                encoder.header_table_size = step
         else:
             fields, huffman = step
             assert decoder.decode(encoder.encode(fields, huffman))[0] == [(name, value) for name, value, _ in fields]

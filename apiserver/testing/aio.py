@@ -197,7 +197,7 @@ class AsyncLocalCluster:
                 runs containers (docs/nodes.md).
             runtime_socket: The Unix socket of a running container runtime, for "cri". With None, the cluster starts
                 containerd.
-            extra_mounts: The files and directories of the host that real nodes have, each as "HOST_PATH[:NODE_PATH][:ro]",
+            extra_mounts: The files and directories of the host that real nodes have, each as `HOST_PATH[:NODE_PATH][:ro]`,
                 such as `["./src:/src:ro"]`. All other paths of hostPath volumes belong to the node, and start empty.
             members: The number of store members, 1 or 3.
             host: The address that the API server listens on.

@@ -62,7 +62,7 @@ def test_a_phase_is_selected_with_the_phases_that_it_needs():
 def test_a_skipped_phase_has_no_figures():
     script = "for phase in a b c; do read command; [ $command = skip ] || echo $phase 10 0.5; done"
     figures = run_phases(["sh", "-c", script], ["a", "b", "c"], "ours", [os.getpid()], skipped=["b"])
-    assert figures.keys() == {"a per_s", "a cpu_us", "c per_s", "c cpu_us", "peak_mb"}
+    assert figures.keys() == {"a per_s", "a cpu_us", "a memory_kb", "c per_s", "c cpu_us", "c memory_kb", "peak_mb"}
     assert figures["c per_s"] == 20
 
 

@@ -7,6 +7,7 @@ security/       certificates, TLS and mTLS
 faults/         the rule engine and the request log of fault injection
 encoding/       varints, chunks and in-memory compression
 kubeconfig      loads a kubeconfig file
+claims          the outcome of a test tool, derived from its evidence
 predicates      rejects results of predicates that are always true
 terminal        sanitizes terminal and log output
 junit           writes JUnit XML

@@ -30,9 +30,32 @@ IMPURE = {"asyncio", "socket", "time", "random", "os", "threading", "logging", "
           "secrets", "datetime", "multiprocessing", "concurrent"}  # fmt: skip
 """Modules of the standard library that do I/O, read clocks or return random numbers."""
 
+DECIDING = [
+    "apiserver/testing/operator/idleness.py",
+    "apiserver/testing/operator/samples.py",
+]
+"""The modules and packages that decide the verdicts of the test tools. To add one, add its path.
+
+They get what has happened as values, so their tests need no process and take no time.
+"""
+IMPURE_MODULES = {
+    *IMPURE,
+    *("aiohttp", "io", "psutil", "shutil", "signal", "tempfile", "urllib.request", "uuid"),
+    "apiserver.testing.aio",
+    "apiserver.testing.operator.observer",
+    "apiserver.testing.operator.pod",
+    "apiserver.testing.operator.supervisor",
+    "kvcluster.support.process",
+    "kvcluster.support.timing",
+}
+"""What a deciding module must not import. Each name includes its submodules."""
+IMPURE_CALLS = {"input", "open", "print", "read_bytes", "read_text", "write_bytes", "write_text", "sleep", "monotonic",
+                "monotonic_s", "perf_counter", "process_time", "thread_time", "time", "now", "now_s"}  # fmt: skip
+"""The functions and methods that it must not call, wherever it may have got them from."""
+
 
 def _parse(package: str) -> Iterator[tuple[str, ast.Module]]:
-    paths = sorted((ROOT / package).rglob("*.py"))
+    paths = [ROOT / package] if package.endswith(".py") else sorted((ROOT / package).rglob("*.py"))
     assert paths
     return ((str(path.relative_to(ROOT)), ast.parse(path.read_text())) for path in paths)
 
@@ -79,3 +102,41 @@ def _loops_over_sets(tree: ast.AST) -> Iterator[int]:
 def test_pure_packages_do_not_iterate_over_sets(package: str):
     """The order of a set of bytes depends on PYTHONHASHSEED, so the same inputs could give other outputs."""
     assert not [f"{path}:{line}" for path, tree in _parse(package) for line in _loops_over_sets(tree)]
+
+
+def _find_effects(tree: ast.AST) -> Iterator[str]:
+    """Yields what may do I/O, wait or read a clock."""
+    for node in ast.walk(tree):
+        if isinstance(node, ast.AsyncFunctionDef):
+            yield f"async def {node.name}"
+        elif isinstance(node, ast.Call):
+            name = ast.unparse(node.func).rpartition(".")[2]
+            if name in IMPURE_CALLS:
+                yield f"{name}()"
+        elif isinstance(node, ast.Import | ast.ImportFrom):
+            prefix = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+            for name in (prefix + alias.name for alias in node.names):
+                if any(f"{name}.".startswith(f"{module}.") for module in IMPURE_MODULES):
+                    yield f"import {name}"
+
+
+@pytest.mark.parametrize("module", DECIDING)
+def test_deciding_modules_do_no_io_and_read_no_clock(module: str):
+    if not (ROOT / module).parent.is_dir():
+        pytest.skip("`make test-core` has deleted this application")
+    assert not [f"{path}: {effect}" for path, tree in _parse(module) for effect in _find_effects(tree)]
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "import time",
+        "from kvcluster.support.timing import unpatched",
+        "from apiserver.testing.operator import supervisor",
+        "async def wait(): pass",
+        "cluster.clock.monotonic_s()",
+        "path.read_text()",
+    ],
+)
+def test_each_kind_of_effect_is_noticed(source: str):
+    assert list(_find_effects(ast.parse(source)))

@@ -1,7 +1,10 @@
-"""Runs an operator as a process against a fake cluster, for `kube.run_operator` and for the runs of `explore`.
+"""Runs an operator as a process against a fake cluster, for `kube.run_operator`, `apiserver load` and `explore`.
 
 runner        `kube.run_operator`: one operator during a test, which fails if the operator exits
-supervisor    starts and restarts the process, and decides when the operator is idle
+supervisor    starts and restarts the process
+observer      takes samples of the process, of its requests and of the cluster
+samples       the type of those samples
+idleness      says from the samples alone whether the operator is idle, waiting to retry, polling or looping
 pod/          the process, in the place of the pod of the operator's Deployment
 deployment    finds that Deployment among those of the cluster
 durations     the durations that define idle, each with its reason

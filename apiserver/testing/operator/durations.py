@@ -2,7 +2,7 @@
 
 A "run" is the time that an operator spends under one Supervisor: the block of `run_operator`, or one run of `explore`.
 All durations are measured on the clock of that run, which stands still while the operator or its cluster waits for a CPU
-(`Supervisor.now_s`).
+(`ClientHistory.now_s`).
 """
 
 QUIET_S = 0.25

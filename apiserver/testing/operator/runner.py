@@ -1,7 +1,8 @@
 """`kube.run_operator`: runs an operator during a test, in place of its pod and with the rights of its ServiceAccount.
 
-OperatorRunner lives in the cluster's event loop, and Operator is its facade. The Supervisor starts the process and decides
-when the operator is idle. An operator that exits by itself is not restarted, as it would be in `explore`: the test fails.
+OperatorRunner lives in the cluster's event loop, and Operator is its facade. The Supervisor starts the process, the Observer
+samples it, and `judge_client` says when it is idle. An operator that exits by itself is not restarted, as it would be in
+`explore`: the test fails.
 """
 
 from __future__ import annotations
@@ -10,15 +11,24 @@ import asyncio
 import logging
 import warnings
 from collections.abc import Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from typing import TYPE_CHECKING, Self
 
 from apiserver.testing.objects import WAIT_S
 from apiserver.testing.operator.deployment import choose_deployment
-from apiserver.testing.operator.durations import BACKOFF_S, MAX_DELAY_S, POLL_S, QUIET_S, SETTLED_S
+from apiserver.testing.operator.durations import BACKOFF_S, MAX_DELAY_S, POLL_S, QUIET_S, SETTLED_S, SLEEP_S
+from apiserver.testing.operator.idleness import (
+    ClientHistory,
+    ClientState,
+    IdleCriteria,
+    Judgement,
+    find_frequent_request,
+    judge_client,
+)
+from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
 from apiserver.testing.operator.redaction import read_hidden_values, redact
-from apiserver.testing.operator.supervisor import LOG_LINES, Command, IdleCriteria, Supervisor
+from apiserver.testing.operator.supervisor import LOG_LINES, Command, Supervisor
 from kvcluster.support.process.loop_thread import AsyncFacade, SyncFacade, blocking
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.terminal import sanitize
@@ -58,10 +68,12 @@ class OperatorRunner:
         self._timeout_s = timeout_s
         self._interrupt = interrupt
         self._open_supervisor: Supervisor | None = None
+        self._history = ClientHistory()
         self._resources = AsyncExitStack()
         self._earlier_log: list[str] = []
         self._earlier_rules: list[MissingRule] = []
         self._notes: list[str] = []
+        self._known_exits = 0
         self._is_exit_reported = False
         self._exit_message = ""
         self._finding_exit = asyncio.Lock()
@@ -104,7 +116,10 @@ class OperatorRunner:
         supervisor = Supervisor(self._cluster, self._command._replace(deployment=chosen.deployment))
         self._open_supervisor = await self._resources.enter_async_context(supervisor)
         self._resources.push_async_callback(supervisor.kill)  # it releases the Leases, for the next operator
-        self._observing = asyncio.create_task(self._observe(), name="operator")
+        observer = self._resources.enter_context(closing(Observer(self._cluster, supervisor)))
+        self._history = ClientHistory(self._command.rate)
+        self._known_exits = 0
+        self._observing = asyncio.create_task(self._observe(observer), name="operator")
         self._resources.push_async_callback(cancel_tasks, [self._observing])
         self._notes = []
         if chosen.note:
@@ -128,7 +143,9 @@ class OperatorRunner:
         self._exit_message = ""
         self._is_exit_reported = False
         await supervisor.start()
-        watched, watched_since_s = supervisor.watched, supervisor.now_s
+        history = self._history
+        watched: frozenset[str] = frozenset()
+        watched_since_s = history.now_s
 
         def has_started() -> bool:
             """An operator has started if it is idle, or if it has opened no further watch for BACKOFF_S.
@@ -136,27 +153,39 @@ class OperatorRunner:
             The second condition is for an operator that finds work at once. The test need not wait until that is done.
             """
             nonlocal watched, watched_since_s
-            if supervisor.watched != watched:
-                watched, watched_since_s = supervisor.watched, supervisor.now_s
-            has_all_watches = bool(watched) and supervisor.now_s - watched_since_s >= BACKOFF_S
-            return supervisor.is_ready and (has_all_watches or supervisor.idle_s >= 2 * QUIET_S)
+            if history.latest.starts < supervisor.starts:
+                return False  # the last sample shows the previous process
+            if history.latest.watched != watched:
+                watched, watched_since_s = history.latest.watched, history.now_s
+            judgement = self._judge(2 * QUIET_S)
+            if not judgement.is_ready:
+                return False
+            if watched and history.now_s - watched_since_s >= BACKOFF_S:
+                return True
+            if not watched and judgement.state is ClientState.AWAITING_RETRY:
+                return False  # kopf retries a denied list of namespaces for a minute, and only then begins to watch
+            return judgement.idle_s >= 2 * QUIET_S
 
         if await self._wait(has_started, self._timeout_s):
             return
-        if not supervisor.has_connected:
+        if not history.latest.has_connected:
             problem = "it has sent no request"
         elif supervisor.pod.webhook_problem:
             problem = supervisor.pod.webhook_problem
+        elif history.failure is not None:
+            problem = f"it watches nothing, and its last request has failed: {history.failure}"
         else:
             problem = "it watches nothing"
         message = f"the operator has not started within {self._timeout_s:g} s: {problem}"
         raise TimeoutError(await self._add_evidence(message))
 
-    async def _observe(self) -> None:
+    def _judge(self, quiet_s: float) -> Judgement:
+        return judge_client(self._history, IdleCriteria.assume(self._history.latest.watched, quiet_s))
+
+    async def _observe(self, observer: Observer) -> None:
         """Samples the operator's activity. If the operator exits, it fails the call that the test is waiting for."""
-        while (supervisor := self._open_supervisor) is not None:
-            await supervisor.observe(POLL_S + MAX_DELAY_S)
-            supervisor.idle_criteria = IdleCriteria.assume(supervisor.watched)
+        while self._open_supervisor is not None:
+            self._history.add(await observer.sample(POLL_S + MAX_DELAY_S))
             if not self._is_exit_reported:
                 error = await self._find_exit()
                 # If the test is in no call, there is nothing to interrupt, and the next sample tries again.
@@ -171,11 +200,11 @@ class OperatorRunner:
                 # Some exits are routine, such as one after another process has taken the operator's port. The
                 # supervisor restarts the operator then, and adds nothing to `exit_codes`.
                 await supervisor.restart_if_exited()
-                if supervisor.exit_codes:
+                if len(supervisor.exit_codes) > self._known_exits:
                     await supervisor.kill()
                     message = f"the operator exited with code {supervisor.exit_codes[-1]}"
                     self._exit_message = await self._add_evidence(message)
-                    supervisor.exit_codes.clear()
+                    self._known_exits = len(supervisor.exit_codes)
         return AssertionError(self._exit_message) if self._exit_message else None
 
     async def check_exit(self, *, is_once: bool = False) -> None:
@@ -191,10 +220,10 @@ class OperatorRunner:
     async def _wait(self, is_done: Callable[[], bool], timeout_s: float) -> bool:
         """Waits until `is_done` returns true. Returns false after the timeout.
 
-        The timeout is measured on the supervisor's clock, which stands still while the operator waits for a CPU.
+        The timeout is measured on the clock of the history, which stands still while the operator waits for a CPU.
         """
-        deadline_s = self.supervisor.now_s + timeout_s
-        while self.supervisor.now_s < deadline_s:
+        deadline_s = self._history.now_s + timeout_s
+        while self._history.now_s < deadline_s:
             finished, _ = await asyncio.wait([self._observing], timeout=POLL_S)
             if finished:
                 # Only that task advances the clock. If it has failed, this loop would never reach the deadline.
@@ -234,7 +263,8 @@ class OperatorRunner:
     async def wait_idle(self, *, timeout_s: float = WAIT_S) -> None:
         """Waits until the operator and the cluster have had no work for 1.2 s, as `explore` does before each step.
 
-        Use it before you assert that something has not happened. A longer timer of the operator is not awaited.
+        Use it before you assert that something has not happened. If the operator's last request has failed, its retry
+        is awaited for up to 10 s. A longer timer of the operator is not awaited.
 
         Args:
             timeout_s: The timeout in seconds, without those in which the operator waits for a CPU.
@@ -243,10 +273,20 @@ class OperatorRunner:
             AssertionError: The operator has exited.
             TimeoutError: Objects keep changing, or the operator stays busy.
         """
-        supervisor = self.supervisor
-        supervisor.note_change()  # the test may have done something that leaves no trace, such as ending a fault
-        if not await self._wait(lambda: supervisor.idle_s >= SETTLED_S, timeout_s):
-            reason = f"its most frequent request is: {supervisor.find_frequent_request()}"
+        supervisor, history = self.supervisor, self._history
+        history.note_change()  # the test may have done something that leaves no trace, such as ending a fault
+
+        # A test may well assert what the operator does not achieve while a fault lasts, so retries never cause the timeout.
+        retries_until_s = history.now_s + min(SLEEP_S, timeout_s / 2)
+
+        def is_idle() -> bool:
+            judgement = self._judge(SETTLED_S)
+            if judgement.state is ClientState.AWAITING_RETRY and history.now_s < retries_until_s:
+                return False
+            return judgement.idle_s >= SETTLED_S
+
+        if not await self._wait(is_idle, timeout_s):
+            reason = f"its most frequent request is: {find_frequent_request(supervisor.own_requests)}"
             raise TimeoutError(f"the operator is not idle after {timeout_s:g} s; {reason}")
 
     def logs(self) -> str:

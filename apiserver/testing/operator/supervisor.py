@@ -18,6 +18,7 @@ from apiserver.testing.operator.durations import QUIET_S, SLEEP_S
 from apiserver.testing.operator.faster_clock import FasterClock, find_faster_clock
 from apiserver.testing.operator.pod.operator_pod import OperatorPod
 from apiserver.testing.operator.pod.process import OperatorProcess, read_all_lines, read_last_lines
+from apiserver.testing.operator.samples import ProcessState
 from apiserver.testing.operator.writes import ChangeFilter, is_write
 from kvcluster.support.security.pki import PrivateKey, make_kubeconfig_key
 from kvcluster.support.terminal import sanitize
@@ -116,8 +117,8 @@ class Supervisor:
     """
 
     def __init__(self, cluster: AsyncLocalCluster, command: Command) -> None:
-        self._prefix = f"operator-{next(_run_numbers)}-"
-        self.processes = f"{self._prefix}*"
+        self.process_prefix = f"operator-{next(_run_numbers)}-"
+        self.processes = f"{self.process_prefix}*"
         self.requests: list[LoggedRequest] = []
         self.own_requests: list[LoggedRequest] = []
         self.exit_codes: list[int] = []
@@ -134,10 +135,10 @@ class Supervisor:
         self._repeats: Counter[tuple[str, str]] = Counter()
         self._rejections: Counter[str] = Counter()
         self._is_change = ChangeFilter()
-        self._process_numbers = itertools.count(1)
-        self._process: OperatorProcess | None = None
+        self.starts = 0
+        self.process: OperatorProcess | None = None
         self._name = ""
-        self._activity: ClientActivity | None = None
+        self.activity: ClientActivity | None = None
         self._restart_s: float | None = None
         self._switching = asyncio.Lock()  # the scenario's task kills, while the run's task restarts
         self._awaits_webhooks = False
@@ -154,7 +155,7 @@ class Supervisor:
 
     def is_operator(self, request: LoggedRequest) -> bool:
         """Returns whether a request comes from the operator."""
-        return request.process.startswith(self._prefix)
+        return request.process.startswith(self.process_prefix)
 
     def _record(self, request: LoggedRequest) -> None:
         self.requests.append(request)
@@ -177,18 +178,27 @@ class Supervisor:
 
     # ---- the process ----
 
+    @property
+    def state(self) -> ProcessState:
+        if self.process is not None:
+            return ProcessState.RUNNING
+        if self._restart_s is not None:
+            return ProcessState.RESTARTING
+        return ProcessState.STOPPED
+
     async def start(self) -> None:
         """Starts a new process of the operator, unless one is running. Raises OperatorStartError."""
         async with self._switching:
-            if self._process is not None:
+            if self.process is not None:
                 return
-            name = f"{self._prefix}{next(self._process_numbers)}"
+            name = f"{self.process_prefix}{self.starts + 1}"
             arguments, env, key, clock, deployment = self._command
             kubeconfig = await self._cluster.admit_process(name, find_service_account(deployment), key)
             activity = self._cluster.fault_injector.track(name)
             self.pod.kill()  # the process that `stand_by` has left
-            self._process = await self.pod.start(name, arguments, env, kubeconfig, clock)
-            self._name, self._activity, self._restart_s = name, activity, None
+            self.process = await self.pod.start(name, arguments, env, kubeconfig, clock)
+            self._name, self.activity, self._restart_s = name, activity, None
+            self.starts += 1
             self._awaits_webhooks = self.pod.has_webhooks
             self.note_change()
 
@@ -204,7 +214,7 @@ class Supervisor:
         It gets no events and cannot write, like a replica that is not the leader.
         """
         async with self._switching:
-            if self._process is None or not await self.pod.serves_webhooks():
+            if self.process is None or not await self.pod.serves_webhooks():
                 self.pod.kill()
             else:
                 faults = self._cluster.fault_injector.faults
@@ -218,21 +228,21 @@ class Supervisor:
         self._awaits_webhooks = False
 
     async def _forget_process(self) -> None:
-        activity = self._activity
-        self._process = self._activity = self._restart_s = None
+        activity = self.activity
+        self.process = self.activity = self._restart_s = None
         if activity is not None:
             await activity.release_leases()
 
     async def restart_if_exited(self) -> None:
         """Restarts an operator that has exited, with a backoff."""
-        if self._restart_s is not None and self.now_s >= self._restart_s:
+        if self._restart_s is not None and monotonic() >= self._restart_s:
             await self.start()
-        process = self._process
+        process = self.process
         if process is None or (code := process.exit_code) is None:
             return
         await self.kill()
         backoff_s = min(0.1 * (2 ** min(len(self.exit_codes), 10) - 1), MAX_BACKOFF_S)
-        self._restart_s = self.now_s + backoff_s / self._command.rate
+        self._restart_s = monotonic() + backoff_s / self._command.rate
         # An operator that has written its own certificate may exit, to get the files sooner than from a kubelet.
         if not process.has_lost_port and not (code == 0 and self.pod.has_new_files):
             self.exit_codes.append(code)
@@ -249,7 +259,7 @@ class Supervisor:
 
     async def observe(self, interval_s: float) -> None:
         """Advances the clock, and samples the activity. The last call should have been at most `interval_s` ago."""
-        process, activity = self._process, self._activity
+        process, activity = self.process, self.activity
         silent_s = await activity.idle_s() if activity is not None else SLEEP_S
         elapsed_s = monotonic() - self._observed_s
         self._observed_s += elapsed_s
@@ -280,7 +290,7 @@ class Supervisor:
     def _find_pause_s(self, elapsed_s: float, interval_s: float) -> float:
         """Returns the part of the elapsed time that does not count. Threads that wait together count once."""
         owed_s = self._owed_s
-        for thread, wait_s in (self._process.read_cpu_waits_s() if self._process else {}).items():
+        for thread, wait_s in (self.process.read_cpu_waits_s() if self.process else {}).items():
             owed_s[thread] = owed_s.get(thread, 0.0) + wait_s  # Linux reports a wait only when it is over
         # If this call is late, so is the cluster, which runs in the same thread.
         pause_s = max(min(max(owed_s.values(), default=0.0), elapsed_s), elapsed_s - interval_s)
@@ -296,7 +306,7 @@ class Supervisor:
     @property
     def has_connected(self) -> bool:
         """Whether the operator is running and has sent a request."""
-        return self._activity is not None and self._activity.requests > 0
+        return self.activity is not None and self.activity.requests > 0
 
     @property
     def is_ready(self) -> bool:
@@ -316,7 +326,7 @@ class Supervisor:
     @property
     def watched(self) -> frozenset[str]:
         """The resources that the operator is watching."""
-        watches = () if self._activity is None else self._activity.watches
+        watches = () if self.activity is None else self.activity.watches
         return frozenset(watch.request.info.resource for watch in watches).difference(ROUTINE_RESOURCES)
 
     @property
@@ -369,7 +379,7 @@ class Supervisor:
         request, gets no event and needs no CPU, and the cluster has no work due. An operator that polls is never quiet.
         Its time counts half, which tells polling from the last requests after a change.
         """
-        is_stopped = self._process is None and self._restart_s is None
+        is_stopped = self.process is None and self._restart_s is None
         if is_stopped:
             return self.quiet_s
         if not self.is_ready:

@@ -90,3 +90,10 @@ def test_a_reset_restarts_the_operator(kube: LocalCluster):
         kube.reset()
         kube.apply(BLOG)
         kube.wait("secret/blog-a")
+
+
+def test_waiting_for_idleness_includes_the_backoff_after_a_failed_request(kube: LocalCluster):
+    with kube.run_operator(mirror("slow-retry=2")) as operator, kube.fail(verb="create", name="blog-b", times=1):
+        kube.apply(BLOG)
+        operator.wait_idle()
+        assert kube.get("secret/blog-b")

@@ -9,12 +9,13 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.faster_clock import LEFTOVERS, FasterClock
 from apiserver.testing.operator.pod.environment import build_environment
 from apiserver.testing.operator.pod.threads import ThreadSampler
+from apiserver.testing.operator.samples import ProcessUsage as ProcessUsage
 from kvcluster.support.process import guard
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.inspection import read_usage
@@ -30,20 +31,6 @@ LOG_BYTES = 16 * 1024
 
 It holds a long traceback.
 """
-
-
-class ProcessUsage(NamedTuple):
-    """What the processes of an operator use together.
-
-    Attributes:
-        pids: The IDs of the processes.
-        cpu_s: Their CPU time, with that of their children that have exited. Its resolution is 10 ms.
-        rss_bytes: Their resident memory.
-    """
-
-    pids: tuple[int, ...] = ()
-    cpu_s: float = 0.0
-    rss_bytes: int = 0
 
 
 class OperatorProcess:

@@ -1,0 +1,97 @@
+"""Takes the samples of a client under test. All clocks and all I/O on which a judgement of that client rests are here."""
+
+from __future__ import annotations
+
+from math import inf
+from time import thread_time
+from typing import TYPE_CHECKING
+
+from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from apiserver.testing.operator.samples import ClientSample, ProcessUsage
+from apiserver.testing.operator.supervisor import Supervisor
+from kvcluster.support.timing.unpatched import monotonic
+
+if TYPE_CHECKING:
+    from apiserver.testing.aio import AsyncLocalCluster
+
+
+class Observer:
+    """Observes the processes of a supervisor until `close`. Use it in the cluster's event loop.
+
+    It keeps each request until the next sample.
+
+    Example:
+
+        with closing(Observer(cluster, supervisor)) as observer:
+            history = ClientHistory()
+            while judge_client(history, IdleCriteria(quiet_s=0.5)).state is not ClientState.IDLE:
+                await asyncio.sleep(POLL_S)
+                history.add(await observer.sample(POLL_S + MAX_DELAY_S))
+    """
+
+    def __init__(self, cluster: AsyncLocalCluster, supervisor: Supervisor) -> None:
+        self._cluster = cluster
+        self._supervisor = supervisor
+        self._began_s = monotonic()
+        self._cluster_cpu_s = thread_time()
+        self._requests: list[LoggedRequest] = []
+        self._known_exits = len(supervisor.exit_codes)
+        cluster.fault_injector.requests.listeners.append(self._add_request)
+
+    def close(self) -> None:
+        self._cluster.fault_injector.requests.listeners.remove(self._add_request)
+
+    def _add_request(self, request: LoggedRequest) -> None:
+        self._requests.append(request)
+
+    async def sample(self, interval_s: float, *, measures_usage: bool = False) -> ClientSample:
+        """Returns the next sample.
+
+        Args:
+            interval_s: The longest time by which this call should follow the previous one.
+            measures_usage: Whether to measure CPU time and memory, which reads a few files of /proc for each process.
+        """
+        supervisor = self._supervisor
+        silent_s = inf
+        if supervisor.activity is not None:
+            silent_s = await supervisor.activity.idle_s()
+
+        # Nothing below waits, so all other fields describe the same moment. The process may be a new one by now.
+        activity, process = supervisor.activity, supervisor.process
+        requests, self._requests = self._requests, []
+        exit_codes = supervisor.exit_codes[self._known_exits :]
+        self._known_exits += len(exit_codes)
+        cluster_cpu_s = thread_time() - self._cluster_cpu_s
+        self._cluster_cpu_s += cluster_cpu_s
+        watched: set[str] = set()
+        if activity is not None:
+            watched = {watch.request.info.resource for watch in activity.watches}
+        usage: ProcessUsage | None = None
+        if measures_usage and process is not None:
+            usage = process.read_usage()
+        return ClientSample(
+            time_s=monotonic() - self._began_s,
+            interval_s=interval_s,
+            cluster_cpu_s=cluster_cpu_s,
+            requests=requests,
+            process_prefix=supervisor.process_prefix,
+            process=supervisor.state,
+            starts=supervisor.starts,
+            exit_codes=exit_codes,
+            has_connected=activity is not None and activity.requests > 0,
+            awaits_webhooks=process is not None and bool(supervisor.pod.webhook_problem),
+            watched=frozenset(watched.difference(ROUTINE_RESOURCES)),
+            silent_s=silent_s,
+            cpu_waits_s={} if process is None else process.read_cpu_waits_s(),
+            is_runnable=process is not None and process.is_computing,
+            usage=usage,
+            timer_s=self._find_timer_s(),
+        )
+
+    def _find_timer_s(self) -> float:
+        clock = self._cluster.clock
+        due_s = clock.next_due_s()
+        if clock.mode == "manual" or due_s is None:
+            return inf
+        return due_s - clock.monotonic_s()

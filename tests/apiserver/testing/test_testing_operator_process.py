@@ -48,8 +48,10 @@ def test_home_has_the_kubeconfig_of_the_run_and_the_caches_of_the_user(tmp_path:
         directory.mkdir(parents=True)
     naming_clusters = ["KUBERNETES_SERVICE_HOST", "KUBERNETES_MASTER", "KUBE_CONFIG_PATH", "K8S_AUTH_HOST"]
     variables = {"HOME": str(own), "KUBE_FEATURE_WatchListClient": "true", **dict.fromkeys(naming_clusters, "own")}
-    monkeypatch.setattr(os, "environ", variables)
+    naming_certificates = {"REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"}
+    monkeypatch.setattr(os, "environ", variables | dict.fromkeys(naming_certificates, "company.pem"))
     env = build_environment(private, {"of": "the run"})
+    assert naming_certificates.isdisjoint(env)
     assert json.loads(Path(env["HOME"], ".kube", "config").read_text()) == {"of": "the run"}
     assert sorted(os.listdir(env["HOME"])) == [".kube", ".local"]
     assert Path(env["HOME"], ".local", "lib").samefile(own / ".local" / "lib")

@@ -15,6 +15,13 @@ from kvcluster.support.process.private_dir import write_private_file
 
 CLUSTER_VARIABLES = re.compile(r"KUBE(?!_FEATURE_|BUILDER_)|K8S_|HELM_KUBE|ETCDCTL_")
 """The beginnings of the variables that name a cluster or its credentials. KUBE_FEATURE_* are client-go's feature gates."""
+CERTIFICATE_VARIABLES = re.compile(
+    r"\w+_CA_(BUNDLE|CERTS)$|SSL_(CERT|CA)_|NIX_SSL_CERT_|GRPC_DEFAULT_SSL_ROOTS_|DENO_(CERT|TLS_)|NODE_TLS_|PYTHONHTTPSVERIFY"
+)
+"""The variables that tell a TLS library whom to trust, such as REQUESTS_CA_BUNDLE. A container has none of the host's.
+
+Behind a company's proxy they name that company's CA, and some of them take precedence over the CA in the kubeconfig.
+"""
 SHARED_PATHS = (
     # Packages and build caches.
     ".cache", ".local", ".cargo", ".gradle", ".m2", ".npm", "go", ".config/go",
@@ -46,13 +53,18 @@ def build_environment(home: Path, kubeconfig: dict[str, Any]) -> dict[str, str]:
             (home / shared).parent.mkdir(parents=True, exist_ok=True)
             (home / shared).symlink_to(own_home / shared)
     is_writable = os.access(own_home, os.W_OK)
+    inherited = {
+        name: value
+        for name, value in os.environ.items()
+        if not CLUSTER_VARIABLES.match(name) and not CERTIFICATE_VARIABLES.match(name)
+    }
     return {
         **{
             name: str(own_home / cache)
             for name, cache in CACHE_VARIABLES.items()
             if is_writable and not (home / cache).exists()
         },
-        **{name: value for name, value in os.environ.items() if not CLUSTER_VARIABLES.match(name)},
+        **inherited,
         "HOME": str(home),
         "KUBECONFIG": str(path),
         "PYTHONUNBUFFERED": "1",

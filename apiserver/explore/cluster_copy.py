@@ -87,7 +87,10 @@ class ClusterCopy:
         thread_of(self._kube).failed_checks = thread_of(original).failed_checks  # the callbacks are those of the test
         pod_rules = copy_pod_rules(original)
         self.has_exec_handlers = any(rule.method == "on_exec" for rule in pod_rules)
-        self._snapshot = snapshot._replace(server=snapshot.server._replace(routes={}), pod_rules=pod_rules)
+        # An autoscaler acts every 15 s. With assumed load, its replicas and status would depend on a run's duration.
+        self._snapshot = snapshot._replace(
+            server=snapshot.server._replace(routes={}), pod_rules=pod_rules, assumes_usage=False
+        )
         self._enforces_rbac = enforces_rbac
         self.backend = backend_of(self._kube)
 
@@ -113,7 +116,7 @@ class ClusterCopy:
             finished.add(ROLE_AGGREGATION)
         baseline = await self.backend.save()
         components = baseline.components._replace(dormant=baseline.components.dormant | finished)
-        self.backend.baseline = baseline._replace(components=components)
+        self.backend.baseline = baseline._replace(components=components, assumes_usage=False)
 
     async def reset(self, number: int) -> None:
         """Restores the baseline with its pod rules. Call it in the cluster's event loop.

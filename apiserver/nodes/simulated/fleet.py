@@ -182,9 +182,7 @@ class Fleet:
         from apiserver.nodes.simulated.pod_access import SimulatedPods  # noqa: PLC0415 - aiohttp is slow to load
         from apiserver.nodes.streaming import KubeletServer  # noqa: PLC0415 - aiohttp is slow to load
 
-        pods = SimulatedPods(
-            self._pods.list, self.rules.find_callback, self._logs, self._clock, self._inputs.build_exec_environment
-        )
+        pods = SimulatedPods(self._pods.list, self.rules, self._logs, self._clock, self._inputs.build_exec_environment)
         return KubeletServer(pods, self._find_pod)
 
     async def run(self) -> None:

@@ -14,6 +14,7 @@ from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annot
 from apiserver.nodes.simulated.callbacks import callback_log
 from apiserver.nodes.simulated.commands import REAL_PODS_HINT, BuildEnvironment, is_running, run_command
 from apiserver.nodes.simulated.container_logs import ContainerLogs, check_started
+from apiserver.nodes.simulated.pod_rules import PodRules
 from apiserver.nodes.streaming import send_text
 from apiserver.objects.meta import int_value, milli_value
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
@@ -24,7 +25,7 @@ class SimulatedPods:
 
     Args:
         list_pods: Returns the pods of all nodes.
-        find_callback: `PodRules.find_callback`.
+        rules: The rules of the fleet, which may have a callback for a request.
         logs: The logs of containers that have no callback.
         clock: The cluster's clock.
         build_environment: Returns what a command of `kubectl exec` knows.
@@ -33,21 +34,21 @@ class SimulatedPods:
     def __init__(
         self,
         list_pods: Callable[[], Iterable[Object]],
-        find_callback: Callable[[str, Object, str], Callable[..., Any] | None],
+        rules: PodRules,
         logs: ContainerLogs,
         clock: TimerClock,
         build_environment: BuildEnvironment,
     ) -> None:
         self._build_environment = build_environment
         self._list_pods = list_pods
-        self._find_callback = find_callback
+        self._rules = rules
         self._logs = logs
         self._clock = clock
 
     async def send_log(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         query = read_log_query(request.query, self._clock.now_s())
         check_started(pod, container, previous=query.previous)
-        callback = self._find_callback("on_logs", pod, container)
+        callback = self._rules.find_callback("on_logs", pod, container)
         if callback is None:
             async with aclosing(self._logs.open(pod, container, query)) as chunks:  # type: ignore[type-var]
                 return await send_text(request, chunks)
@@ -55,7 +56,7 @@ class SimulatedPods:
             return await send_text(request, chunks)
 
     async def exec(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
-        callback = self._find_callback("on_exec", pod, container) if is_running(pod, container) else None
+        callback = self._rules.find_callback("on_exec", pod, container) if is_running(pod, container) else None
         return await run_command(request, pod, container, callback, self._clock, self._build_environment)
 
     async def attach(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
@@ -67,7 +68,7 @@ class SimulatedPods:
         usage_by_rule: dict[Callable[..., Any], tuple[int | None, int | None]] = {}
 
         def measure(pod: Object, container: Object) -> ContainerUsage:
-            usage, rule = _usage(pod, container), self._find_callback("use", pod, container["name"])
+            usage, rule = _usage(pod, container), self._rules.find_callback("use", pod, container["name"])
             if rule is None:
                 return usage
             if rule not in usage_by_rule:
@@ -83,7 +84,13 @@ class SimulatedPods:
                 container["name"]: measure(pod, container) for container in pod["spec"]["containers"]
             }
             for pod in running
+            if self._has_usage(pod)
         }
+
+    def _has_usage(self, pod: Object) -> bool:
+        if self._rules.assumes_usage or annotation_of(pod, CPU_USAGE) or annotation_of(pod, MEMORY_USAGE):
+            return True
+        return any(self._rules.find_callback("use", pod, container["name"]) for container in pod["spec"]["containers"])
 
     async def forward_ports(self, request: web.BaseRequest, pod: Object) -> web.StreamResponse:
         raise RejectedError(400, f"simulated pods have no ports; {REAL_PODS_HINT}")

@@ -389,6 +389,9 @@ class PodRules:
         list_pods: Returns the pods that are bound to nodes.
         faults: The cluster's faults, with which unused rules are reported. With None, all rules are optional.
         assume_success: Whether a pod that runs to completion succeeds if its outcome is unknown.
+
+    Attributes:
+        assumes_usage: See `ClusterSnapshot`.
     """
 
     def __init__(
@@ -400,6 +403,7 @@ class PodRules:
         *,
         assume_success: bool = True,
     ) -> None:
+        self.assumes_usage = True
         self._assume_success = assume_success
         self._on_change = on_change
         self._check = check

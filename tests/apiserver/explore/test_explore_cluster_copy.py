@@ -39,6 +39,19 @@ async def read_log_in_run(copy: ClusterCopy, number: int) -> str:
     return await copy.backend.objects.logs("pod/db")
 
 
+def test_a_pod_has_metrics_only_if_the_test_sets_its_usage(kube: LocalCluster):
+    async def list_measured_pods(copy: ClusterCopy) -> list[str]:
+        await copy.reset(0)
+        for name in ("db", "busy"):
+            await copy.backend.objects.create(POD.replace("db", name))
+            await copy.backend.objects.wait(f"pod/{name}", "Ready")
+        metrics = await copy.backend.client().raw("/apis/metrics.k8s.io/v1beta1/namespaces/default/pods")
+        return [pod["metadata"]["name"] for pod in metrics["items"]]
+
+    with kube.pods(name="busy").use(cpu="1"), start_copy(kube) as copy:
+        assert copy.submit(partial(list_measured_pods, copy)).result() == ["busy"]
+
+
 def test_handlers_apply_in_each_run_and_afterwards_in_the_original(kube: LocalCluster):
     rule = kube.pods(name="db").on_logs(lambda pod, container: "ready\n")
     with start_copy(kube) as copy:

@@ -354,7 +354,7 @@ def try_(
 @option("--skip", multiple=True, metavar="PATTERN", help="Leave out the faults whose ids match. Can be repeated.")
 @option("--list", "list_only", is_flag=True, help="Print the faults that would be tried, and inject none.")
 @option("--all-writes", is_flag=True, help="Try each write, and not only one of each class of equal writes.")
-@option("--budget", metavar="DURATION", help="Start no check or fault after this time, such as 5m.")
+@option("--budget", metavar="DURATION", help="Start no check or fault this long after the references, such as 5m.")
 @option("--shard", metavar="N/COUNT", help="Try only one share of the faults, such as 2/4, for a CI matrix.")
 @option("--accepted", type=PATH, metavar="FILE", help="The alarms that do not fail: a YAML list, each with a reason.")
 @option("--strict", is_flag=True, help="Treat each warning as an alarm.")
@@ -390,7 +390,7 @@ def explore(
 ) -> None:  # fmt: skip
     """Find bugs in an operator. This checks properties of its samples, and injects a fault at each of its writes.
 
-    Exit code 1 if there are alarms, 2 if the exploration could not run or tested nothing, 130 or 143 if it was
+    Exit code 1 if there are alarms, 2 if the exploration could not run, 3 if it is inconclusive, 130 or 143 if it was
     interrupted.
     """
     from apiserver.cli.explore.command import run_explore

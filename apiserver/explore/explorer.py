@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Any, NamedTuple
 
 from apiserver.client import Manifests, Object
 from apiserver.diagnosis.assumptions import Assumption, Assumptions, describe_assumptions
-from apiserver.explore.planning.selection import Plan, Selection, order_for_execution
+from apiserver.explore.planning.selection import NoFaultError, Plan, Selection, order_for_execution
 from apiserver.explore.properties.accepted_changes import AcceptedChanges
 from apiserver.explore.properties.check_cases import CheckCase, ConvergenceCase, SampleChecks
 from apiserver.explore.properties.first_reference import FirstReference, build_creation
 from apiserver.explore.properties.life_cycle import LifeCycle, Part
 from apiserver.explore.properties.samples import MissingCrdError, Sample, identify, read_samples
 from apiserver.explore.properties.scripts import Script, block, name_convergence
+from apiserver.explore.reporting.claims import list_claimed
 from apiserver.explore.reporting.layout import pluralize
 from apiserver.explore.results import (
     PROPERTIES,
@@ -40,11 +42,12 @@ from apiserver.explore.running.references import (
     record_reference,
     record_references,
 )
-from apiserver.explore.running.scheduler import Budget, Scheduler
+from apiserver.explore.running.scheduler import Scheduler
 from apiserver.explore.running.stack_traces import find_stack_traces
 from apiserver.explore.running.verdicts import VERDICTS, describe_recording, summarize
 from apiserver.explore.steps import build_scenario
 from apiserver.explore.tolerances import PENDING_POD, SAMPLE_NOT_CHECKED, UNCONFIRMED
+from kvcluster.support.process.tasks import cancel_tasks
 
 ALL_FIELDS_HINT = "all_fields=True (--all-fields) changes them too, and a pattern for `only` selects some."
 
@@ -61,25 +64,23 @@ class Inputs(NamedTuple):
 
 
 class Explorer:
-    """One exploration.
+    """One exploration. `budget_s` is the duration of its budget, and infinite if there is none.
 
     Attributes:
         scheduler: It has the results so far.
         planned: The faults and checks in the order in which they start.
         is_running_cases: Whether the references have finished, and those faults and checks have begun.
-        obstacle: Why no fault can be tried, although checks can; "" if there is no such reason.
     """
 
-    def __init__(self, pool: ClusterPool, inputs: Inputs, selection: Selection, budget: Budget) -> None:
+    def __init__(self, pool: ClusterPool, inputs: Inputs, selection: Selection, budget_s: float) -> None:
         self.scheduler = Scheduler(pool)
         self.planned: list[PlannedFault | Check] = []
         self.is_running_cases = False
-        self.obstacle = ""
         self._pool = pool
         self._tolerances = pool.settings.tolerances
         self._inputs = inputs
         self._selection = selection
-        self._budget = budget
+        self._budget_s = budget_s
         self._samples: list[FirstReference] = []
         self._checks: list[SampleChecks] = []
         self._references: list[Recording] = []
@@ -88,10 +89,11 @@ class Explorer:
         self._left_out_checks: list[LeftOut] = []
         self._findings: list[Alarm] = []  # those without a fault or a check; most are warnings
         self._notes: list[str] = []
+        self._obstacle = ""  # why no fault can be tried
         self._error = ""  # why the faults and checks have ended early
 
     async def run(self, say: Callable[[str], None]) -> None:
-        """Executes all runs. The references run whatever the budget is, so that the report can name what was left out.
+        """Executes all runs. The budget begins after the references.
 
         Raises:
             ExplorationError: Nothing can be tested.
@@ -114,16 +116,16 @@ class Explorer:
         checks: list[Check] = []
         if selection.has_checks:
             checks, check_cases = await self._plan_checks(references if inputs.scenario is None else [])
-        if self.obstacle and not checks:
-            raise ExplorationError(self.obstacle)
+        if self._obstacle and not checks:
+            raise ExplorationError(self._obstacle)
 
         fault_cases: list[Case] = []
         if self._expected is not None:
             try:
                 self._plan = selection.choose([reference.trace for reference in references])
-            except ExplorationError as error:
-                self._give_up_faults(error, can_go_on=bool(checks))
-            faults = order_for_execution(self._plan.faults, has_budget=self._budget.is_limited)
+            except NoFaultError as error:
+                self._give_up_faults(error, can_go_on=True)
+            faults = order_for_execution(self._plan.faults, has_budget=self._budget_s < inf)
             fault_cases = [FaultCase(self._expected, fault) for fault in faults]
 
         self.planned = [*(case.planned for case in fault_cases), *checks]
@@ -131,15 +133,17 @@ class Explorer:
             size = f"{pluralize(len(fault_cases), 'fault')} and {pluralize(len(checks), 'check')}"
             say(f"the runs without a fault have finished; the plan has {size}")
             self.is_running_cases = True
+            # A replay has no deadline, but the same scenario as the exploration that has printed it.
+            budget_s = inf if selection.is_replay else self._budget_s
             try:
-                await self.scheduler.run([*fault_cases, *check_cases], self._budget)
+                await self.scheduler.run([*fault_cases, *check_cases], budget_s)
             except ExplorationError as error:  # the alarms so far must not get lost
                 self._error = str(error)
 
     def _give_up_faults(self, error: ExplorationError, *, can_go_on: bool) -> None:
         if self._inputs.list_only or not can_go_on:
             raise error
-        self.obstacle = f"no fault could be tried: {error}"
+        self._obstacle = f"no fault could be tried: {error}"
 
     def _warn(self, tolerance: str, symptom: str) -> None:
         warning = Alarm("not checked", [symptom], tolerance=tolerance)
@@ -175,7 +179,7 @@ class Explorer:
                 names,
                 selection.includes,
                 all_fields=self._inputs.all_fields,
-                deadline_s=self._budget.deadline_s,
+                budget_s=self._budget_s,
             )
             first = FirstReference(sample, changes)
             firsts.append(first)
@@ -233,7 +237,7 @@ class Explorer:
         omitted: set[Part] = set()
         crashes: dict[Part, Alarm] = {}  # those that have happened once
         while True:
-            life_cycle = LifeCycle(self._usable_samples, self._budget.duration_s, omitted)
+            life_cycle = LifeCycle(self._usable_samples, self._budget_s, omitted)
             experiment = Experiment(
                 "reference",
                 build_scenario(life_cycle.steps),
@@ -242,13 +246,29 @@ class Explorer:
                 is_reference=True,
                 is_derived=True,
             )
+            # Most changes work, so they are tried while the references run.
+            attempts = [
+                asyncio.create_task(first.try_main_change(self._pool, self._known_profile))
+                for first in self._usable_samples
+            ]
             try:
                 references = await record_references(self._pool, experiment)
-                break
+                defects = list(filter(None, await asyncio.gather(*attempts)))
             except ReferenceFailedError as error:
                 part, failure = life_cycle.find_failed_part(error.recording), error.recording
                 if part is None:
                     raise
+            else:
+                if not defects and (found := life_cycle.find_defective_part(references[0])):
+                    part, defect = found
+                    omitted.add(part)
+                    defects = [f"No fault was injected into {part.description}, because {defect} without a fault."]
+                if not defects:
+                    break
+                self._notes += defects
+                continue
+            finally:
+                await cancel_tasks(attempts)
 
             # No spec justifies a crash or a hot loop. Like any alarm, it must happen twice.
             is_crash = failure.ending in (Ending.EXITED, Ending.HOT_LOOP)
@@ -305,7 +325,7 @@ class Explorer:
         for script in scripts:
             if script.obstacle and script.check in chosen:
                 self.scheduler.results[script.check] = Run(
-                    None, "not checked", remark=script.obstacle, check=script.check
+                    None, "not checked", remark=script.obstacle, check=script.check, is_applicable=script.is_applicable
                 )
         return chosen, [cases[check] for check in chosen if check in cases]
 
@@ -345,6 +365,7 @@ class Explorer:
             left_out=[*self._plan.left_out, *self._left_out_checks],
             interrupted=is_interrupted,
             error=self._error,
+            obstacle=self._obstacle,
         )
         if self._inputs.list_only and not is_interrupted:
             return exploration._replace(planned=self.planned, notes=[*self._list_warnings(), *exploration.notes])
@@ -365,8 +386,11 @@ class Explorer:
                 if not checks.first.changes.is_complete:
                     hint = "The budget or `only` has left them out." if self._inputs.all_fields else ALL_FIELDS_HINT
                     notes.append(f"The schema of {checks.sample.label} has further fields. {hint}")
+        runs = [results[planned] for planned in in_order if planned in results]
         return exploration._replace(
-            runs=[results[planned] for planned in in_order if planned in results],
+            runs=runs,
+            claimed=list_claimed(in_order, runs, self._selection),
+            budget_s=self._budget_s,
             left_out=[*exploration.left_out, *(LeftOut(each, reason) for each in in_order if each not in results)],
             not_compared=list(dict.fromkeys(not_compared)),
             coverage=coverage,

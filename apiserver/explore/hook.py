@@ -22,7 +22,6 @@ from apiserver.explore.reporting.slow_timers import suggest_faster_clock
 from apiserver.explore.results import Exploration, FaultKind, Property
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.runner import Settings
-from apiserver.explore.running.scheduler import Budget
 from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.operator.deployment import choose_deployment
@@ -92,12 +91,10 @@ def explore_cluster(
     chosen = thread_of(kube).run(choose_deployment, backend.client(user_agent="test/kvcluster"), deployment)
     create_copy = partial(ClusterCopy, kube, snapshot, enforces_rbac=chosen.deployment is not None)
 
-    # A replay has no deadline, but the same scenario as the exploration that has printed it.
-    duration_s = inf if budget_s is None else budget_s
-    budget = Budget(duration_s, deadline_s=inf if selection.is_replay else began_s + duration_s)
     settings = Settings(command._replace(deployment=chosen.deployment), patience_s, tolerances, Artifacts(artifacts))
     pool = ClusterPool(create_copy, settings, jobs)
-    explorer = Explorer(pool, Inputs(scenario, samples, crds, namespaces, all_fields, list_only), selection, budget)
+    inputs = Inputs(scenario, samples, crds, namespaces, all_fields, list_only)
+    explorer = Explorer(pool, inputs, selection, inf if budget_s is None else budget_s)
     is_interrupted = False
     try:
         with closing(pool):
@@ -123,8 +120,6 @@ def explore_cluster(
         accepted=entries,
         strict=strict,
         check=check,
-        only=selection.exact_ids,
-        obstacle=explorer.obstacle,
         artifacts=settings.artifacts,
     )
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import inf
 from typing import Literal, NamedTuple, get_args
 
 from apiserver.explore.differences import Difference, NotCompared
@@ -194,6 +195,8 @@ class Run(NamedTuple):
         reproduction: For a check that has failed, its steps as a file for `--steps`.
         tolerance: For a warning, the id of the tolerance because of which it is no alarm, such as "transient-object".
         is_late: Whether the state became right only after a delay, such as a retry timer.
+        is_applicable: False if the run is "not checked" because there is nothing to check. For example, a sample has
+            no image that could be broken.
     """
 
     fault: PlannedFault | None
@@ -210,6 +213,7 @@ class Run(NamedTuple):
     reproduction: str = ""
     tolerance: str = ""
     is_late: bool = False
+    is_applicable: bool = True
 
     @property
     def trial(self) -> PlannedFault | Check | None:
@@ -269,9 +273,12 @@ class Exploration(NamedTuple):
         alarms: The failed runs, grouped by cause. In a strict exploration, they include the warnings.
         warnings: The doubtful runs, grouped by cause, and the unused entries of the accepted alarms.
         accepted: The alarms and warnings that the file of accepted alarms covers.
-        error: Why the exploration cannot pass even without alarms, such as "no fault was injected".
+        error: Why the exploration could not run to its end; "" if it could.
         coverage: The changes of the samples' fields, each with its outcome.
         tolerances: The ids of the tolerances that were applied.
+        claimed: What needs a run for a pass: "references", properties, kinds of faults, and the ids in `only`.
+        obstacle: Why no fault could be tried, although some were selected; otherwise "".
+        budget_s: The duration of the budget; infinite if there is none.
     """
 
     references: Sequence[Run]
@@ -289,10 +296,13 @@ class Exploration(NamedTuple):
     error: str = ""
     coverage: Sequence[FieldCoverage] = ()
     tolerances: Sequence[str] = ()
+    claimed: Sequence[str] = ()
+    obstacle: str = ""
+    budget_s: float = inf
 
 
 class ExplorationError(Exception):
-    """The exploration cannot be run, for example because the operator exits at once, or it has tested nothing.
+    """The exploration cannot be run, for example because the operator exits at once, or it is inconclusive.
 
     Attributes:
         exploration: The result, if the runs have taken place; otherwise None.

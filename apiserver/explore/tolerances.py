@@ -115,9 +115,10 @@ _TABLE = (
     Tolerance(
         STATUS_MESSAGE,
         Effect.IGNORE,
-        "A condition's `message` differs; in a check, any `message` or `reason` field of a status.",
+        "A condition's `message` differs; in a check, any `message` or `reason` field of a status. "
+        "The references do not show that the field follows the spec.",
         "It says how the state was reached.",
-        covers_field=predicates.is_condition_message,
+        covers_field=predicates.is_built_in_condition_message,
         covers_difference=predicates.is_wording,
     ),
     Tolerance(

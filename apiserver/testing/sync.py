@@ -304,8 +304,9 @@ class LocalCluster(FakeCluster):
             all_writes: Whether to inject faults at every write. By default, equal writes are grouped, and one write
                 of each group gets the faults.
             shard: The part of the runs to execute, such as `(2, 4)` for the second of four.
-            budget_s: The seconds after which no further run starts. Faults come first, for two thirds of that time. A run
-                that has begun continues until it has a verdict, which can take a few times `patience_s`.
+            budget_s: The seconds from the end of the references after which no further run starts. Each property and each
+                kind of fault gets one run first, and then faults get most of the time. A run that has begun continues
+                until it has a verdict, which can take a few times `patience_s`.
             list_only: Whether to stop after the runs without a fault, and only list the faults that would be injected.
                 Such a call has tested nothing, so it raises ExplorationError with the list. If `check` is false, it
                 returns a result that has the list in `planned`.
@@ -325,8 +326,9 @@ class LocalCluster(FakeCluster):
 
         Raises:
             AssertionError: There are alarms. The message is the report.
-            ExplorationError: The operator or the scenario fails without a fault, the runs without a fault disagree, no
-                fault was injected, an id in `only` is unknown or was not reached, or a sample has no CRD or is ignored.
+            ExplorationError: The operator or the scenario fails without a fault, the runs without a fault disagree, an
+                id in `only` is unknown, or a sample has no CRD or is ignored. Or the result is inconclusive: a property,
+                a kind of fault or an id in `only` has no run that checked something.
             ExplorationInterrupted: Ctrl-C has stopped the exploration. It has the results so far.
             TypeError: There is neither a plain function as `scenario` nor a sample, or `operator` is not a list.
             ValueError: An argument is invalid, several Deployments could be the operator's, or the cluster has real

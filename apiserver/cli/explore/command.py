@@ -12,12 +12,12 @@ from tempfile import TemporaryFile
 from typing import Any
 
 from apiserver.cli.clients import KNOWN_ERRORS
-from apiserver.cli.exit_codes import INVALID, NOT_RUN
+from apiserver.cli.exit_codes import NOT_RUN
 from apiserver.cli.explore.formats import FORMATS, PLAN_FORMATS
 from apiserver.cli.running import fail, parse_variable
 from apiserver.client import ManifestError
 from apiserver.explore.rbac import format_roles
-from apiserver.explore.reporting.report import find_outcome
+from apiserver.explore.reporting.claims import explain_outcome, find_outcome
 from apiserver.explore.results import ExplorationError, ExplorationInterrupted
 from apiserver.explore.steps import read_scenario
 from apiserver.features import KubernetesVersion
@@ -26,9 +26,6 @@ from kvcluster.cli.running import UsageError
 from kvcluster.support.configuration.settings import parse_duration, split_list
 from kvcluster.support.process.listening import raise_open_files_limit
 from kvcluster.support.terminal import echo, log_to_terminal
-
-EXIT_CODES = {"passed": 0, "failed": INVALID, "error": NOT_RUN}
-"""The exit code for each outcome."""
 
 
 class _Interruption:
@@ -105,8 +102,11 @@ def run_explore(
                 exploration, list_only = stopped.exploration, False
             # Before the cluster stops: a CI system sends SIGKILL a few seconds after its first signal.
             echo((PLAN_FORMATS if list_only else FORMATS)[output](exploration), flush=True)
-        if exploration.error:
-            return fail(exploration.error, interruption.exit_code if exploration.interrupted else NOT_RUN)
+        if list_only:
+            return 0
+        exit_code = interruption.exit_code if exploration.interrupted else find_outcome(exploration).exit_code
+        if reason := explain_outcome(exploration):
+            return fail(reason, exit_code)
         if rbac is not None:
             rbac.write_text(format_roles(exploration))
     except KeyboardInterrupt:
@@ -116,7 +116,7 @@ def run_explore(
     except Exception:  # unexpected, so print the traceback; exit code 1 would mean an alarm
         traceback.print_exc()
         return NOT_RUN
-    return 0 if list_only else EXIT_CODES[find_outcome(exploration)]
+    return exit_code
 
 
 def _parse_shard(text: str | None) -> tuple[int, int] | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 
+from apiserver.explore.reporting.claims import explain_outcome
 from apiserver.explore.reporting.json_report import format_json, format_plan_json
 from apiserver.explore.reporting.report import (
     UNLISTED,
@@ -42,8 +43,8 @@ def _build_cases(exploration: Exploration) -> Iterator[Case]:
             case, [message] = Case(OWN_CLASS, alarm.symptoms[0]), alarm.symptoms
             failure = Failure(alarm.verdict, message, format_alarm(alarm, replay_in_shell))
             yield case._replace(failure=failure) if alarm in exploration.alarms else case._replace(skipped=message)
-    if exploration.error:
-        yield Case(OWN_CLASS, "complete", Failure("incomplete", exploration.error, summarize(exploration)))
+    if reason_for_outcome := explain_outcome(exploration):
+        yield Case(OWN_CLASS, "complete", Failure("incomplete", reason_for_outcome, summarize(exploration)))
 
 
 def _build_case(run: Run, is_failing: bool, accepted_for: str) -> Case:

@@ -7,8 +7,9 @@ from typing import NamedTuple
 
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
+from apiserver.explore.comparing.predicates import is_condition_message
 from apiserver.explore.differences import VOLUMES, Difference, ObjectName, overlaps
-from apiserver.explore.tolerances import MISSED_STEP, RECREATED_DEPENDENT, Effect, Tolerances
+from apiserver.explore.tolerances import HISTORY_FIELD, MISSED_STEP, RECREATED_DEPENDENT, Effect, Tolerances
 
 _WITHOUT_OWNER = ("Endpoints", "IPAddress")
 """These kinds come and go with a Service, but have no owner reference to it. The Service has a difference of its own."""
@@ -43,6 +44,7 @@ def assess_step(
     has_deleted: bool = False,
     equivalent: ExpectedState | None = None,
     may_lack_volumes: bool = False,
+    previous: ExpectedState | None = None,
 ) -> Assessment:
     """Assesses the state of a run after a step.
 
@@ -55,11 +57,13 @@ def assess_step(
             desired state. An operator that has missed a scale-up and its undo need not leave a volume behind.
         may_lack_volumes: Whether steps may have been missed, and only Kubernetes creates PVCs. If a StatefulSet is scaled
             down right after its creation, its last pods never get their volumes. The references have kept theirs.
+        previous: The state of the references before that step. It shows which messages the step should have changed.
     """
     tolerances = expected.tolerances
     comparison = expected.compare(state)
     remaining = []
     warnings = []
+    stale = []
     has_missed_steps = False
 
     # Leave out what only the missed steps would have caused. That never explains an object that the run has deleted.
@@ -93,8 +97,20 @@ def assess_step(
         else:
             remaining.append(difference)
 
+    # A message that is still that of the previous step may be stale. But it may also say "Created" instead of "Updated".
+    messages = [difference for difference in remaining if is_condition_message(difference.field)]
+    if messages and previous is not None:
+        from_previous = previous.compare(state).differences
+        for message in messages:
+            if not overlaps(message, from_previous):
+                remaining.remove(message)
+                if tolerances.apply(HISTORY_FIELD):
+                    warnings.append(Tolerated(message, HISTORY_FIELD))
+                else:
+                    stale.append(message)
+
     rest = assess_differences([*remaining, *comparison.transient], tolerances)
-    return Assessment(rest.violations, (*warnings, *rest.warnings), has_missed_steps)
+    return Assessment((*stale, *rest.violations), (*warnings, *rest.warnings), has_missed_steps)
 
 
 def assess_differences(differences: Iterable[Difference], tolerances: Tolerances) -> Assessment:
@@ -103,9 +119,8 @@ def assess_differences(differences: Iterable[Difference], tolerances: Tolerances
     warnings = []
     for difference in differences:
         tolerance = tolerances.find(difference)
-        if tolerance is not None and tolerances.apply(tolerance.id):
-            assert tolerance.effect is Effect.WARN, "the comparison has already left out what is ignored"
-            warnings.append(Tolerated(difference, tolerance.id))
-        else:
+        if tolerance is None or not tolerances.apply(tolerance.id):
             violations.append(difference)
+        elif tolerance.effect is Effect.WARN:
+            warnings.append(Tolerated(difference, tolerance.id))
     return Assessment(tuple(violations), tuple(warnings))

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from apiserver.explore import kopf
 from apiserver.explore.differences import POD, VOLUMES, Difference, DifferenceContent, ObjectName
 from apiserver.explore.paths import ANNOTATIONS, LABELS, STATUS, UNNAMED_ITEM, Path, Role, fields, is_within
+from apiserver.objects.kinds.index import KINDS
 
 # ---- fields that are never compared ----
 
@@ -27,6 +28,7 @@ _BOOKKEEPING_ANNOTATIONS = (
     "endpoints.kubernetes.io/last-change-trigger-time",
     "kubectl.kubernetes.io/last-applied-configuration",
 )
+_BUILT_IN_GROUPS = frozenset(name.split()[0].rpartition("/")[0] for name in KINDS)
 _COLLISION_COUNT = fields("status", "collisionCount")
 _POOL_GENERATION = fields("spec", "pool", "generation")
 _CONTAINER_ID = fields("containerID")
@@ -73,7 +75,12 @@ def is_incidental(name: ObjectName, path: Path) -> bool:
     return path in _INCIDENTAL_FIELDS.get(name.group_kind, ())
 
 
-def is_condition_message(_: ObjectName, path: Path) -> bool:
+def is_built_in_condition_message(name: ObjectName, path: Path) -> bool:
+    """Returns whether a field is the message of a condition of a built-in kind. Kubernetes writes those messages."""
+    return name.group in _BUILT_IN_GROUPS and is_condition_message(path)
+
+
+def is_condition_message(path: Path) -> bool:
     return len(path) > 1 and path[-1:] == _MESSAGE and path[-2].role is Role.CONDITION
 
 
@@ -90,6 +97,7 @@ class CheckContext(NamedTuple):
     Attributes:
         is_own: Whether the operator writes objects of this resource.
         is_affected: Whether the field depends on the changed one. It then records no history, and must follow each change.
+        is_stale: Whether such a field still has the value that it had before the latest change.
         has_changed_spec: Whether the check may have changed the sample, and thus its generation.
         has_restarted: Whether the check has only restarted the operator.
         has_second_object: Whether the check has added a second object, which must not disturb the sample.
@@ -97,6 +105,7 @@ class CheckContext(NamedTuple):
 
     is_own: bool
     is_affected: bool = False
+    is_stale: bool = False
     has_changed_spec: bool = False
     has_restarted: bool = False
     has_second_object: bool = False
@@ -132,9 +141,16 @@ def is_transient(difference: Difference, _: CheckContext | None) -> bool:
 
 
 def is_wording(difference: Difference, check: CheckContext | None) -> bool:
-    """Returns whether a difference is in one of the two fields that Kubernetes' API conventions reserve for a cause."""
+    """Returns whether a difference is in one of the two fields that Kubernetes' API conventions reserve for a cause.
+
+    An operator may use such a field for anything. If the references show that it follows the spec, its name does not count.
+    """
     path = difference.field
-    return check is not None and is_within(path, STATUS) and path[-1:] in (_MESSAGE, _REASON)
+    if check is None:
+        return is_condition_message(path)
+    if check.is_affected and difference.name.group not in _BUILT_IN_GROUPS:
+        return False
+    return is_within(path, STATUS) and path[-1:] in (_MESSAGE, _REASON)
 
 
 def is_managed_by_kubernetes(difference: Difference, check: CheckContext | None) -> bool:
@@ -177,7 +193,8 @@ def may_record_history(difference: Difference, check: CheckContext | None) -> bo
     names = [_split_words(segment.label) for segment in path if segment.role is Role.FIELD]
     words = names[-1]
     if check is not None and check.is_affected:
-        return len(words) > 1 and words[-1] in ("message", "reason") and not _reports_failure(difference)
+        # "Scaled to 4" may stand where a direct create has "Created 4 replicas", but "Created 3 replicas" may not.
+        return words[-1] in ("message", "reason") and not check.is_stale and not _reports_failure(difference)
     if words != ["observed", "generation"] and not _MEASURING_WORDS.isdisjoint(words):
         return True
 

@@ -35,6 +35,10 @@ _ID_AT_POINT = re.compile(
 )
 
 
+class NoFaultError(ExplorationError):
+    """The selection is valid, but leaves no fault to inject into this scenario."""
+
+
 class Plan(NamedTuple):
     """The runs of an exploration.
 
@@ -54,6 +58,7 @@ class Selection:
 
     Attributes:
         exact_ids: The ids in `only` that are no patterns. They override all other arguments.
+        named_properties: The properties that the user has asked for by name; none by default.
         is_replay: Whether `only` has nothing else.
         has_checks: Whether any check of a property can be selected.
         has_faults: Whether any fault can.
@@ -72,6 +77,7 @@ class Selection:
     ) -> None:
         self._kinds = _check_kinds("faults", faults, FAULT_KINDS, may_be_empty=has_samples)
         self._properties = _check_kinds("properties", properties, PROPERTIES, may_be_empty=True)
+        self.named_properties = [] if properties is None else self._properties
         self._only, self._skip = _check_ids("only", only), _check_ids("skip", skip)
         self.exact_ids = [wanted for wanted in self._only if "*" not in wanted]
         self._shard = _check_shard((1, 1) if shard is None else shard)
@@ -126,7 +132,8 @@ class Selection:
         """Returns the runs for these references.
 
         Raises:
-            ExplorationError: An entry of `only` matches nothing, or no run is left.
+            ExplorationError: An entry of `only` matches nothing.
+            NoFaultError: No run is left.
         """
         classes = plan_faults(traces)
         asked = list(
@@ -135,7 +142,7 @@ class Selection:
         reasons = self._find_omissions([fault for fault in asked if fault.id not in self.exact_ids], classes)
         if len(reasons) == len(asked) and not self._has_chosen_checks:
             counts = ", ".join(f"{reason}: {count}" for reason, count in Counter(reasons.values()).items())
-            raise ExplorationError(f"no run is left, so no fault would be injected ({counts})")
+            raise NoFaultError(f"no run is left, so no fault would be injected ({counts})")
         chosen = [fault for fault in asked if fault not in reasons]
         notes = [
             f"skip {skip} matches no run."
@@ -168,7 +175,7 @@ class Selection:
         if matching or wanted in self._used:
             return matching
         if not self._only:
-            raise ExplorationError(f"no fault of the kinds {', '.join(self._kinds)} can happen in this scenario")
+            raise NoFaultError(f"no fault of the kinds {', '.join(self._kinds)} can happen in this scenario")
         similar = get_close_matches(wanted, [fault.id for fault in planned], n=1)
         hint = f"; did you mean {similar[0]}?" if similar else ""
         raise ExplorationError(f"this scenario has no run with the id {wanted}{hint}")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection
-from math import inf
 
 from apiserver.client import Client
 from apiserver.errors import StatusError
@@ -19,12 +18,13 @@ from apiserver.explore.properties.changes import (
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.scripts import name_change
 from apiserver.explore.results import Check, ExplorationError
-from kvcluster.support.timing.unpatched import monotonic
 
 FURTHER_FIELDS = 20
 """How many fields that the sample lacks are changed by default. Each costs a run, and a pod template has over a thousand."""
-FURTHER_DRY_RUNS = 5 * FURTHER_FIELDS
-"""How many such fields are tried at most to find them. In some CRDs, nearly all are immutable."""
+DRY_RUNS_PER_FIELD = 5
+"""How many such fields are tried at most to find one. In some CRDs, nearly all are immutable."""
+MAX_DEFECTIVE = 3
+"""After so many changes that do not work, the faults run without a change. Each attempt repeats the references."""
 _MAIN_FIELD = re.compile(r"(?i)(replicas|size|count|image)$")
 
 
@@ -36,7 +36,7 @@ class AcceptedChanges:
         names: The names of all samples and companions, to which a field may refer.
         is_wanted: Returns whether `only` includes a check. So a pattern can reach any field of the schema.
         all_fields: Whether FURTHER_FIELDS does not apply.
-        deadline_s: When the budget ends, by `time.monotonic`.
+        budget_s: The duration of the budget; infinite if there is none.
 
     Attributes:
         changes: The accepted changes, the most promising first.
@@ -44,6 +44,7 @@ class AcceptedChanges:
         toggles: An accepted change for each integer and boolean of the sample.
         left_out: The fields with a change that is not tried, each with the reason.
         is_complete: Whether all fields of the schema were considered.
+        defective: The changes that were chosen as `main`, and have not worked in a run.
     """
 
     def __init__(
@@ -53,24 +54,27 @@ class AcceptedChanges:
         is_wanted: Callable[[Check], bool],
         *,
         all_fields: bool,
-        deadline_s: float,
+        budget_s: float,
     ) -> None:
         self.changes: list[Change] = []
         self.broken: list[Change] = []
         self.toggles: list[Change] = []
         self.left_out: list[tuple[str, str]] = []
         self.is_complete = True
+        self.defective: list[Change] = []
         self._sample = sample
         # A value that repeats the sample's own name refers to another object only if a companion has that name too.
         self._names = (set(names) - {sample.name.name}) | {identify(obj).name for obj in sample.companions}
         self._is_wanted = is_wanted
-        self._limits = (inf, inf) if all_fields else (FURTHER_FIELDS, FURTHER_DRY_RUNS)
-        self._deadline_s = deadline_s
+        # The check of a change takes more than a second, so a budget has no time for more changes than it has seconds.
+        self._max_further_fields = max(FURTHER_FIELDS, budget_s) if all_fields else FURTHER_FIELDS
 
     @property
     def main(self) -> Change | None:
         """The change for the faults. It depends on no selection, so that the ids of the faults do not either."""
-        present = [change for change in self.changes if change.in_sample]
+        if len(self.defective) >= MAX_DEFECTIVE:
+            return None
+        present = [change for change in self.changes if change.in_sample and change not in self.defective]
         values = [change for change in present if change.kind == "value"]
         return next(
             (change for change in values if _MAIN_FIELD.search(change.field)), next(iter(values or present), None)
@@ -106,7 +110,7 @@ class AcceptedChanges:
         accepted = tried = 0
         for change in derive_changes(sample.obj, sample.schema, self._names):
             if not change.in_sample:
-                if accepted >= self._limits[0] or tried >= self._limits[1] or monotonic() > self._deadline_s:
+                if accepted >= self._max_further_fields or tried >= DRY_RUNS_PER_FIELD * self._max_further_fields:
                     self.is_complete = False
                     return
                 if not self._is_wanted(name_change(sample, change)):

@@ -11,7 +11,7 @@ from apiserver.explore.comparing.assessment import Assessment
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import Difference
 from apiserver.explore.properties.dependents import derive_drifts
-from apiserver.explore.properties.first_reference import FirstReference, list_dependents
+from apiserver.explore.properties.first_reference import FirstReference, find_defect, list_dependents
 from apiserver.explore.properties.goals import SampleStates, Start, Target, compare_with_times
 from apiserver.explore.properties.scripts import Goal, Script, Stage, create_directly, name_convergence, write_scripts
 from apiserver.explore.properties.wording import build_wait, complain, drop_consequences, format_steps
@@ -30,6 +30,7 @@ CHECKS_PER_RUN = 5
 """How many checks share a run at most. More would save little of the operator's start, and overrun a budget by more."""
 WITHIN_RUN = (Goal.UNCHANGED, Goal.UNDISTURBED, Goal.INTACT)
 """These goals compare with an earlier state of the same run, so they hold until the operator reacts."""
+NOTHING_BROKEN = "the spec that cannot work has no effect on another object, so there is nothing to recover from"
 CONNECTING = ("exec", "attach", "portforward", "proxy")
 """The subresources through which a client reaches the process in a pod."""
 
@@ -272,18 +273,11 @@ class CheckCase(Case):
     def _find_defect(self, direct_create: Recording, target: Target) -> str:
         """Returns why a changed sample defines no goal. If it cannot work, an operator rightly keeps what still does."""
         checkpoint, references = direct_create.last, self._checks.created
-        usual = {(request.resource, request.status) for reference in references for request in reference.rejected}
-        rejected = [request for request in checkpoint.rejected if (request.resource, request.status) not in usual]
         lacks_objects = any(effect.kind == "missing" for effect in target.effects)
-        if direct_create.has_failed:
-            defect = direct_create.error
-        elif rejected:
-            defect = f"the server rejects a write of {rejected[0].resource} with status {rejected[0].status}"
-        elif list_pending_pods(checkpoint.state) and not list_pending_pods(references[0].state):
-            defect = "a pod does not start"
-        elif lacks_objects and list_dependents(references[0]) and not list_dependents(checkpoint):
+        defect = direct_create.error if direct_create.has_failed else find_defect(checkpoint, references)
+        if not defect and lacks_objects and list_dependents(references[0]) and not list_dependents(checkpoint):
             defect = "the operator creates nothing for it"
-        else:
+        if not defect:
             return ""
         return f"the changed sample does not work when it is created: {defect}"
 
@@ -326,7 +320,7 @@ class CheckCase(Case):
         if recording.ending not in (Ending.EXITED, Ending.HOT_LOOP):
             for stage, checkpoint in stages:
                 if obstacle := self._find_obstacle(stage, checkpoint, recording, trial.step - 1):
-                    return mark_not_checked(run, obstacle)
+                    return mark_not_checked(run, obstacle, is_applicable=obstacle != NOTHING_BROKEN)
 
         if recording.has_failed:
             return self._describe_violation(run, stages, recording.last.state)
@@ -345,7 +339,7 @@ class CheckCase(Case):
             by_chance = {difference.key for difference in recording.checkpoints[start].assessment.violations}
             before = self._checks.find_start(recording.checkpoints, start)
             if not states.has_moved_others(checkpoint.state, before, by_chance):
-                return "the spec that cannot work has no effect on another object, so there is nothing to recover from"
+                return NOTHING_BROKEN
         if stage.goal is Goal.BESIDE and violations:
             is_rejected = any(write.status in (403, 422) for write in writes)
             if is_rejected or list_pending_pods(checkpoint.state):

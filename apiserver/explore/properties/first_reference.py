@@ -14,10 +14,21 @@ from apiserver.explore import kopf
 from apiserver.explore.differences import ObjectName
 from apiserver.explore.paths import SPEC, Path, is_within
 from apiserver.explore.properties.accepted_changes import AcceptedChanges
+from apiserver.explore.properties.changes import Change
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.properties.scripts import name_convergence
 from apiserver.explore.results import ExplorationError
-from apiserver.explore.running.experiment import Checkpoint, Ending, Expectation, Experiment, Recording, Trial, Wait
+from apiserver.explore.running.experiment import (
+    Checkpoint,
+    Ending,
+    Expectation,
+    Experiment,
+    Profile,
+    Recording,
+    Trial,
+    Wait,
+)
+from apiserver.explore.running.pods import list_pending_pods
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.references import ReferenceFailedError
 from apiserver.explore.steps import build_scenario
@@ -61,6 +72,7 @@ class FirstReference:
         self.obstacle = ""
         self.can_check_convergence = False
         self.problem = ""
+        self._working_change: Change | None = None
 
     async def record(self, pool: ClusterPool, *, reports_convergence: bool) -> None:
         """Executes the run. Raises ExplorationError if the operator cannot run, or exits.
@@ -103,6 +115,34 @@ class FirstReference:
             self.obstacle = self._describe_inaction()
             return
         self.can_check_convergence = True
+
+    async def try_main_change(self, pool: ClusterPool, profile: Profile) -> str:
+        """Creates the sample with its main change directly. Returns why that does not work; "" if it does.
+
+        After such a change, an operator rightly keeps what it has made for the earlier spec. So a fault that makes it miss
+        the earlier spec would lead to another state, through no bug. A change that does not work is no longer the main one.
+        """
+        change = self.changes.main
+        if change is None or change is self._working_change:
+            return ""
+        creation = build_creation(self.sample._replace(obj=change.changed))
+        recording = await pool.run(creation._replace(role="changed-sample", profile=profile))
+        created = self.recording.checkpoints[len(self.sample.companions) + 1]
+        usual_kinds = {name.kind for name in list_dependents(created)}
+        missing_kinds = usual_kinds - {
+            name.kind for name in recording.last.state.objects.keys() & recording.last.state.written
+        }
+        defect = recording.error if recording.has_failed else find_defect(recording.last, [created])
+        if not defect and missing_kinds:
+            defect = f"the operator creates no {min(missing_kinds)} for it"
+        if not defect:
+            self._working_change = change
+            return ""
+        self.changes.defective.append(change)
+        return recording.last.state.redact(
+            f"No fault was injected into the change of {self.sample.label} ({change.field}: {change.text}), "
+            f"because the changed sample does not work when it is created: {defect}"
+        )
 
     def has_written(self, path: Path) -> bool:
         """Returns whether the operator has written into the part of the sample that has a field.
@@ -153,6 +193,17 @@ class FirstReference:
         # The operator may have no work until the deletion. Its webhook may have added the finalizer.
         finalizers = stored.get("metadata", {}).get("finalizers") or ()
         return not all(map(kopf.is_own_finalizer, finalizers))
+
+
+def find_defect(checkpoint: Checkpoint, references: Sequence[Checkpoint]) -> str:
+    """Returns what shows that a changed sample does not work, or "". `references` are checkpoints without the change."""
+    usual = {(request.resource, request.status) for reference in references for request in reference.rejected}
+    for request in checkpoint.rejected:
+        if (request.resource, request.status) not in usual:
+            return f"the server rejects a write of {request.resource} with status {request.status}"
+    if list_pending_pods(checkpoint.state) and not list_pending_pods(references[0].state):
+        return "a pod does not start"
+    return ""
 
 
 def list_dependents(checkpoint: Checkpoint) -> list[ObjectName]:

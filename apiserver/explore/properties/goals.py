@@ -100,13 +100,21 @@ class SampleStates:
         tolerances = self._tolerances
         violations = []
         warnings = []
-        for difference in self._compare(goal, state, start, target):
+        differences = self._compare(goal, state, start, target)
+        # How the state differs from the goal before the latest change, or before the undo of that change.
+        from_previous: list[Difference] = []
+        if differences and target is not None:
+            previous = self.expected if goal is Goal.CHANGED else target.expected
+            from_previous = previous.compare(state).differences
+        for difference in differences:
             name = difference.name
             if self._may_be_shared(difference, goal, start) and tolerances.apply(SHARED_OBJECT):
                 continue
+            is_affected = target is not None and overlaps(difference, target.effects)
             context = CheckContext(
                 is_own=difference.resource in self.own_resources,
-                is_affected=target is not None and overlaps(difference, target.effects),
+                is_affected=is_affected,
+                is_stale=is_affected and not overlaps(difference, from_previous),
                 has_changed_spec=goal in (Goal.SAMPLE, Goal.CHANGED),
                 has_restarted=goal is Goal.UNCHANGED,
                 has_second_object=goal is Goal.UNDISTURBED,
@@ -177,7 +185,9 @@ class SampleStates:
         return []
 
     def _is_tolerated(self, difference: Difference, *, is_affected: bool) -> bool:
-        context = CheckContext(difference.resource in self.own_resources, is_affected, has_changed_spec=True)
+        context = CheckContext(
+            difference.resource in self.own_resources, is_affected, is_stale=is_affected, has_changed_spec=True
+        )
         return self._tolerances.find(difference, context) is not None
 
     def _may_be_shared(self, difference: Difference, goal: Goal, start: Start) -> bool:

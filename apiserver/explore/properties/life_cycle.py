@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from apiserver.client import Object
 from apiserver.explore.properties.changes import Change
-from apiserver.explore.properties.first_reference import FirstReference
+from apiserver.explore.properties.first_reference import FirstReference, find_defect
 from apiserver.explore.properties.samples import Sample, identify
 from apiserver.explore.running.experiment import Ending, Expectation, Recording
 from apiserver.explore.running.fault_cases import StepMeanings
@@ -124,6 +124,16 @@ class LifeCycle:
         if reference.ending is Ending.SCENARIO_FAILED:  # the only wait is the one before the second create
             return self._parts.get(reference.last.number + 1)
         return self._parts.get(reference.last.number)
+
+    def find_defective_part(self, reference: Recording) -> tuple[Part, str] | None:
+        """Returns the first change that has not worked in a reference, with the evidence; None if all have worked."""
+        checkpoints = reference.checkpoints
+        for number, part in self._parts.items():
+            if part is not SECOND_CREATE and (
+                defect := find_defect(checkpoints[number], checkpoints[number - 1 :: -1])
+            ):
+                return part, defect
+        return None
 
 
 def _name_part(sample: Sample, change: Change) -> Part:

@@ -77,6 +77,7 @@ class Script(NamedTuple):
         needs_sample: Whether it begins after the sample has been created. Otherwise only the companions exist.
         obstacle: Why it cannot run; "" if it can.
         edit: The edit of a dependent, if it makes one.
+        is_applicable: False if the obstacle is that the property says nothing about this sample.
     """
 
     check: Check
@@ -85,6 +86,7 @@ class Script(NamedTuple):
     needs_sample: bool = True
     obstacle: str = ""
     edit: Drift | None = None
+    is_applicable: bool = True
 
 
 def write_scripts(
@@ -108,17 +110,17 @@ def write_scripts(
         ),
         *(
             [_damage(sample, drift) for drift in drifts]
-            or [block(sample, "drift", "the operator has created no object that it should restore")]
+            or [_omit(sample, "drift", "the operator has created no object that it should restore")]
         ),
         *(
             [_break_and_undo(sample, change) for change in broken]
             or [
-                block(sample, "recovery", "the sample has no image or resource request whose change the server accepts")
+                _omit(sample, "recovery", "the sample has no image or resource request whose change the server accepts")
             ]
         ),
         *_add_second(sample, main),
         *_delete(sample),
-        *(by_change or [block(sample, "path-independence", "the server accepts no change of the sample")]),
+        *(by_change or [_omit(sample, "path-independence", "the server accepts no change of the sample")]),
     ]
 
 
@@ -129,6 +131,10 @@ def name_convergence(sample: Sample) -> Check:
 def block(sample: Sample, kind: Property, obstacle: str) -> Script:
     """Returns the script of a property that cannot be checked."""
     return Script(Check(kind, sample.label, "", "cannot be checked"), obstacle=obstacle)
+
+
+def _omit(sample: Sample, kind: Property, reason: str) -> Script:
+    return block(sample, kind, reason)._replace(is_applicable=False)
 
 
 def name_change(sample: Sample, change: Change) -> Check:

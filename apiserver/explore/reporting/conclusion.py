@@ -1,4 +1,4 @@
-"""Decides the outcome of an exploration from its runs: the alarms, the warnings, and whether it can pass at all."""
+"""Finds the alarms and the warnings in the runs of an exploration, and raises the error for its outcome."""
 
 from __future__ import annotations
 
@@ -6,26 +6,26 @@ import inspect
 import sys
 import warnings
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 
 from apiserver.explore.reporting.accepted import Acceptance, find_reason
 from apiserver.explore.reporting.artifacts import Artifacts
 from apiserver.explore.reporting.causes import group_by_cause
+from apiserver.explore.reporting.claims import explain_outcome, find_outcome
 from apiserver.explore.reporting.denials import blame_missing_rules
 from apiserver.explore.reporting.report import format_plan, format_report
 from apiserver.explore.results import (
     FAILURES,
     Alarm,
-    Check,
     Exploration,
     ExplorationError,
     ExplorationInterrupted,
     ExplorationWarning,
-    PlannedFault,
     Run,
 )
 from apiserver.explore.tolerances import DENIED_READ, TOLERANCES, UNUSED_ENTRY, Effect, Tolerances
 from apiserver.testing.operator.permissions import list_missing_rules
+from kvcluster.support.claims import Outcome
 from kvcluster.support.terminal import echo
 
 
@@ -36,35 +36,29 @@ def conclude(
     accepted: Sequence[Acceptance] = (),
     strict: bool = False,
     check: bool = False,
-    only: Collection[str] = (),
-    obstacle: str = "",
     artifacts: Artifacts | None = None,
 ) -> Exploration:
     """Returns the exploration with its alarms and warnings. `LocalCluster.explore` documents the arguments.
 
-    `obstacle` says why no fault could be tried. Beside an alarm, which probably has the same cause, it is only a note.
-
     Raises:
         ExplorationInterrupted: It was interrupted, whatever `check` is.
-        ExplorationError: It has injected no fault, or not one whose id is in `only`, whatever `check` is.
+        ExplorationError: It could not run to its end, or is inconclusive, whatever `check` is.
         AssertionError: It has alarms, and `check` is true.
     """
     __tracebackhide__ = True  # pytest shows the report without this source
-    error = exploration.error or _find_error(exploration, only)
-    obstacle = obstacle or _find_lack_of_faults(exploration)
-    exploration = _find_alarms(exploration, tolerances or Tolerances(), accepted, strict)._replace(error=error)
-    if obstacle and exploration.alarms:
-        sentence = obstacle.splitlines()[0]
+    exploration = _find_alarms(exploration, tolerances or Tolerances(), accepted, strict)
+    if exploration.interrupted:
+        exploration = exploration._replace(error=exploration.error or "the exploration was interrupted")
+    if exploration.obstacle and exploration.alarms:  # they probably have the same cause
+        sentence = exploration.obstacle.splitlines()[0]
         exploration = exploration._replace(notes=[*exploration.notes, f"{sentence[0].upper()}{sentence[1:]}."])
-    elif obstacle:
-        exploration = exploration._replace(error=exploration.error or obstacle)
     if artifacts is not None:
         exploration = artifacts.save_result(exploration)
     report = format_report(exploration)
     if exploration.interrupted:
         raise ExplorationInterrupted(f"{exploration.error}\n\n{report}", exploration)
-    if exploration.error:
-        raise ExplorationError(f"{exploration.error}\n\n{report}", exploration)
+    if find_outcome(exploration) in (Outcome.ERROR, Outcome.INCONCLUSIVE):
+        raise ExplorationError(f"{explain_outcome(exploration)}\n\n{report}", exploration)
     if check and exploration.alarms:
         failed_runs = [run for alarm in exploration.alarms for run in alarm.runs]
         if any(run.check for run in failed_runs):
@@ -150,44 +144,9 @@ def _tolerate(finding: Alarm, tolerances: Tolerances) -> Alarm:
     return finding._replace(tolerance="")
 
 
-def _find_lack_of_faults(exploration: Exploration) -> str:
-    """Returns why no fault was injected, although some were selected. Checks alone must not pass for a whole exploration."""
-    fault_runs = [run for run in exploration.runs if run.fault]
-    if any(run.verdict != "not checked" for run in fault_runs):
-        return ""
-    if fault_runs:
-        return "no fault was injected: no run reached its point"
-    if any(isinstance(fault, PlannedFault) and reason == "over budget" for fault, reason in exploration.left_out):
-        return "no fault was injected: the runs without a fault have used up the budget"
-    return ""
-
-
 def _has_untried_faults(entry: Acceptance, exploration: Exploration) -> bool:
     """Equal writes do not count: every exploration leaves them out, so the entry would never be called unused."""
     return any(entry.applies_to(fault) for fault, reason in exploration.left_out if reason != "equal write")
-
-
-def _find_error(exploration: Exploration, only: Collection[str]) -> str:
-    if exploration.interrupted:
-        return "the exploration was interrupted"
-    missed = [run.fault.id for run in exploration.runs if run.fault and run.verdict == "not checked"]
-    if wanted := [run_id for run_id in missed if run_id in only]:
-        return f"the fault {', '.join(wanted)} was not injected, because the run did not reach its point"
-    if wanted := [fault.id for fault, _ in exploration.left_out if fault.id in only]:
-        return f"the fault {', '.join(wanted)} got no result within the budget"
-    unchecked = [run for run in exploration.runs if run.check and run.verdict == "not checked"]
-    for run in unchecked:
-        if run.check and run.check.id in only:
-            return f"{run.check.id} could not be checked: {run.remark}"
-    if unchecked and len(unchecked) == len(exploration.runs):
-        return f"no property could be checked: {unchecked[0].remark}"
-    if not exploration.runs and any(isinstance(left_out.fault, Check) for left_out in exploration.left_out):
-        return "no property was checked, and no fault was injected: all were left out"
-    if not exploration.runs:
-        reasons = ", ".join(sorted({left_out.reason for left_out in exploration.left_out}))
-        why = f"all were left out ({reasons})" if reasons else "none of these kinds can happen in this scenario"
-        return f"no fault was injected: {why}"
-    return ""
 
 
 def _find_callers_level() -> int:

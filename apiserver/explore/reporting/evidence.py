@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import groupby
 
@@ -19,6 +19,8 @@ REQUESTS_BEFORE, REQUESTS_AFTER = 3, 6
 """How many requests are shown on either side of the fault. This limit and the next keep the table on one screen."""
 MAX_TOUCHING = 10
 """How many writes of differing objects are shown besides: the last ones, since they have left the state."""
+MAX_REJECTED = 10
+"""How many rejected requests are shown besides the first with each verb, resource and status."""
 MAX_LOG_CHARS = 500
 """Longer lines of the log are cut. controller-runtime puts the error at the end of a line, after the object and two ids."""
 
@@ -49,13 +51,15 @@ def format_log(run: Run) -> list[str]:
 
 
 def format_requests(run: Run) -> list[str]:
-    """Returns a table of the requests around the fault, and of the writes of objects that differ. It omits the bodies."""
+    """Returns a table of the requests around the fault, the later rejected ones, and the writes of objects that differ."""
     touching = {request for request in run.requests if any(_touches(request, one) for one in run.differences)}
     denied = [request for request in run.requests if (rule := find_missing_rule(request)) and rule.rule in run.error]
     denied = denied[:REQUESTS_BEFORE]
-    requests = [request for request in run.requests if request in (run.hit, *denied) or _is_informative(request)]
+    rejected = _list_rejected(run)
+    required = {run.hit, *denied, *rejected}
+    requests = [request for request in run.requests if request in required or _is_informative(request)]
     shown = [request for request in requests if request in touching and request.verb not in READS][-MAX_TOUCHING:]
-    shown += denied
+    shown += [*denied, *rejected]
     if run.hit in requests:
         position = requests.index(run.hit)
         shown += requests[max(0, position - REQUESTS_BEFORE) : position + REQUESTS_AFTER + 1]
@@ -64,6 +68,24 @@ def format_requests(run: Run) -> list[str]:
         shown += requests[-(REQUESTS_BEFORE + REQUESTS_AFTER + 1) :]
     marks = {request: ">" if request is run.hit else "*" if request in touching else " " for request in shown}
     return _tabulate(requests, marks)
+
+
+def _list_rejected(run: Run) -> list[LoggedRequest]:
+    """Returns the requests that the server has rejected since the fault, or in the whole run if no request was hit.
+
+    A retry loop repeats one rejection hundreds of times, so only the first for each object is returned.
+    """
+    start = run.requests.index(run.hit) + 1 if run.hit is not None and run.hit in run.requests else 0
+    first_for_object: dict[Hashable, LoggedRequest] = {}
+    first_of_kind: dict[Hashable, LoggedRequest] = {}
+    for request in run.requests[start:]:
+        is_lookup = request.verb == "get" and request.status == 404  # an operator checks whether an object exists
+        if request.status >= 400 and request.resource and not is_lookup:
+            kind = (request.verb, request.resource_path, request.status)
+            first_of_kind.setdefault(kind, request)
+            first_for_object.setdefault((kind, request.namespace, request.name), request)
+    further = [request for request in first_for_object.values() if request not in first_of_kind.values()]
+    return [*first_of_kind.values(), *further[:MAX_REJECTED]]
 
 
 def _tabulate(requests: Sequence[LoggedRequest], marks: Mapping[LoggedRequest, str]) -> list[str]:

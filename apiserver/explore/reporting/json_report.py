@@ -5,16 +5,18 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from apiserver.explore.reporting.claims import explain_outcome, list_claims
 from apiserver.explore.reporting.evidence import format_requests
-from apiserver.explore.reporting.report import find_outcome
+from apiserver.explore.reporting.report import name_outcome
 from apiserver.explore.results import Alarm, Check, Exploration, PlannedFault, Run
 
 
 def format_json(exploration: Exploration) -> str:
     """Returns the alarms, which name their runs by id, and all runs. Those that went wrong have their evidence."""
     document = {
-        "outcome": find_outcome(exploration),
-        "error": exploration.error,
+        "outcome": name_outcome(exploration),
+        "error": explain_outcome(exploration),
+        "claims": [claim.to_json() for claim in list_claims(exploration)],
         "alarms": [_describe_alarm(alarm) for alarm in exploration.alarms],
         "warnings": [_describe_alarm(alarm) for alarm in exploration.warnings],
         "accepted": [_describe_alarm(alarm) | {"reason": alarm.reason} for alarm in exploration.accepted],

@@ -1,7 +1,7 @@
 """The report of an exploration as text. It is written for a reader who has nothing but the log of a CI job.
 
 In order: alarms, warnings, accepted alarms, what was not compared, the tolerances, what was left out, the matrix,
-the coverage, notes and a summary.
+the coverage, the claims, notes and a summary.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from apiserver.explore.reporting.accepted import suggest_entry
+from apiserver.explore.reporting.claims import explain_outcome, find_outcome, list_claims
 from apiserver.explore.reporting.coverage import count_verdicts, format_coverage
 from apiserver.explore.reporting.evidence import format_evidence
 from apiserver.explore.reporting.layout import align, indent, limit, pluralize, section
@@ -63,6 +64,7 @@ def format_report(exploration: Exploration, replay: Replay = replay_in_python) -
         *_format_left_out(exploration),
         *section("What was tried:", format_matrix(exploration)),
         *format_coverage(exploration),
+        *section("Claims:", [str(claim) for claim in list_claims(exploration)]),
     ]
     blocks.append("\n".join(sections[1:]))
     blocks += [f"Note: {note}" for note in exploration.notes]
@@ -133,14 +135,15 @@ def summarize(exploration: Exploration) -> str:
         )
         if alarms
     ]
-    headline = "; ".join(filter(None, [exploration.error.partition("\n")[0], ", ".join(findings)])) or "no alarms"
+    reason = explain_outcome(exploration).partition("\n")[0]
+    headline = "; ".join(filter(None, [reason, ", ".join(findings)])) or "no alarms"
     verdicts, checks = count_verdicts(exploration.runs), sum(run.check is not None for run in exploration.runs)
     runs = f"{pluralize(len(exploration.runs) - checks, 'run')} with a fault in {exploration.duration_s:.0f} s"
     if checks:
         runs = f"{pluralize(checks, 'check')} of properties and {runs}"
     if exploration.clock_rate != 1:
         runs += f", with a clock {exploration.clock_rate:g} times as fast"
-    sentences = [f"{find_outcome(exploration).upper()}: {headline}", f"{runs}: {verdicts}" if verdicts else runs]
+    sentences = [f"{name_outcome(exploration).upper()}: {headline}", f"{runs}: {verdicts}" if verdicts else runs]
     if exploration.left_out:
         sentences.append(f"{_count([left_out.fault for left_out in exploration.left_out])} left out")
     return ". ".join(sentences) + "."
@@ -153,13 +156,9 @@ def _count(trials: Sequence[PlannedFault | Check]) -> str:
     return " and ".join(pluralize(count, noun) for count, noun in counts if count) or "0 faults"
 
 
-def find_outcome(exploration: Exploration) -> str:
-    """Returns "interrupted", "error", "failed" or "passed". All formats and the exit code go by it."""
-    if exploration.interrupted:
-        return "interrupted"
-    if exploration.error or not exploration.runs:
-        return "error"
-    return "failed" if exploration.alarms else "passed"
+def name_outcome(exploration: Exploration) -> str:
+    """Returns "passed", "failed", "inconclusive", "error" or "interrupted"."""
+    return "interrupted" if exploration.interrupted else find_outcome(exploration).value
 
 
 def _list_runs(runs: Sequence[Run], known: Sequence[str] = ()) -> list[str]:

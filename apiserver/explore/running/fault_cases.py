@@ -126,6 +126,7 @@ class ExpectedScenario:
             has_deleted=any(step.number in new_steps and step.method == "delete" for step in self._steps),
             equivalent=equivalent,
             may_lack_volumes=len(new_steps) > 1 and not self._creates_volumes,
+            previous=self._states.get(number - 1),
         )
 
     def list_not_compared(self) -> list[NotCompared]:
@@ -205,14 +206,15 @@ class FaultCase(Case):
 
         if recording.ending is Ending.STEP_REJECTED and len(steps) in hurried_steps:
             reason = f"step {len(steps)} cannot start before the operator has finished: {recording.error}"
-            return mark_not_checked(run, reason)
+            return mark_not_checked(run, reason, is_applicable=False)
         # An operator that is down still serves its webhooks, but cannot write. A webhook may have to.
         is_down = self.planned.kind == "down" and len(steps) == self._location.step
         if recording.ending is Ending.STEP_REJECTED and is_down:
-            return mark_not_checked(run, f"step {len(steps)} needs an operator that is running: {recording.error}")
+            reason = f"step {len(steps)} needs an operator that is running: {recording.error}"
+            return mark_not_checked(run, reason, is_applicable=False)
         # If the run has failed, the operator was killed, though not quite as planned, and must recover from that too.
         if record.miss and not recording.has_failed:
-            return mark_not_checked(run, record.miss)
+            return mark_not_checked(run, record.miss, is_applicable=self.planned.kind != "stale-restart")
 
         remarks = []
         if self._spans_until and hurried_steps:

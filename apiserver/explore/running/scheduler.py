@@ -12,8 +12,8 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from functools import partial
 from math import inf
-from typing import NamedTuple
 
+from apiserver.explore.planning.budget import choose_candidates
 from apiserver.explore.results import FAILURES, Check, PlannedFault, Run
 from apiserver.explore.running.cases import Case
 from apiserver.explore.running.confirmation import Confirmation, describe_miss
@@ -25,24 +25,8 @@ from apiserver.testing.operator.permissions import list_missing_rules
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.unpatched import monotonic
 
-FAULTS_SHARE = 2 / 3
-"""The share of a budget in which faults go before checks.
-
-On nine public operators, all five alarms from faults were bugs, but only one of 13 alarms from checks was.
-"""
 ATTEMPTS = 2
 """How often a fault may miss its point. Whether an operator makes a write can depend on a race."""
-
-
-class Budget(NamedTuple):
-    """The duration of a budget, and when it ends by `time.monotonic`. Both are infinite if there is no budget."""
-
-    duration_s: float
-    deadline_s: float
-
-    @property
-    def is_limited(self) -> bool:
-        return self.duration_s < inf
 
 
 class Scheduler:
@@ -66,22 +50,27 @@ class Scheduler:
         """The number of cases that wait for a retry of the operator, or for their confirmation."""
         return len(self._confirmation.suspects)
 
-    async def run(self, cases: Sequence[Case], budget: Budget) -> None:
-        """Runs the cases in about this order, until the budget is spent.
+    async def run(self, cases: Sequence[Case], budget_s: float) -> None:
+        """Runs the cases in about this order, until the budget is spent. `budget_s` is infinite if there is none.
 
         The cases that have begun by then are decided: a run that was cut off in a wrong state could neither pass nor fail.
         """
         self._queue = list(cases)
-        checks_first_s = monotonic() + FAULTS_SHARE * budget.duration_s
+        began_s = monotonic()
         tasks: set[asyncio.Task[None]] = set()
         while self._queue or tasks:
-            now_s = monotonic()
-            if now_s >= budget.deadline_s:
+            spent_share = (monotonic() - began_s) / budget_s
+            if spent_share >= 1:
                 self._queue = [case for case in self._queue if case.has_started]
             if self._queue and self._pool.has_capacity:
-                preferred = PlannedFault if now_s < checks_first_s else Check
-                self._queue.sort(key=lambda case: not isinstance(case.planned, preferred))  # noqa: B023 - it is used at once
-                group, self._queue = take_group(self._queue)
+                waiting = {case.planned: case for case in self._queue}
+                order = list(waiting)
+                if budget_s < inf:
+                    unchecked = {planned for planned, run in self.results.items() if run.verdict == "not checked"}
+                    tried = {case.planned for case in cases} - waiting.keys() - unchecked
+                    order = choose_candidates(order, tried, spent_share)
+                group = take_group([waiting[planned] for planned in order])
+                self._queue = [case for case in self._queue if case not in group]
                 tasks.add(asyncio.create_task(self._prepare_and_run(group)))
             await unpatched.sleep(POLL_S)
             for task in [task for task in tasks if task.done()]:
@@ -209,8 +198,8 @@ class Scheduler:
         self.results[case.planned] = max(variants, key=partial(_rank_severity, recording.experiment.profile))
 
 
-def take_group(queue: Sequence[Case]) -> tuple[list[Case], list[Case]]:
-    """Returns the first case with those that can share its run, in the order of that run; and the remaining cases."""
+def take_group(queue: Sequence[Case]) -> list[Case]:
+    """Returns the first case with those that can share its run, in the order of that run."""
     first = queue[0]
     group = [first]
     # Restarts can only follow their own kind, so they would be left over if other kinds took their places.
@@ -218,7 +207,7 @@ def take_group(queue: Sequence[Case]) -> tuple[list[Case], list[Case]]:
         larger = sorted([*group, case], key=lambda member: member.position)
         if all(larger[index].can_follow(larger[:index]) for index in range(1, len(larger))):
             group = larger
-    return group, [case for case in queue if case not in group]
+    return group
 
 
 def _list_begun(group: Sequence[Case], recording: Recording) -> list[Case]:

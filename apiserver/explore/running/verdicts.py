@@ -52,8 +52,9 @@ def _quote_log(recording: Recording, log: Sequence[str]) -> list[str]:
     return [recording.last.state.redact(sanitize(line)) for line in lines]
 
 
-def mark_not_checked(run: Run, reason: str) -> Run:
-    """Returns a run that has tested nothing."""
+def mark_not_checked(run: Run, reason: str, *, is_applicable: bool = True) -> Run:
+    """Returns a run that has tested nothing. `is_applicable` is false if there was nothing to test."""
+    run = run._replace(is_applicable=is_applicable)
     return run._replace(verdict="not checked", remark=reason, error="", differences=(), tolerance="", is_late=False)
 
 

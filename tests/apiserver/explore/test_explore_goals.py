@@ -9,7 +9,8 @@ from datetime import datetime, timedelta
 import pytest
 
 from apiserver.client import Object
-from apiserver.explore.comparing.assessment import Assessment
+from apiserver.explore.comparing.assessment import Assessment, assess_step
+from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.kopf import find_failing_handler
 from apiserver.explore.properties.dependents import derive_drifts
@@ -48,6 +49,38 @@ def test_a_field_about_the_past_must_follow_the_change_on_which_it_depends(play:
     state = play(site(lastImage="web:1", lastAction="Update"))
     violations = known.assess(Goal.CHANGED, state, Start(empty, empty), target).violations
     assert [violation.path for violation in violations] == ["status.lastImage"]
+
+
+def ready(message: str) -> Object:
+    return site(conditions=[{"type": "Ready", "status": "True", "message": message}])
+
+
+@pytest.mark.parametrize(
+    "build",
+    [lambda text: site(message=text), lambda text: site(reason=text), lambda text: site(lastMessage=text), ready],
+    ids=["message", "reason", "lastMessage", "the message of a condition"],
+)
+def test_a_message_must_follow_the_change_on_which_it_depends(play: Play, build: Callable[[str], Object]):
+    empty = play()
+    known = SampleStates(SAMPLE, [empty], [play(build("serves red"))], {"sites"}, Tolerances())
+    target = known.learn_target([play(build("serves blue"))])
+
+    def count_violations_and_warnings(goal: Goal, message: str) -> tuple[int, int]:
+        assessment = known.assess(goal, play(build(message)), Start(empty, empty), target)
+        return len(assessment.violations), len(assessment.warnings)
+
+    assert count_violations_and_warnings(Goal.CHANGED, "serves blue") == (0, 0)
+    assert count_violations_and_warnings(Goal.CHANGED, "serves red") == (1, 0)
+    assert count_violations_and_warnings(Goal.SAMPLE, "serves blue") == (1, 0)  # after the undo
+    assert count_violations_and_warnings(Goal.CHANGED, "changed to blue") == (0, 1)
+
+
+def test_after_a_fault_the_message_of_the_previous_step_is_a_warning(play: Play):
+    tolerances = Tolerances()
+    previous, expected = (ExpectedState([play(ready(text))], tolerances) for text in ("serves red", "serves blue"))
+    [warning] = assess_step(expected, play(ready("serves red")), previous=previous).warnings
+    assert warning.difference.path == "status.conditions[Ready].message"
+    assert assess_step(expected, play(ready("recovered")), previous=previous) == Assessment()
 
 
 def assess_beside(

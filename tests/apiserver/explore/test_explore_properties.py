@@ -322,7 +322,7 @@ controller.run(reconcile)
 
 
 def test_a_fault_that_is_named_beside_the_checks_cannot_get_lost_in_the_budget(kube: LocalCluster):
-    with pytest.raises(ExplorationError, match=f"the fault {KILL} got no result within the budget"):
+    with pytest.raises(ExplorationError, match="the budget has ended before a run of "):
         kube.explore(samples=SAMPLE, operator=OPERATOR, only=["restart:*", KILL], budget_s=0.01, patience_s=1)
 
 

@@ -163,7 +163,7 @@ async def derive_checks(name: str, key: str) -> tuple[list[str], Object]:
     maps["engine"] = {"type": "string", "enum": ["nginx", "caddy"]}
     obj = site({"name": name, "namespace": "default"}, spec)
     sample = Sample("site", obj, "sites", {"properties": {"spec": {"properties": maps}}}, [])
-    accepted = AcceptedChanges(sample, {name}, lambda _: True, all_fields=True, deadline_s=inf)
+    accepted = AcceptedChanges(sample, {name}, lambda _: True, all_fields=True, budget_s=inf)
     await accepted.find(None)
     scripts = {
         script.check.id: script for script in write_scripts(sample, accepted.list_checked(), accepted.broken, [], None)

@@ -76,8 +76,8 @@ def failed(kind: str, at: str, names: str, **fields: Any) -> Run:
 PASSED = Run(fault("429", "a"), "passed")
 
 
-def finish(*runs: Run, left_out: Sequence[LeftOut] = (), **options: Any) -> Exploration:
-    return conclude(Exploration([], runs, 12.3, left_out=left_out), **options)
+def finish(*runs: Run, left_out: Sequence[LeftOut] = (), only: Sequence[str] = (), **options: Any) -> Exploration:
+    return conclude(Exploration([], runs, 12.3, left_out=left_out, claimed=only), **options)
 
 
 def groups(exploration: Exploration) -> list[list[str]]:
@@ -148,6 +148,17 @@ def test_a_restart_is_visible_among_the_requests(requests: list[LoggedRequest]):
     assert [line.split()[-2:] for line in table] == [["default/a", "201"], ["a", "restart:"], ["default/b", "201"]]
 
 
+def test_a_request_that_is_rejected_long_after_the_fault_is_shown_once(requests: list[LoggedRequest]):
+    def reject(request: LoggedRequest) -> LoggedRequest:
+        rejected = copy.copy(request)
+        rejected.status = 409
+        return rejected
+
+    log = [reject(requests[15]), *requests[:15], reject(requests[4]), requests[15], reject(requests[4])]
+    table = format_requests(failed("500", "e", "x", requests=log, hit=requests[4]))
+    assert [line.split()[-2] for line in table if line.endswith("409")] == ["default/e"]
+
+
 # ---- causes ----
 
 
@@ -186,24 +197,24 @@ def test_a_run_with_a_further_symptom_is_never_cut_from_its_group():
     ("runs", "options", "message"),
     [
         ([], {}, "no fault was injected"),
-        ([], {"left_out": [LeftOut(fault("kill", "a"), "over budget")]}, r"all were left out \(over budget\)"),
+        ([], {"left_out": [LeftOut(fault("kill", "a"), "over budget")]}, "the budget has ended before a run of kill"),
         ([Run(fault("kill", "a"), "not checked")], {}, "no run reached its point"),
         ([PASSED, Run(fault("kill", "a"), "not checked")], {"only": [fault("kill", "a").id]}, "a:1 was not injected"),
         (
             [PASSED],
             {"only": [fault("kill", "a").id], "left_out": [LeftOut(fault("kill", "a"), "over budget")]},
-            "a:1 got no result within the budget",
+            "the budget has ended before a run of kill",
         ),
     ],
 )
-def test_an_exploration_that_has_not_injected_its_faults_is_an_error(
+def test_an_exploration_that_has_not_injected_its_faults_is_inconclusive(
     runs: list[Run], options: dict, message: str, check: bool
 ):
     with pytest.raises(ExplorationError, match=message) as caught:
         finish(*runs, check=check, **options)
     result = caught.value.exploration
-    assert FORMATS["text"](result).splitlines()[-1].startswith("ERROR: ")
-    assert json.loads(FORMATS["json"](result))["outcome"] == "error"
+    assert FORMATS["text"](result).splitlines()[-1].startswith("INCONCLUSIVE: ")
+    assert json.loads(FORMATS["json"](result))["outcome"] == "inconclusive"
     assert junit_results(result)[-1] == "failure"
 
 
@@ -233,8 +244,8 @@ def test_a_doubtful_run_is_a_warning_with_its_evidence_and_an_alarm_if_strict():
 
 
 def test_a_pass_still_says_what_was_left_out(capsys: pytest.CaptureFixture[str]):
-    finish(PASSED, left_out=[LeftOut(fault("kill", "b"), "over budget")], check=True)
-    assert "over the budget: 1 fault\n        create configmaps/b: kill" in capsys.readouterr().err
+    finish(PASSED, left_out=[LeftOut(fault("429", "b"), "over budget")], check=True)
+    assert "over the budget: 1 fault\n        create configmaps/b: 429" in capsys.readouterr().err
 
 
 # ---- accepted alarms ----

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -69,7 +68,7 @@ def scaler() -> Iterator[Observed]:
 
 
 def test_the_derived_scenario_creates_the_sample_again_and_scales_it_down_and_up(scaler: Observed):
-    reference = next(run for run in scaler.recordings[1:] if run.experiment.is_reference)
+    reference = next(run for run in scaler.recordings[1:] if run.experiment.role == "reference")
     sites = [[obj for obj in each.state.objects.values() if obj["kind"] == "Site"] for each in reference.checkpoints]
     assert [[site["spec"]["servers"] for site in found] for found in sites] == [[], [3], [4], [], [3], [2], [3]]
 
@@ -107,28 +106,28 @@ def test_a_symptom_is_confirmed_once(kube: LocalCluster):
     assert len(observed.list_begun("confirmation")) == 1
 
 
-def test_checks_alone_do_not_pass_for_an_exploration_whose_budget_is_spent(kube: LocalCluster):
-    with pytest.raises(ExplorationError, match="^no fault was injected") as caught:
-        explore_source(kube, SCALER, samples=build_site(servers=3), properties=["convergence"], budget_s=0.01)
-    assert [run.verdict for run in caught.value.exploration.runs] == ["passed"]
+def test_a_budget_begins_after_the_references_and_does_not_pass_what_it_has_left_out(kube: LocalCluster):
+    options = {"faults": ["500", "kill"], "properties": ["restart"], "budget_s": 0.01}
+    with pytest.raises(ExplorationError, match=r"^the budget has ended before a run of restart.* would do") as caught:
+        explore_source(kube, SCALER, scenario=scale_to_three, samples=build_site(servers=3), **options)
+    assert caught.value.exploration.runs[0].fault is not None
 
 
-def test_checks_get_the_last_third_of_a_budget(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    """The clock advances whenever a run starts: to 60 % of the budget, to 70 %, and then beyond its end."""
-    budget_s, kinds, take_group = 10_000, [], scheduler.take_group
-    times_s = itertools.chain([0.6 * budget_s, 0.7 * budget_s], itertools.repeat(float("inf")))
-    clock = {"now_s": 0.0}
+WAITER = """
+import controller
+def reconcile(api, site):
+    owner = dict(apiVersion="example.com/v1", kind="Site", name="blog", uid=site["metadata"]["uid"])
+    if site["spec"]["image"] == "blog:1":
+        api.ensure("secrets", {"metadata": {"name": "blog", "ownerReferences": [owner]}})
+controller.run(reconcile)
+"""
+"""It knows only one image. With another one it creates nothing, and keeps what it has."""
 
-    def take_and_advance(queue):
-        kinds.append(queue[0].planned.kind)
-        clock["now_s"] = next(times_s)
-        return take_group(queue)
 
-    monkeypatch.setattr(scheduler, "monotonic", lambda: clock["now_s"])
-    monkeypatch.setattr(scheduler, "take_group", take_and_advance)
-    options = {"samples": build_site(servers=3), "faults": ["500"], "properties": ["restart"], "budget_s": budget_s}
-    explore_source(kube, SCALER, scenario=lambda kube: kube.apply(build_site(servers=3)), **options)
-    assert kinds[:3] == ["500", "500", "restart"]
+def test_a_change_that_does_not_work_is_no_basis_for_faults(kube: LocalCluster):
+    result = explore_source(kube, WAITER, samples=build_site(image="blog:1"), only="early:*", list_only=True)
+    assert [fault.at.method for fault in result.planned] == ["delete", "apply"]
+    assert "does not work when it is created: the operator creates no Secret for it" in result.notes[-1]
 
 
 @pytest.mark.slow

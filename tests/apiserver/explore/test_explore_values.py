@@ -55,7 +55,6 @@ def ready(status: str, **fields: Any) -> Object:
         ({"members": ["a"]}, {"members": ["a", "a"]}, 'status.members also has "a"'),
         ({"members": []}, {}, None),
         ({}, {"kopf": {"progress": {}, "dummy": "x"}}, None),
-        ({"conditions": [ready("True", message="created")]}, {"conditions": [ready("True", message="found")]}, None),
         ({"conditions": [ready("True")]}, {"conditions": [ready("False")]},
          'status.conditions[Ready].status is "False" instead of "True"'),
         ({"observedGeneration": 1}, {"observedGeneration": 0},

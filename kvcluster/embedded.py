@@ -483,6 +483,9 @@ class EmbeddedWatcher(Watcher):
 
     # -- the hub's EventReceiver ------------------------------------------------------------------------------------
 
+    def has_room(self, subscription: Subscription) -> bool:
+        return not self._queue.is_full
+
     def deliver(self, subscription: Subscription, revision: int, events: list[StoredEvent], count: int) -> bool:
         if self._queue.is_full:
             return False

@@ -122,6 +122,7 @@ def apply_compact(state: State, request: pb.CompactionRequest) -> Applied:
 
     Raises CompactedError or FutureRevisionError.
     """
+    state.hub.flush()  # a watcher that cannot accept the events of this batch must get its hold before the compaction
     state.store.compact(request.revision)
     return Applied(state.store.revision)
 
@@ -138,6 +139,6 @@ def commit(state: State, txn: Txn) -> Steps[None]:
         for kvs in batched(txn.records, txn.view.step_records):
             _update_lease_keys(state, kvs)
             yield RECORD_COST * len(kvs)
-    deliveries = yield from state.hub.prepare_large(txn)
+    groups = yield from state.hub.prepare_large(txn)
     txn.commit()
-    state.hub.publish_large(txn.revision, deliveries)
+    state.hub.publish_large(txn.revision, groups)

@@ -86,7 +86,7 @@ from kvcluster.raft import (
     StepRejected,
     chunks_of,
 )
-from kvcluster.watch import CatchUpLimits, WatchHub
+from kvcluster.watch import MAX_HOLD_S, CatchUpLimits, WatchHub
 
 LEASE_SLACK_TICKS: Final = 2
 """Leases last this much longer than their TTL, so that they never expire early.
@@ -131,7 +131,9 @@ class Member:
         self.lessor = Lessor(
             ticks_per_second=1000 / config.tick_ms, min_ttl_s=config.min_lease_ttl_s, slack_ticks=LEASE_SLACK_TICKS
         )
-        self.hub = WatchHub(self.store, limits=CatchUpLimits(max_round_events=8 * config.step_records))
+        hold_ticks = max(MAX_HOLD_S * 1000 // config.tick_ms, 1)
+        watch_limits = CatchUpLimits(max_round_events=8 * config.step_records, hold_ticks=hold_ticks)
+        self.hub = WatchHub(self.store, limits=watch_limits)
         self.applier = Applier(State(self.store, self.lessor, self.hub))
         self.auth = self.applier.state.auth
         self.membership = self.applier.state.membership
@@ -401,6 +403,7 @@ class Member:
         self._node.tick()
         self._mirror_raft()
         self.lessor.tick(lease_ticks)
+        self.hub.tick()
         self._reads.retry(self.now_tick)
         for done in self._proposals.expire(self._timeout_tick) + self.disk_queue.expire(self._timeout_tick):
             self._respond(done, Applied(self.store.revision, b"", RequestTimeoutError()))

@@ -14,7 +14,7 @@ from kvcluster.mvcc.hashing import hash_all, hash_at
 from kvcluster.mvcc.history import Batch
 from kvcluster.mvcc.index import FROM_KEY
 from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
-from kvcluster.mvcc.records import DELETE, DELETED_KVS, PUT, Event, KeyValue, WireCache, encode_pairs
+from kvcluster.mvcc.records import DELETE, DELETED_KVS, PUT, Event, KeyValue, WireCache, encode_change, encode_pairs
 from kvcluster.mvcc.snapshot import SnapshotDecoder, SnapshotEncoder, encode_version_chunks, encode_versions
 from kvcluster.mvcc.store import FIRST_REVISION, Store
 from kvcluster.mvcc.txn import Txn

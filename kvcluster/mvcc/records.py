@@ -246,6 +246,11 @@ def _wire_for(event: Event, kv: KeyValue, cache: WireCache) -> bytes:
     return wire
 
 
+def encode_change(kv: KeyValue, prev: KeyValue | None) -> bytes:
+    """Returns the same bytes as `Event.wire_with_prev`, without an Event and without caching anything."""
+    return splice_event(not kv.version, kv.wire, b"" if prev is None else prev.wire)
+
+
 RANGE_KVS: Final = TaggedVarints(b"\x12")
 """The field RangeResponse.kvs, for `encode_pairs`."""
 DELETED_KVS: Final = TaggedVarints(b"\x1a")

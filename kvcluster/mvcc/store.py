@@ -33,7 +33,7 @@ from kvcluster.mvcc.chunks import ChunkReader
 from kvcluster.mvcc.compaction import Compaction
 from kvcluster.mvcc.deferred_free import DeferredFree
 from kvcluster.mvcc.hashing import hash_all, hash_at
-from kvcluster.mvcc.history import Batch, EventHistory, events_of, records_of
+from kvcluster.mvcc.history import Batch, EventHistory, records_of
 from kvcluster.mvcc.index import FROM_KEY, KeyIndex, end_of
 from kvcluster.mvcc.keyindex import as_list
 from kvcluster.mvcc.limits import DEFAULT_LIMITS, TierLimits
@@ -205,15 +205,7 @@ class Store:
         if from_revision < first:  # revisions 0 and 1 have no events
             limit_revisions -= first - from_revision
             from_revision = first
-        items = self._history.items(from_revision, limit_revisions)
-        if items and from_revision == self.compacted_revision:  # the versions before it have been compacted
-            items[0] = records_of(items[0])
-            return [
-                events_of(items[0], _no_previous),
-                *(events_of(item, self._index.find_before) for item in items[1:]),
-            ]
-        find_before = self._index.find_before
-        return [events_of(item, find_before) for item in items]
+        return list(self.view().batches(from_revision, limit_revisions))
 
     def count_small_revisions(self, from_revision: int, limit_revisions: int, limit_events: int) -> int:
         """Returns how many revisions `batches` can read in one step: up to either limit, or to the first large revision."""
@@ -450,7 +442,3 @@ def _in_range(candidate: bytes, key: bytes, range_end: bytes) -> bool:
     if not range_end:
         return candidate == key
     return candidate >= key and (range_end == FROM_KEY or candidate < range_end)
-
-
-def _no_previous(kv: KeyValue) -> None:
-    return None

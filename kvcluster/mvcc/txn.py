@@ -95,7 +95,7 @@ class Txn:
     def commit(self) -> list[Event]:
         """Commits the transaction, and returns its events, all with revision `self.revision`.
 
-        A large transaction returns none. Its caller creates those that watchers need, in steps, with `view.event_of`.
+        A large transaction returns none. The watch hub reads those that watchers need from the history, in steps.
         """
         if not self._open:
             raise RuntimeError("the transaction has ended")

@@ -19,7 +19,7 @@ from itertools import chain, islice
 from typing import Final
 
 from kvcluster.errors import CompactedError, FutureRevisionError
-from kvcluster.mvcc.history import EventHistory, records_of
+from kvcluster.mvcc.history import Batch, EventHistory, events_of, records_of
 from kvcluster.mvcc.index import KeyIndex, end_of
 from kvcluster.mvcc.records import DELETE, PUT, Event, KeyValue
 from kvcluster.mvcc.slabs import Slab
@@ -58,6 +58,12 @@ class ReadView:
         self._index = index
         self._history = history
         self._pins = pins
+
+    def copy(self) -> ReadView:
+        """Returns an equal view that is not pinned yet, for a reader that may outlast the pin of this one."""
+        return ReadView(
+            self._index, self._history, self.revision, self.compacted_revision, self.step_records, self._pins
+        )
 
     def pin(self, oldest_revision: int = -1) -> None:
         """Keeps the store from freeing what this view can read. With `oldest_revision`, the view gives up all before it."""
@@ -154,10 +160,25 @@ class ReadView:
 
     def event_of(self, kv: KeyValue) -> Event:
         """Returns the event that has written a record of the history, or of the open transaction."""
+        return Event(PUT if kv.version else DELETE, kv, self.find_previous(kv), True)
+
+    def find_previous(self, kv: KeyValue) -> KeyValue | None:
+        """Returns the prev_kv of the event that has written a record. None if the key was new, or that version is compacted."""
         # Decided by revision, not by what is still stored, so that the progress of physical compaction stays invisible.
-        is_prev_visible = kv.mod_revision > self.compacted_revision
-        prev = self._index.find_before(kv) if is_prev_visible else None
-        return Event(PUT if kv.version else DELETE, kv, prev, True)
+        if kv.mod_revision <= self.compacted_revision:
+            return None
+        return self._index.find_before(kv)
+
+    def batches(self, first: int, count: int) -> Iterator[Batch]:
+        """Yields the events of up to `count` revisions from `first` on, which the history must have. Do not change them.
+
+        The revisions may be newer than the view.
+        """
+        for revision, item in enumerate(self._history.items(first, count), first):
+            if revision > self.compacted_revision:
+                yield events_of(item, self._index.find_before)
+            else:  # the history's own events would have the versions that are compacted
+                yield events_of(records_of(item), self.find_previous)
 
 
 class Cursor:

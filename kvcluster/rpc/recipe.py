@@ -85,9 +85,14 @@ class EventQueue:
 
         return RecipeStep(start)
 
-    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
+    def has_room(self, subscription: Subscription) -> bool:
         if len(self._buffered) >= MAX_BUFFERED:
             self._is_full = True
+            return False
+        return True
+
+    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
+        if not self.has_room(subscription):
             return False
         self._buffered.append(events if isinstance(events, bytes) else b"".join(events))
         self._schedule()

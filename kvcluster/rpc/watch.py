@@ -10,13 +10,15 @@ So a slow client costs its buffer and one revision per watcher. A client that se
 its stream after MAX_UNREAD_RESPONSES.
 
 A progress notification is a response without events: everything up to its revision has been delivered. It goes through the same
-buffer as the events, so it cannot overtake them.
+buffer as the events, so it cannot overtake them. A progress request is ignored while a watcher is unsynced, as in etcd. But
+etcd's watchers stay synced during a large revision, so a request waits for the watchers that the hub holds at one.
 
 Upstream: server/etcdserver/api/v3rpc/watch.go.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable
 from functools import partial
 from typing import Final
@@ -51,6 +53,12 @@ It is high, because a correct client may create all of its watchers before it re
 
 MAX_RELEASES_PER_TURN: Final = 1000
 """The watchers of closed streams that leave the hub in one turn of the event loop, in about 10 ms. The others wait."""
+
+MAX_RESUMES_PER_TURN: Final = 512
+"""The paused watchers of a stream that are resumed in one turn: as many as the hub serves in a round.
+
+The first few may fill the buffer again. Without a limit, all others would be resumed and paused each time that it drains.
+"""
 
 _FRAGMENT: Final = b"\x38\x01"
 
@@ -110,6 +118,8 @@ class WatchService:
         self._closed_watchers: list[StreamWatcher] = []
         """Watchers of closed streams that are still in the hub."""
         self._releases_in_turn = 0
+        self.progress_requests: dict[ServerWatchStream, None] = {}
+        """The streams whose progress request waits for a large revision to be sent."""
 
     @property
     def stream_count(self) -> int:
@@ -133,6 +143,7 @@ class WatchService:
         All streams share the limit of a turn, because a lost connection closes many streams at once.
         """
         self._streams.pop(stream, None)
+        self.progress_requests.pop(stream, None)
         self._closed_watchers.extend(watchers)
         self._release_within_limit()
 
@@ -158,12 +169,14 @@ class WatchService:
             stream.close(NoLeaderError())
 
     def tick(self) -> None:
-        """Cancels the watchers of deleted users, and sends periodic progress notifications. Call it on every tick."""
+        """Cancels the watchers of deleted users, and sends the progress notifications that are due. Call it on every tick."""
         member = self.member
         if member.auth.revision != self._auth_revision:
             self._auth_revision = member.auth.revision
             for stream in list(self._streams):
                 stream.cancel_for_deleted_users()
+        for stream in list(self.progress_requests):
+            stream.respond_to_progress_request()
         if member.now_tick % self._progress_ticks == 0:
             for stream in self._streams:
                 stream.notify_progress()
@@ -179,8 +192,9 @@ class ServerWatchStream:
         self._hub: WatchHub = service.member.hub
         self._watchers: dict[int, StreamWatcher] = {}
         self._next_id = 0
-        self._full: list[Subscription] = []
+        self._full: deque[Subscription] = deque()
         """Subscriptions whose events were rejected because the buffer was full."""
+        self._is_resume_scheduled = False
         self._unread_responses = 0
         self._is_closed = False
         self.requires_leader = call.metadata.get("hasleader") == "true"
@@ -210,7 +224,7 @@ class ServerWatchStream:
             case "cancel_request":
                 self._cancel(request.cancel_request.watch_id)
             case "progress_request":
-                self._progress()
+                self.respond_to_progress_request()
 
     def _create(self, request: pb.WatchCreateRequest) -> None:
         """Creates a watcher. A rejected request does not use up an id."""
@@ -277,12 +291,20 @@ class ServerWatchStream:
                 return
         self._call.send(self._member.header(self._hub.revision), response.SerializeToString())
 
-    def _progress(self) -> None:
-        """Responds to a progress request, if every watcher is synced and the buffer is not full. Clients retry."""
-        if self._call.buffered_bytes > HIGH_WATER_BYTES:
-            return
+    def respond_to_progress_request(self) -> None:
+        """Responds if every watcher is synced and the buffer is not full.
+
+        If a large revision is the reason why not, the service calls this again with each tick. Otherwise clients retry.
+        """
+        waiting_streams = self._service.progress_requests
+        has_waited = self in waiting_streams
+        waiting_streams.pop(self, None)
         subscriptions = [w.subscription for w in self._watchers.values() if w.subscription is not None]
-        if subscriptions and all(self._hub.is_synced(subscription) for subscription in subscriptions):
+        behind = [subscription for subscription in subscriptions if not self._hub.is_synced(subscription)]
+        if behind:
+            if all(subscription.hold is not None for subscription in behind):
+                waiting_streams[self] = None
+        elif subscriptions and (has_waited or self._call.buffered_bytes <= HIGH_WATER_BYTES):
             self._call.send(self._member.header(self._hub.revision), _id_bytes(FAILED_ID))
 
     def notify_progress(self) -> None:
@@ -309,20 +331,33 @@ class ServerWatchStream:
 
     # ---- the hub's EventReceiver ----
 
-    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
+    def has_room(self, subscription: Subscription) -> bool:
         if self._is_closed:
             return False  # the watcher is never resumed, so it costs nothing more until it is released
+        if self._call.buffered_bytes > HIGH_WATER_BYTES:
+            self._full.append(subscription)
+            return False
+        return True
+
+    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
+        # `has_room`, inlined, because this runs for every watcher in every turn. The chunks of a large revision are always
+        # accepted: there was room when the hub began to encode them, and on a busy stream there may be none when it ends.
+        if self._is_closed:
+            return False
         call = self._call
-        if call.buffered_bytes > HIGH_WATER_BYTES:
+        if call.buffered_bytes > HIGH_WATER_BYTES and not isinstance(events, tuple):
             self._full.append(subscription)
             return False
         watcher: StreamWatcher = subscription.tag
         watcher.has_received = True
         try:
             if isinstance(events, tuple):
-                self._send_chunks(watcher, revision, events)
+                if watcher.wants_fragments:
+                    self._send_fragments(watcher, revision, events)
+                else:
+                    call.send(self._member.header(revision), watcher.id_bytes, *events)
             elif watcher.wants_fragments and count > 1 and len(events) >= self._service.max_response_bytes:
-                self._send_fragments(watcher, revision, split_events(events, self._service.max_response_bytes))
+                self._send_fragments(watcher, revision, (events,))
             else:
                 call.send(self._member.header(revision), watcher.id_bytes, events)
         except Exception as error:  # a bug: closes this stream, but not while the hub delivers events
@@ -330,19 +365,25 @@ class ServerWatchStream:
             self._member.deferred_calls.append(partial(self.close, InternalError(error)))
         return True
 
-    def _send_chunks(self, watcher: StreamWatcher, revision: int, chunks: tuple[bytes, ...]) -> None:
-        """Sends the events of a large revision, which are too many to join or to split again."""
-        if watcher.wants_fragments and sum(map(len, chunks)) >= self._service.max_response_bytes:
-            self._send_fragments(watcher, revision, list(chunks))
-        else:
-            self._call.send(self._member.header(revision), watcher.id_bytes, *chunks)
+    def _send_fragments(self, watcher: StreamWatcher, revision: int, chunks: tuple[bytes, ...]) -> None:
+        """Sends chunks of events in as many responses as the size limit requires. Chunks below the limit are not copied.
 
-    def _send_fragments(self, watcher: StreamWatcher, revision: int, fragments: list[bytes]) -> None:
-        """Sends the fragments without anything in between, because clients join consecutive fragments."""
+        Nothing is sent between the fragments, because clients join consecutive fragments.
+        """
+        max_bytes = self._service.max_response_bytes
         header = self._member.header(revision)
-        for fragment in fragments[:-1]:
-            self._call.send(header, watcher.id_bytes, _FRAGMENT, fragment)
-        self._call.send(header, watcher.id_bytes, fragments[-1])
+        fragment: list[bytes] = []
+        size_bytes = 0
+        for chunk in chunks:
+            pieces = split_events(chunk, max_bytes) if len(chunk) >= max_bytes else [chunk]
+            for piece in pieces:
+                if fragment and size_bytes + len(piece) >= max_bytes:
+                    self._call.send(header, watcher.id_bytes, _FRAGMENT, *fragment)
+                    fragment = []
+                    size_bytes = 0
+                fragment.append(piece)
+                size_bytes += len(piece)
+        self._call.send(header, watcher.id_bytes, *fragment)
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
         """Cancels a watcher whose revision was compacted. Its ID stays reserved until the client cancels it."""
@@ -360,9 +401,19 @@ class ServerWatchStream:
 
     def on_drain(self) -> None:
         self._unread_responses = 0
-        full, self._full = self._full, []
-        for subscription in full:
-            self._hub.resume(subscription)
+        if not self._is_resume_scheduled:
+            self._resume_watchers()
+
+    def _resume_watchers(self) -> None:
+        """Resumes the watchers that have waited longest, and further ones in each turn until the buffer is full again."""
+        self._is_resume_scheduled = False
+        if self._call.buffered_bytes > HIGH_WATER_BYTES:
+            return  # `on_drain` follows
+        for _ in range(min(len(self._full), MAX_RESUMES_PER_TURN)):
+            self._hub.resume(self._full.popleft())
+        if self._full:
+            self._is_resume_scheduled = True
+            self._member.deferred_calls.append(self._resume_watchers)
 
     def on_cancel(self) -> None:
         self._release()

@@ -11,5 +11,5 @@ Upstream: server/storage/mvcc/watchable_store.go.
 """
 
 from kvcluster.watch.hub import WatchHub
-from kvcluster.watch.limits import CatchUpLimits
+from kvcluster.watch.limits import MAX_HOLD_S, CatchUpLimits
 from kvcluster.watch.subscription import Subscription, WatcherGroup, WatcherState

@@ -1,7 +1,7 @@
 """The watch hub: fans events out to synced and unsynced watchers. Upstream: server/storage/mvcc/watchable_store.go.
 
 The hub keeps the subscriptions and their positions, but no events: for a watcher that cannot accept an event it stores only
-the next revision that it needs, and reads the store's history later. So its memory is limited by the number of subscriptions.
+the next revision that it needs, and reads the store's history later. So a slow watcher costs no memory for its events.
 Streams, watch ids, fragments and progress notifications belong to kvcluster.rpc.
 
     subscribe --start > current + 1--> FUTURE
@@ -17,13 +17,16 @@ together. It calls `catch_up`, which does bounded work, until that returns False
 more. So a watcher costs one call of its receiver for each batch of committed entries, not one per event. This does not delay
 events, because the results of a batch leave the member together anyway.
 
-A large revision (Store.max_small_events) is not handled in one call. For synced watchers, `prepare_large` builds the deliveries
-in steps before the transaction commits, and `publish_large` hands them over. An unsynced watcher that reaches such a revision
-is *parked*, and `catch_up` builds its delivery in steps while it goes on serving the others.
+A revision is *large* if it has many events (Store.max_small_events) or many bytes (`is_heavy`). Nothing of it is encoded when
+it is published. Its synced watchers become unsynced, and are *parked* at it, like any unsynced watcher that reaches it.
+`catch_up` builds a parked watcher's delivery in steps when its receiver has room (large_revision.py), and goes on serving the
+others meanwhile. It is not the fault of the synced watchers that they have fallen behind, so they get a *hold*: until they have
+caught up, but at most for `hold_ticks`, a compaction neither cancels them nor takes their prev_kv. Their streams stay full
+while the revision is sent, so any watcher that falls behind during those ticks gets a hold for the rest of them.
 
 Guarantees for each subscription: it gets exactly the matching events from its start revision on, in order, without loss or
 duplicates, whole revisions in one delivery, until it is cancelled or compacted. Revisions whose events are all filtered out are
-not delivered. Receivers are called only inside flush and catch_up; subscribe and a large publish call flush. Within a group,
+not delivered. Receivers are called only inside flush and catch_up; subscribe and publish may call flush. Within a group,
 subscriptions are served in order of creation; the order of groups is not specified, but always the same.
 
 Progress: while `is_synced(s)` is true, s has received every event up to `hub.revision`, and none at or below it will follow. A
@@ -42,20 +45,21 @@ from operator import attrgetter
 from typing import Any
 
 from kvcluster.errors import CompactedError, WatchRangeEmptyError
-from kvcluster.mvcc import DELETE, FIRST_REVISION, FROM_KEY, Event, Store, Txn
-from kvcluster.steps import RECORD_COST, Steps, batched
+from kvcluster.mvcc import DELETE, FIRST_REVISION, FROM_KEY, Batch, Event, ReadView, Store, Txn
+from kvcluster.steps import RECORD_COST, Steps, batched, finish
 from kvcluster.watch.catchup import collect_batches
-from kvcluster.watch.large_revision import LargeDelivery, collect_large_revision
+from kvcluster.watch.large_revision import LargeRevision, find_groups, is_heavy
 from kvcluster.watch.limits import CatchUpLimits
 from kvcluster.watch.ranges import GroupTable
-from kvcluster.watch.subscription import EventReceiver, GroupKey, Subscription, WatcherGroup, WatcherState
+from kvcluster.watch.subscription import EventReceiver, GroupKey, Hold, Subscription, WatcherGroup, WatcherState
 
 
 class WatchHub:
     """All watchers of one store. `revision` is the last one published; initially that of the store."""
 
     __slots__ = ("revision", "_store", "_limits", "_groups", "_table", "_all", "_future", "_ready", "_created",
-                 "_touched", "_pending_bytes", "_flushed", "_parked", "_parked_steps", "_latecomers")  # fmt: skip
+                 "_touched", "_pending_bytes", "_flushed", "_parked", "_parked_steps", "_latecomers",
+                 "_large", "_last_served", "_holds", "_now_tick", "_hold_end_tick")  # fmt: skip
 
     def __init__(self, store: Store, *, limits: CatchUpLimits | None = None) -> None:
         self.revision = store.revision
@@ -71,10 +75,14 @@ class WatchHub:
         self._pending_bytes = 0
         self._flushed = store.revision  # every synced watcher has received everything up to here
         self._parked: dict[Subscription, None] = {}  # unsynced, not full, and at a large revision: a queue
-        self._parked_steps: Steps[None] | None = None  # serves the parked watchers of one revision
-        self._latecomers: dict[Subscription, None] | None = (
-            None  # synced since `prepare_large` began; None if it has not
-        )
+        self._parked_steps: Steps[None] | None = None  # serves the parked watchers
+        # The watchers that have become synced since `prepare_large` began; None if it has not.
+        self._latecomers: dict[Subscription, None] | None = None
+        self._large: dict[int, LargeRevision] = {}  # the large revisions that watchers wait for
+        self._last_served = 0  # the only large revision that may have encoded chunks
+        self._holds: dict[Hold, None] = {}  # oldest first
+        self._now_tick = 0
+        self._hold_end_tick = 0  # `hold_ticks` after the last large revision that had synced watchers
 
     # -- subscriptions ----------------------------------------------------------------------------------------------
 
@@ -119,6 +127,8 @@ class WatchHub:
         if subscription.state is WatcherState.GONE:
             return
         self._remove(subscription)
+        self._stop_waiting(subscription)
+        self._release_hold(subscription)
         subscription.state = WatcherState.GONE
         del self._all[subscription]
         group = subscription.group
@@ -167,6 +177,9 @@ class WatchHub:
             return
         if revision != self.revision + 1:
             raise ValueError(f"revision {revision} published after {self.revision}")
+        if self._all and len(events) > 1 and is_heavy(events):
+            self._park_watchers(revision, finish(find_groups([[event.kv for event in events]], self._table)))
+            return
         self.revision = revision
         if not self._all:
             return
@@ -193,36 +206,48 @@ class WatchHub:
         elif self._pending_bytes >= self._limits.max_batch_bytes:
             self.flush()
 
-    def prepare_large(self, txn: Txn) -> Steps[dict[WatcherGroup, LargeDelivery]]:
-        """Builds the deliveries of a large transaction that has made all of its changes, for `publish_large`."""
+    def prepare_large(self, txn: Txn) -> Steps[list[WatcherGroup]]:
+        """Finds the groups that want events of a large transaction that has made all of its changes, for `publish_large`."""
         self._latecomers = {}
         if not self._all:
-            return {}
-        batches = batched(txn.records, txn.view.step_records)
-        return (yield from collect_large_revision(txn.view, batches, self._table, _has_synced, self._store.wire_cache))
+            return []
+        return (yield from find_groups(batched(txn.records, txn.view.step_records), self._table))
 
-    def publish_large(self, revision: int, deliveries: dict[WatcherGroup, LargeDelivery]) -> None:
-        """Delivers the result of `prepare_large`. Call it instead of `publish`, right after the commit."""
+    def publish_large(self, revision: int, groups: list[WatcherGroup]) -> None:
+        """Takes the result of `prepare_large`. Call it instead of `publish`, right after the commit; `catch_up` delivers."""
         assert revision == self.revision + 1 and self._latecomers is not None
+        # The group of a latecomer may have been created after `prepare_large` had passed its keys.
+        late_groups = [subscription.group for subscription in self._latecomers]
+        self._latecomers = None
+        self._park_watchers(revision, groups + late_groups)
+
+    def _park_watchers(self, revision: int, groups: list[WatcherGroup]) -> None:
+        """Publishes a large revision: parks the synced watchers of these groups at it, with a hold."""
         self.flush()
         self.revision = self._flushed = revision
-
-        # The delivery of a latecomer's group may lack the first events, so a latecomer reads the history instead.
-        latecomers, self._latecomers = self._latecomers, None
-        for subscription in latecomers:
-            if subscription.state is WatcherState.SYNCED:
-                self._remove(subscription)
-                subscription.next_revision = revision
-                self._place(subscription)
-
-        full: list[Subscription] = []
-        for group, delivery in deliveries.items():
-            events = delivery.events()
-            for subscription in group.synced:
-                if not subscription.receiver.deliver(subscription, revision, events, delivery.count):
-                    full.append(subscription)
-        self._mark_unsynced(full, revision)
+        parked: list[Subscription] = []
+        for group in groups:
+            parked += group.synced
+            group.synced = []
+        for subscription in parked:
+            subscription.state = WatcherState.UNSYNCED
+            subscription.next_revision = revision
+            self._parked[subscription] = None
+        if parked:
+            self._hold_end_tick = self._now_tick + self._limits.hold_ticks
+            self._begin_hold(parked, revision)
         self._start_future()
+
+    def tick(self) -> None:
+        """Ends the holds whose time is over, and forgets the large revisions whose watchers have not read for as long."""
+        self._now_tick += 1
+        for hold in list(self._holds):
+            if hold.end_tick > self._now_tick:
+                break
+            self._end_hold(hold)
+        for large in list(self._large.values()):
+            if large.used_tick + self._limits.hold_ticks <= self._now_tick:
+                del self._large[large.revision]
 
     def flush(self) -> None:
         """Delivers everything published since the last call: one delivery per watcher, whatever the number of revisions."""
@@ -275,49 +300,101 @@ class WatchHub:
         """Cancels the unsynced watchers whose next revision is compacted. Returns the others."""
         compacted = self._store.compacted_revision
         for subscription in subscriptions:
-            if subscription.next_revision < compacted:
+            if subscription.next_revision < compacted and subscription.hold is None:
                 self.cancel(subscription)
                 subscription.receiver.compacted(subscription, compacted)
         return [subscription for subscription in subscriptions if subscription.state is WatcherState.UNSYNCED]
 
-    def _serve_parked(self) -> Steps[None]:
-        """Delivers one large revision to all watchers that are parked at it: that of the one which has waited longest."""
-        revision = next(iter(self._parked)).next_revision
-        chosen = self._drop_compacted([parked for parked in self._parked if parked.next_revision == revision])
-        if not chosen:
-            return
-        groups = {subscription.group for subscription in chosen}
-        with self._store.view() as view:
-            deliveries = yield from collect_large_revision(
-                view, view.changes(revision, revision), self._table, groups.__contains__, self._store.wire_cache
-            )
-        for subscription in chosen:
-            if subscription.state is WatcherState.GONE:
-                continue
-            del self._parked[subscription]
-            delivery = deliveries.get(subscription.group)
-            if delivery is None or subscription.receiver.deliver(
-                subscription, revision, delivery.events(), delivery.count
-            ):
-                subscription.next_revision = revision + 1
-                self._place(subscription)
+    def _choose_view(self, subscriptions: list[Subscription]) -> tuple[ReadView, list[Subscription]]:
+        """Returns a view of the history that the first watcher needs, and the watchers that may read through that view.
+
+        Only watchers with a hold may see what a compaction has removed, and they must not be served without it.
+        """
+        compacted = self._store.compacted_revision
+        behind_compaction: list[Subscription] = []
+        others: list[Subscription] = []
+        for subscription in subscriptions:
+            if subscription.hold is not None and subscription.next_revision <= compacted:
+                behind_compaction.append(subscription)
             else:
-                subscription.is_full = True
+                others.append(subscription)
+        first = subscriptions[0]
+        if first.hold is not None and first.next_revision <= compacted:
+            return first.hold.view.copy(), behind_compaction
+        return self._store.view(), others
+
+    def _read_small_revisions(self, view: ReadView, first: int, max_revisions: int) -> list[Batch]:
+        """Returns the events of the revisions from `first` on, up to the limits of a round or to the first large revision."""
+        max_revisions = min(max_revisions, self.revision + 1 - first)
+        count = self._store.count_small_revisions(first, max_revisions, self._limits.max_round_events)
+        batches: list[Batch] = []
+        for batch in view.batches(first, count):
+            if is_heavy(batch):
+                break
+            batches.append(batch)
+        return batches
+
+    def _serve_parked(self) -> Steps[None]:
+        """Serves the parked watchers, one revision at a time. That of the watcher that has waited longest is first."""
+        while self._parked:
+            revision = next(iter(self._parked)).next_revision
+            chosen = [parked for parked in self._parked if parked.next_revision == revision]
+            chosen = self._drop_compacted(chosen)
+            if not chosen:
+                continue
+            if revision not in self._large:
+                self._large[revision] = LargeRevision(revision)
+            large = self._large[revision]
+            large.used_tick = self._now_tick
+            large.waiting.update(dict.fromkeys(chosen))
+            if self._last_served != revision and self._last_served in self._large:
+                self._large[self._last_served].evict(0)
+            self._last_served = revision
+
+            view, chosen = self._choose_view(chosen)
+            with view:
+                yield from self._deliver_large(large, view, chosen)
+            large.evict(self._limits.max_kept_bytes)
+            yield len(self._parked)  # for choosing the watchers of the next revision
+
+    def _deliver_large(self, large: LargeRevision, view: ReadView, chosen: list[Subscription]) -> Steps[None]:
+        """Delivers a large revision to those of the parked watchers that have room. Any of them may be cancelled at a yield."""
+        revision = large.revision
+        is_next_large = revision < self.revision and not self._read_small_revisions(view, revision + 1, 1)
+        max_kept_bytes = self._limits.max_kept_bytes
+        for subscription in chosen:
             yield RECORD_COST
+            if subscription not in self._parked:
+                continue
+            is_accepted = subscription.receiver.has_room(subscription)
+            if is_accepted:
+                events, count = yield from large.build_delivery(view, subscription.group, max_kept_bytes)
+                if subscription not in self._parked:
+                    continue
+                is_accepted = not count or subscription.receiver.deliver(subscription, revision, events, count)
+            del self._parked[subscription]
+            if not is_accepted:
+                subscription.is_full = True
+                continue
+            self._stop_waiting(subscription)
+            subscription.next_revision = revision + 1
+            if is_next_large:  # a detour through `_ready` would limit the watcher to one large revision in a turn
+                self._parked[subscription] = None
+            else:
+                self._place(subscription)
 
     def _serve(self, chosen: list[Subscription]) -> None:
         """Walks the history once from the position of chosen[0]. The watchers must be unsynced, ready and not compacted."""
         limits = self._limits
         first = chosen[0].next_revision
-        max_revisions = min(limits.max_batch_revisions, self.revision + 1 - first)
-        revision_count = self._store.count_small_revisions(first, max_revisions, limits.max_round_events)
-        if not revision_count:
+        view, chosen = self._choose_view(chosen)
+        batches = self._read_small_revisions(view, first, limits.max_batch_revisions)
+        if not batches:
             for subscription in chosen:
                 if subscription.next_revision == first:
                     del self._ready[subscription]
                     self._parked[subscription] = None
             return
-        batches = self._store.batches(first, revision_count)
         end = first + len(batches)
         chosen = [subscription for subscription in chosen if first <= subscription.next_revision < end]
         portions = collect_batches(chosen, self._table, first, batches, limits, self._store.wire_cache)
@@ -325,11 +402,13 @@ class WatchHub:
             # `_place` queues it again at the end, so that a watcher that is far behind cannot starve the others.
             del self._ready[subscription]
             portion = portions[(subscription.group, subscription.next_revision)]
-            if portion.count and not subscription.receiver.deliver(
-                subscription, portion.end - 1, portion.events(), portion.count
-            ):
-                subscription.is_full = True
-                continue
+            if portion.count:
+                receiver = subscription.receiver
+                has_room = receiver.has_room(subscription)
+                if not has_room or not receiver.deliver(subscription, portion.end - 1, portion.events(), portion.count):
+                    subscription.is_full = True
+                    continue
+            self._stop_waiting(subscription)
             subscription.next_revision = portion.end
             self._place(subscription)
 
@@ -339,6 +418,13 @@ class WatchHub:
         Synced watchers may have missed revisions and become unsynced. No watcher loses an event or gets it twice.
         """
         self.flush()
+        # Holds and large revisions refer to the old content. Their watchers go on with the history of the snapshot.
+        if self._parked_steps is not None:
+            self._parked_steps.close()
+            self._parked_steps = None
+        self._large.clear()
+        for hold in list(self._holds):
+            self._end_hold(hold)
         # Before the switch, while `revision` is still the last one that these watchers have received.
         for subscription in self._all:
             if subscription.state is WatcherState.SYNCED:
@@ -373,6 +459,7 @@ class WatchHub:
         elif subscription.next_revision == self.revision + 1:
             subscription.state = WatcherState.SYNCED
             subscription.group.add_synced(subscription)
+            self._release_hold(subscription)
             if self._latecomers is not None:
                 self._latecomers[subscription] = None
         else:
@@ -388,6 +475,38 @@ class WatchHub:
         else:
             self._ready.pop(subscription, None)  # a subscription is not in `_ready` while its receiver is full
             self._parked.pop(subscription, None)
+
+    def _stop_waiting(self, subscription: Subscription) -> None:
+        """Notes that a watcher leaves its next revision. If that is a large one, the last watcher frees its blocks."""
+        large = self._large.get(subscription.next_revision)
+        if large is not None:
+            large.waiting.pop(subscription, None)
+            if not large.waiting:
+                del self._large[large.revision]
+
+    def _begin_hold(self, subscriptions: list[Subscription], revision: int) -> None:
+        """Holds `revision`, which must not be compacted, for watchers that were synced before it."""
+        hold = Hold(self._store.view(), self._hold_end_tick)
+        hold.view.pin(revision - 1)  # the prev_kv of its events are the versions at the revision before
+        self._holds[hold] = None
+        for subscription in subscriptions:
+            subscription.hold = hold
+            hold.subscriptions[subscription] = None
+
+    def _release_hold(self, subscription: Subscription) -> None:
+        """Takes a watcher out of its hold, if it has one. The last watcher ends the hold."""
+        hold = subscription.hold
+        if hold is not None:
+            subscription.hold = None
+            del hold.subscriptions[subscription]
+            if not hold.subscriptions:
+                self._end_hold(hold)
+
+    def _end_hold(self, hold: Hold) -> None:
+        for subscription in hold.subscriptions:
+            subscription.hold = None
+        hold.view.unpin()
+        del self._holds[hold]
 
     def _start_future(self) -> None:
         """Starts the watchers that wait for the next revision or an earlier one; the latter read the history."""
@@ -405,6 +524,8 @@ class WatchHub:
             subscription.is_full = True
         for group in dict.fromkeys(subscription.group for subscription in full):
             group.synced = [subscription for subscription in group.synced if subscription.state is WatcherState.SYNCED]
+        if self._now_tick < self._hold_end_tick and revision > self._store.compacted_revision:
+            self._begin_hold(full, revision)
 
     def check_invariants(self) -> None:
         """Raises AssertionError if an invariant is broken. For tests."""
@@ -420,16 +541,17 @@ class WatchHub:
         assert all(s.state is WatcherState.UNSYNCED and not s.is_full for s in self._ready)
         assert all(s.next_revision <= self.revision for s in [*self._ready, *self._parked, *full])
         assert [_sort_key(s) for s in self._future] == sorted(_sort_key(s) for s in self._future)
+        held = [s for hold in self._holds for s in hold.subscriptions if s.hold is hold]
+        assert sorted(s.order for s in held) == [s.order for s in self._all if s.hold is not None]
+        assert all(s.state is WatcherState.UNSYNCED for s in held) and all(hold.subscriptions for hold in self._holds)
+        for large in self._large.values():
+            assert all(s.state is WatcherState.UNSYNCED and s.next_revision == large.revision for s in large.waiting)
         for group in self._groups.values():
             assert group.size == sum(s.group is group for s in self._all) > 0
             assert [s.order for s in group.synced] == sorted(s.order for s in group.synced)
 
 
 _next_revision = attrgetter("next_revision")
-
-
-def _has_synced(group: WatcherGroup) -> bool:
-    return bool(group.synced)
 
 
 def _sort_key(subscription: Subscription) -> tuple[int, int]:

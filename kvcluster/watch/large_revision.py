@@ -1,96 +1,202 @@
 """Selects and encodes the events of one large revision, such as the deletion of a million keys, in steps.
 
-A watcher gets a whole revision in one delivery. So the delivery of each group is built over many turns of the event loop, and
-the hub hands it over at the end.
+The records of the revision are divided into *blocks* once. A watcher's delivery has one *chunk* of encoded events for each block
+that has keys of its range. Watchers that select the same records of a block share that chunk, even if their ranges differ:
+
+    blocks           [ a b c ]  [ d e f ]  [ g h i ]
+    watch [b, z)         b c      d e f      g h i
+    watch [a, h)       a b c      d e f      g            the chunk "d e f" exists once
+
+So a delivery costs about as much as the events in it, however large the rest of the revision is.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import Any
+from bisect import bisect_left, bisect_right
+from collections import OrderedDict
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
 
-from kvcluster.mvcc import Event, KeyValue, ReadView, WireCache
+from kvcluster.mvcc import FROM_KEY, Event, KeyValue, ReadView, encode_change
 from kvcluster.steps import RECORD_COST, STEP_BYTES, Steps
 from kvcluster.watch.ranges import GroupTable
-from kvcluster.watch.subscription import WatcherGroup
+from kvcluster.watch.subscription import Subscription, WatcherGroup
+
+BYTES_PER_COST: Final = 16
+"""This many bytes of events count as one unit of cost, because they are only copied.
+
+So a call of `WatchHub.catch_up` encodes up to 4 MiB, and keeps up with writes of large values.
+"""
+
+OBJECT_BYTES: Final = 100
+"""About the memory of a Chunk or an Event, without the bytes that it refers to."""
+
+ChunkKey = tuple[int, int, int, bool, bool, bool, bool]
+"""What decides the content of a chunk: the number of the block, a slice of its sorted keys, and the options of the watcher."""
 
 
-class LargeDelivery:
-    """The events of a large revision for one group. `count` is their number."""
+def is_heavy(events: Sequence[Event]) -> bool:
+    """Returns whether a revision is large because of its bytes, such as the deletion of a hundred values of 100 kB.
 
-    __slots__ = ("count", "_records", "_chunks", "_unjoined", "_unjoined_bytes")
-
-    def __init__(self) -> None:
-        self.count = 0
-        self._records: list[Event] = []
-        self._chunks: list[bytes] = []
-        self._unjoined: list[bytes] = []
-        self._unjoined_bytes = 0
-
-    def add(self, event: Event, group: WatcherGroup, cache: WireCache) -> int:
-        """Adds an event in the form that the group wants. Returns the number of bytes that this has added."""
-        self.count += 1
-        if group.as_records:
-            self._records.append(event)
-            return 0
-        wire = event.wire_with_prev(cache) if group.prev_kv else event.wire(cache)
-        self._unjoined.append(wire)
-        self._unjoined_bytes += len(wire)
-        if self._unjoined_bytes >= STEP_BYTES:
-            self.end_chunk()
-        return len(wire)
-
-    def end_chunk(self) -> int:
-        """Joins the events since the last chunk. Returns their size in bytes."""
-        size_bytes = self._unjoined_bytes
-        if size_bytes:
-            self._chunks.append(b"".join(self._unjoined))
-            self._unjoined = []
-            self._unjoined_bytes = 0
-        return size_bytes
-
-    def events(self) -> Any:
-        """Returns the argument `events` of `EventReceiver.deliver`."""
-        assert not self._unjoined
-        if self._records:
-            return self._records
-        if len(self._chunks) == 1:
-            return self._chunks[0]
-        return tuple(self._chunks)
-
-
-def collect_large_revision(
-    view: ReadView,
-    batches: Iterable[list[KeyValue]],
-    table: GroupTable,
-    is_wanted: Callable[[WatcherGroup], bool],
-    cache: WireCache,
-) -> Steps[dict[WatcherGroup, LargeDelivery]]:
-    """Builds the delivery of each group that matches an event, and for which `is_wanted` returns True.
-
-    `batches` has the records of the revision, one list for each step. A group's delivery is complete only if the group is in the
-    table, and wanted, from the first step to the last.
+    A single event is never heavy, because all watchers share its bytes anyway.
     """
-    deliveries: dict[WatcherGroup, LargeDelivery] = {}
+    if len(events) < 2:
+        return False
+    size_bytes = 0
+    for event in events:
+        size_bytes += _count_bytes(event.kv, event.prev)
+    return size_bytes > STEP_BYTES
+
+
+def _count_bytes(kv: KeyValue, prev: KeyValue | None) -> int:
+    """Returns the size of the keys and values in an event with prev_kv."""
+    size_bytes = len(kv.key) + kv.size_bytes
+    if prev is not None:
+        size_bytes += len(prev.key) + prev.size_bytes
+    return size_bytes
+
+
+def find_groups(batches: Iterable[list[KeyValue]], table: GroupTable) -> Steps[list[WatcherGroup]]:
+    """Returns the groups that want at least one of the records. `batches` has one list of records for each step."""
+    groups: dict[WatcherGroup, None] = {}
+    last_matches: tuple[WatcherGroup, ...] = ()
+    was_put = False
     for kvs in batches:
-        cost = RECORD_COST * len(kvs)
         for kv in kvs:
-            event: Event | None = None  # created only if a group needs it
-            for group in table.find(kv.key):
-                cost += RECORD_COST
-                is_filtered = group.no_put if kv.version else group.no_delete
-                if is_filtered or not is_wanted(group):
-                    continue
-                if event is None:
-                    event = view.event_of(kv)
-                delivery = deliveries.get(group)
-                if delivery is None:
-                    delivery = deliveries[group] = LargeDelivery()
-                cost += delivery.add(event, group, cache)
-            if cost >= STEP_BYTES:
-                yield cost
-                cost = 0
-        yield cost
-    for complete in deliveries.values():
-        yield complete.end_chunk()
-    return deliveries
+            matches = table.find(kv.key)
+            is_put = kv.version > 0
+            # Neighbors usually match the same groups, so a thousand overlapping ranges are not visited for every key.
+            if matches == last_matches and is_put == was_put:
+                continue
+            last_matches, was_put = matches, is_put
+            for group in matches:
+                if not (group.no_put if is_put else group.no_delete):
+                    groups[group] = None
+            yield len(matches)
+        yield RECORD_COST * len(kvs)
+    return list(groups)
+
+
+class Block:
+    """Consecutive records of a revision: as many as one step encodes. `sorted_keys` are their keys, for a binary search."""
+
+    __slots__ = ("records", "sorted_keys")
+
+    def __init__(self, records: list[KeyValue]) -> None:
+        self.records = records
+        self.sorted_keys = sorted([kv.key for kv in records])
+
+    def find(self, key: bytes, range_end: bytes) -> tuple[int, int]:
+        """Returns the start and the stop of a watcher's range in `sorted_keys`."""
+        start = bisect_left(self.sorted_keys, key)
+        if not range_end:
+            return start, bisect_right(self.sorted_keys, key)
+        if range_end == FROM_KEY:
+            return start, len(self.sorted_keys)
+        return start, bisect_left(self.sorted_keys, range_end)
+
+    def select(self, start: int, stop: int, group: WatcherGroup) -> list[KeyValue]:
+        """Returns the records of a non-empty slice of `sorted_keys` that pass the group's filters, in their original order."""
+        kvs = self.records
+        if stop - start < len(kvs):
+            lowest, highest = self.sorted_keys[start], self.sorted_keys[stop - 1]
+            kvs = [kv for kv in kvs if lowest <= kv.key <= highest]
+        if group.no_put:
+            kvs = [kv for kv in kvs if not kv.version]
+        if group.no_delete:
+            kvs = [kv for kv in kvs if kv.version]
+        return kvs
+
+
+class Chunk:
+    """The `count` events that a watcher selects from a block: as `wire` bytes, or as `events` for `as_records`."""
+
+    __slots__ = ("count", "wire", "events", "size_bytes")
+
+    def __init__(self, count: int, wire: bytes, events: list[Event]) -> None:
+        self.count = count
+        self.wire = wire
+        self.events = events
+        self.size_bytes = len(wire) + OBJECT_BYTES * (1 + len(events))
+
+
+class LargeRevision:
+    """A large revision that watchers wait for.
+
+    Watchers that share a stream get room one after the other. So the blocks are kept until the last watcher has its delivery,
+    and so are the most recently used chunks, as far as `evict` allows.
+
+    Attributes:
+        waiting: The watchers whose next revision this is, whether they have room or not.
+        used_tick: The hub's tick at which it last tried to serve them.
+    """
+
+    __slots__ = ("revision", "waiting", "used_tick", "_blocks", "_chunks", "_size_bytes")
+
+    def __init__(self, revision: int) -> None:
+        self.revision = revision
+        self.waiting: dict[Subscription, None] = {}
+        self.used_tick = 0
+        self._blocks: list[Block] = []  # empty until the first delivery is built
+        self._chunks: OrderedDict[ChunkKey, Chunk] = OrderedDict()  # least recently used first
+        self._size_bytes = 0  # of `_chunks`
+
+    def build_delivery(self, view: ReadView, group: WatcherGroup, max_kept_bytes: int) -> Steps[tuple[Any, int]]:
+        """Returns the arguments `events` and `count` of `EventReceiver.deliver`. The view must be pinned.
+
+        Afterwards at most `max_kept_bytes` of chunks are kept, or else only those of this delivery, for the next watcher.
+        """
+        if not self._blocks:
+            self._blocks = yield from _divide(view, self.revision)
+        with_prev = (group.prev_kv or group.as_records) and self.revision > view.compacted_revision
+        chunks: list[Chunk] = []
+        for number, block in enumerate(self._blocks):
+            start, stop = block.find(group.key, group.range_end)
+            if start == stop:
+                continue
+            key = (number, start, stop, with_prev, group.no_put, group.no_delete, group.as_records)
+            chunk = self._chunks.get(key)
+            if chunk is None:
+                chunk = _build_chunk(view, block.select(start, stop, group), with_prev, group.as_records)
+                self._chunks[key] = chunk
+                self._size_bytes += chunk.size_bytes
+                yield len(block.records) + RECORD_COST * chunk.count + len(chunk.wire) // BYTES_PER_COST
+            self._chunks.move_to_end(key)
+            chunks.append(chunk)
+        self.evict(max(max_kept_bytes, sum([chunk.size_bytes for chunk in chunks])))
+        yield RECORD_COST * len(self._blocks)
+
+        count = sum([chunk.count for chunk in chunks])
+        if not group.as_records:
+            return tuple([chunk.wire for chunk in chunks if chunk.count]), count
+        events: list[Event] = []
+        for chunk in chunks:
+            events += chunk.events
+        return events, count
+
+    def evict(self, max_bytes: int) -> None:
+        """Drops the least recently used chunks until the others take at most `max_bytes`."""
+        while self._size_bytes > max_bytes:
+            _, chunk = self._chunks.popitem(last=False)
+            self._size_bytes -= chunk.size_bytes
+
+
+def _divide(view: ReadView, revision: int) -> Steps[list[Block]]:
+    """Divides the records of a revision into blocks. A block ends with the event that reaches STEP_BYTES, or earlier."""
+    blocks: list[Block] = []
+    for kvs in view.changes(revision, revision):
+        start = size_bytes = 0
+        for stop, kv in enumerate(kvs, 1):
+            size_bytes += _count_bytes(kv, view.find_previous(kv))
+            if size_bytes >= STEP_BYTES or stop == len(kvs):
+                blocks.append(Block(kvs[start:stop]))
+                start, size_bytes = stop, 0
+        yield RECORD_COST * len(kvs)
+    return blocks
+
+
+def _build_chunk(view: ReadView, kvs: list[KeyValue], with_prev: bool, as_records: bool) -> Chunk:
+    if as_records:
+        return Chunk(len(kvs), b"", [view.event_of(kv) for kv in kvs])
+    wires = [encode_change(kv, view.find_previous(kv) if with_prev else None) for kv in kvs]
+    return Chunk(len(kvs), b"".join(wires), [])

@@ -13,6 +13,8 @@ from enum import Enum
 from operator import attrgetter
 from typing import Any, Protocol
 
+from kvcluster.mvcc import ReadView
+
 GroupKey = tuple[bytes, bytes, bool, bool, bool, bool]
 """The identity of a WatcherGroup: the arguments that it was created with."""
 
@@ -22,11 +24,18 @@ _order = attrgetter("order")
 class EventReceiver(Protocol):
     """Receives the events of a subscription. Only the hub calls it. It must not raise, and must not call the hub."""
 
+    def has_room(self, subscription: Subscription) -> bool:
+        """Returns whether `deliver` would accept events now. The hub asks before it builds a delivery from the history.
+
+        After False the subscription pauses until `WatchHub.resume`.
+        """
+
     def deliver(self, subscription: Subscription, revision: int, events: Any, count: int) -> bool:
         """Accepts `count` events of whole revisions. Returns False, and accepts none, to apply backpressure.
 
         `events` is the bytes for a WatchResponse, or a list of Events with `as_records`. The whole group shares it. The
-        bytes of a large revision may come as a tuple of chunks, each of which has whole events.
+        bytes of a large revision come as a tuple of chunks, each of which has whole events. The hub has built them after
+        `has_room`, perhaps over many turns; so a receiver should accept them even if other events have filled it meanwhile.
 
         With this call every matching event up to and including `revision` has been delivered. For a synced watcher that is the
         revision of the events; for the last batch of a catch-up it is the store's revision. After False the subscription pauses
@@ -46,15 +55,33 @@ class WatcherState(Enum):
     GONE = "gone"
 
 
+class Hold:
+    """Keeps a large revision and all later ones readable, for the watchers that were synced before it.
+
+    Attributes:
+        view: A pinned view, which no later compaction affects.
+        end_tick: The hub's tick at which the hold ends.
+        subscriptions: The watchers that have not caught up yet.
+    """
+
+    __slots__ = ("view", "end_tick", "subscriptions")
+
+    def __init__(self, view: ReadView, end_tick: int) -> None:
+        self.view = view
+        self.end_tick = end_tick
+        self.subscriptions: dict[Subscription, None] = {}
+
+
 class Subscription:
     """One watcher. Created by `WatchHub.subscribe`; all attributes except `tag` belong to the hub.
 
     Attributes:
         tag: Any value of the owner, such as its watch id. The hub does not use it.
         start_revision: The requested start. 0 means the revision after its creation.
+        hold: Set while the watcher is behind because of a large revision, for a limited time.
     """
 
-    __slots__ = ("receiver", "tag", "group", "order", "start_revision", "state", "next_revision", "is_full")
+    __slots__ = ("receiver", "tag", "group", "order", "start_revision", "state", "next_revision", "is_full", "hold")
 
     def __init__(
         self,
@@ -73,6 +100,7 @@ class Subscription:
         self.state = WatcherState.GONE
         self.next_revision = next_revision  # used only while future or unsynced: a synced watcher is always up to date
         self.is_full = False
+        self.hold: Hold | None = None
 
     def __repr__(self) -> str:
         return f"Subscription({self.tag!r}, {self.group!r}, {self.state.value}, next={self.next_revision})"

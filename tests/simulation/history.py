@@ -32,8 +32,10 @@ class KeyChange(NamedTuple):
     lease: int
 
 
-def decode_changes(events: bytes) -> dict[int, tuple[KeyChange, ...]]:
+def decode_changes(events: bytes | tuple[bytes, ...]) -> dict[int, tuple[KeyChange, ...]]:
     """Decodes the events of a WatchResponse, grouped by revision."""
+    if isinstance(events, tuple):
+        events = b"".join(events)
     changes: dict[int, tuple[KeyChange, ...]] = {}
     for event in pb.WatchResponse.FromString(events).events:
         kv = event.kv

@@ -225,7 +225,10 @@ class SimulatedHost:
         self.sequence.begin(start_revision - 1)
         self._subscription = self.member.hub.subscribe(ALL_KEYS, ALL_KEYS, start_revision, receiver=self)
 
-    def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
+    def has_room(self, subscription: Subscription) -> bool:
+        return True
+
+    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
         """Decodes the events as a client would, and checks them. Raises Violation."""
         changes = decode_changes(events)
         assert sum(map(len, changes.values())) == count and max(changes) <= revision

@@ -11,7 +11,7 @@ from kvcluster.lease import Lessor
 from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.member.leadership import Leadership
 from kvcluster.member.snapshot_receiver import SnapshotReceiver
-from kvcluster.mvcc import Store
+from kvcluster.mvcc import ReadView
 from kvcluster.mvcc.cold_index import ColdIndex
 from kvcluster.raft import Role, confchange, rawnode, reads, replication
 from kvcluster.raft.log import RaftLog
@@ -108,15 +108,15 @@ def send_old_events_to_watchers_of_future_revisions(patch: pytest.MonkeyPatch) -
 
 def lose_deletes_in_compactions(patch: pytest.MonkeyPatch) -> None:
     """After a compaction at the revision of a delete, watchers do not receive the delete (etcd#18089, etcd#19179)."""
-    batches = Store.batches
+    batches = ReadView.batches
 
     def without_first_deletes(self, from_revision, limit):
-        found = batches(self, from_revision, limit)
+        found = list(batches(self, from_revision, limit))
         if found and from_revision == self.compacted_revision:
             found[0] = tuple(event for event in found[0] if event.kv.version)
         return found
 
-    patch.setattr(Store, "batches", without_first_deletes)
+    patch.setattr(ReadView, "batches", without_first_deletes)
 
 
 def forget_leases_in_snapshots(patch: pytest.MonkeyPatch) -> None:
@@ -160,7 +160,7 @@ BUGS = {
     notify_only_leaders_of_new_members: (53, "after the last fault|commit"),
     skip_events_of_slow_watchers: (0, "watcher .* expected|background work"),
     send_old_events_to_watchers_of_future_revisions: (0, "watcher .* (after|needs)"),
-    lose_deletes_in_compactions: (59, "revision .* expected"),
+    lose_deletes_in_compactions: (63, "revision .* expected"),
     forget_leases_in_snapshots: (0, "applied index|but was"),
     respond_for_others_without_what_they_have_seen: (145, "alive is reported as expired"),
     take_a_cleared_flag_for_a_lost_follower: (7, "second snapshot"),

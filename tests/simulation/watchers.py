@@ -104,7 +104,10 @@ class SimulatedWatcher:
 
     # ---- EventReceiver ----
 
-    def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
+    def has_room(self, subscription: Subscription) -> bool:
+        return self._has_capacity
+
+    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
         if not self._has_capacity:
             return False
         changes = decode_changes(events)

@@ -24,6 +24,9 @@ class StateMachine:
         self.deliveries: list[tuple[int, bytes]] = []
         self.hub.subscribe(b"\0", b"\0", prev_kv=True, receiver=self)
 
+    def has_room(self, subscription: Subscription) -> bool:
+        return True
+
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
         self.deliveries.append((revision, events))
         return True

@@ -22,7 +22,12 @@ class Watcher:
         self.compact_revision = 0
         self.subscription = self.hub.subscribe(b"\0", b"\0", start_revision, receiver=self)
 
-    def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
+    def has_room(self, subscription: Subscription) -> bool:
+        return self.has_capacity
+
+    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
+        if isinstance(events, tuple):
+            events = b"".join(events)
         if self.has_capacity:
             self.deliveries.append([event.kv.mod_revision for event in pb.WatchResponse.FromString(events).events])
         return self.has_capacity

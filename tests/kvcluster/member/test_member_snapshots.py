@@ -36,6 +36,9 @@ class Watcher:
     def __init__(self) -> None:
         self.seen: list[tuple[int, bytes]] = []
 
+    def has_room(self, subscription: Subscription) -> bool:
+        return True
+
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
         for event in pb.WatchResponse.FromString(events).events:
             self.seen.append((event.kv.mod_revision, event.kv.key))

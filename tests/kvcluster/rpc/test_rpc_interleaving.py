@@ -5,6 +5,7 @@ The oracle is a member whose steps are larger than its store. It gets the same r
 
 from __future__ import annotations
 
+from itertools import groupby
 from random import Random
 from typing import Any
 
@@ -34,6 +35,16 @@ def run_turn(bench: Bench) -> None:
 
 def events_of(stream: Stream) -> list[list[Any]]:
     return [list(response.events) for response in stream.responses()]
+
+
+def events_by_revision(stream: Stream) -> dict[int, list[Any]]:
+    """Returns the events of each revision, and checks that the revisions arrive in order, and each in one response."""
+    revisions: dict[int, list[Any]] = {}
+    for events in events_of(stream):
+        assert events[0].kv.mod_revision > max(revisions, default=0)
+        for revision, of_revision in groupby(events, key=lambda event: event.kv.mod_revision):
+            revisions[revision] = list(of_revision)
+    return revisions
 
 
 def draw_key(random: Random) -> bytes:
@@ -115,13 +126,13 @@ def test_responses_equal_those_of_a_member_that_never_pauses(seed: int) -> None:
             run_turn(bench)
         expected_write = oracle.start(name, request.SerializeToString())
         assert (write.status, write.sent) == (expected_write.status, expected_write.sent)
-        assert events_of(watch) == events_of(expected_watch)
         if read is not None and read.status is None:
             overlapping_writes += 1
         bench.member.tick()
 
     assert overlapping_writes > 20
     bench.turn()
+    assert events_by_revision(watch) == events_by_revision(expected_watch)
     bench.member.check_invariants()
     assert bench.member.store.size_bytes == oracle.member.store.size_bytes, "a view still holds back a compaction"
 

@@ -15,6 +15,9 @@ class CountingReceiver:
     def __init__(self) -> None:
         self.event_count = 0
 
+    def has_room(self, subscription: Subscription) -> bool:
+        return True
+
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
         self.event_count += count
         return True

@@ -64,6 +64,9 @@ class Watcher:
         self.raw: list[bytes] = []
         self.compact_revision: int | None = None
 
+    def has_room(self, subscription: Subscription) -> bool:
+        return self.capacity > 0
+
     def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
         assert subscription is self.subscription and self.compact_revision is None
         if not self.capacity:
@@ -96,6 +99,9 @@ class RecordWatcher:
 
     def __init__(self) -> None:
         self.events: list[Event] = []
+
+    def has_room(self, subscription: Subscription) -> bool:
+        return True
 
     def deliver(self, subscription: Subscription, revision: int, events: list[Event], count: int) -> bool:
         assert len(events) == count and events[-1].kv.mod_revision == revision

@@ -1,9 +1,10 @@
 """Random operations on the watch hub, compared with a list of all events.
 
-The operations are writes, watches from past, present and future revisions, receivers that are full at random, catching up with
-small limits, compactions (logical and physical), cancelled watches, and stores that are replaced by a snapshot. At any time a
-watcher has received its first matching events, in whole revisions; all of them if it is synced. A watch ends with a compact
-revision only if the compaction has removed events that it needed.
+The operations are small and large writes, ticks, watches from past, present and future revisions, receivers that are full at
+random, catching up with small limits, compactions (logical and physical), cancelled watches, and stores that are replaced by a
+snapshot. At any time a watcher has received its first matching events, in whole revisions; all of them if it is synced. A watch
+ends with a compact revision only if the compaction has removed events that it needed. No compaction affects a watcher that was
+synced before a large revision, until it has caught up, HOLD_TICKS have passed, or a snapshot has arrived.
 """
 
 from __future__ import annotations
@@ -17,9 +18,11 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from kvcluster import pb
 from kvcluster.mvcc import DELETE, Event, Store
+from kvcluster.steps import finish
 from kvcluster.watch import CatchUpLimits, Subscription, WatcherState, WatchHub
 from tests.repetitions import integration_after
 
+HOLD_TICKS = 3
 KEYS = st.sampled_from([b"a", b"ab", b"b", b"c"])
 RANGES = st.sampled_from(
     [(b"a", b""), (b"ab", b""), (b"a", b"b"), (b"a", b"c"), (b"b", b"\x00"), (b"\x00", b"\x00"), (b"x", b"")]
@@ -55,15 +58,27 @@ class ModelReceiver:
         self.subscription: Subscription
         self.compact_revision: int | None = None
         self.cancelled = False
+        self.held_until_tick = 0
 
-    def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
+    def is_held(self) -> bool:
+        return self.machine.now_tick < self.held_until_tick
+
+    def has_room(self, subscription: Subscription) -> bool:
+        assert self.compact_revision is None and not self.cancelled and not self.rejected
+        self.rejected = not self.capacity
+        return not self.rejected
+
+    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
         assert subscription is self.subscription
         assert self.compact_revision is None and not self.cancelled and not self.rejected
         if not self.capacity:
             self.rejected = True
+            if subscription.state is WatcherState.SYNCED:
+                self.held_until_tick = self.machine.hold_end_tick
             return False
         self.capacity -= 1
-        parsed = pb.WatchResponse.FromString(events).events
+        is_large = isinstance(events, tuple)
+        parsed = pb.WatchResponse.FromString(b"".join(events) if isinstance(events, tuple) else events).events
         assert len(parsed) == count > 0
         assert self.through < parsed[0].kv.mod_revision and parsed[-1].kv.mod_revision <= revision
         for event in parsed:
@@ -75,14 +90,21 @@ class ModelReceiver:
             "the events differ from the expected ones"
         )
         for seen, wanted in zip(self.seen[-count:], expected[-count:], strict=True):
-            visible = wanted[2] > self.machine.store.compacted_revision
-            assert seen[3] == (wanted[3] if self.options["prev_kv"] and visible else None)
+            if not self.options["prev_kv"]:
+                assert seen[3] is None
+            elif wanted[2] > self.machine.store.compacted_revision or self.is_held():
+                assert seen[3] == wanted[3]
+            elif is_large:
+                assert seen[3] in (None, wanted[3])  # the compaction may have come while the delivery was built
+            else:
+                assert seen[3] is None
         return True
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
         assert subscription is self.subscription and self.compact_revision is None
         assert compact_revision == self.machine.store.compacted_revision
         assert self.start < compact_revision and self.through < compact_revision
+        assert not self.is_held()
         self.compact_revision = compact_revision
 
     def wants(self, seen: SeenEvent) -> bool:
@@ -100,8 +122,19 @@ class ModelReceiver:
 class HubComparedWithModel(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
-        self.store = Store()
-        limits = CatchUpLimits(max_batch_revisions=4, max_watchers_per_round=3, max_batch_bytes=60, max_round_bytes=150)
+        self.store = Store(step_records=2)
+        self.store.max_small_events = 2
+        self.now_tick = 0
+        self.hold_end_tick = 0
+        limits = CatchUpLimits(
+            max_batch_revisions=4,
+            max_watchers_per_round=3,
+            max_batch_bytes=60,
+            max_round_bytes=150,
+            max_round_events=6,
+            max_kept_bytes=400,
+            hold_ticks=HOLD_TICKS,
+        )
         self.hub = WatchHub(self.store, limits=limits)
         self.log: list[SeenEvent] = []
         self.receivers: list[ModelReceiver] = []
@@ -131,10 +164,25 @@ class HubComparedWithModel(RuleBasedStateMachine):
                 txn.put(key, b"in a transaction")
             else:
                 txn.delete_range(key)
-        events = txn.commit()
-        self._log(events)
-        self.hub.publish(self.store.revision, events)
-        self.hub.flush()
+        if not txn.is_large:
+            events = txn.commit()
+            self._log(events)
+            self.hub.publish(self.store.revision, events)
+            self.hub.flush()
+            return
+        self._log([txn.view.event_of(kv) for kv in txn.records])
+        for receiver in self.receivers:
+            is_affected = any(receiver.wants(seen) for seen in self.log[-len(txn.records) :])
+            if is_affected and receiver.subscription.state is WatcherState.SYNCED:
+                receiver.held_until_tick = self.hold_end_tick = self.now_tick + HOLD_TICKS
+        groups = finish(self.hub.prepare_large(txn))
+        txn.commit()
+        self.hub.publish_large(self.store.revision, groups)
+
+    @rule()
+    def tick(self) -> None:
+        self.now_tick += 1
+        self.hub.tick()
 
     @rule(key_range=RANGES, back=st.integers(-6, 12) | st.none(), options=OPTIONS, capacity=CAPACITY)
     def subscribe(
@@ -190,6 +238,8 @@ class HubComparedWithModel(RuleBasedStateMachine):
             ahead.compact(ahead.revision - back)
         self.store.load(ahead.snapshot())
         self.hub.replace_store(self.store)
+        for receiver in self.receivers:
+            receiver.held_until_tick = 0
 
     @precondition(lambda self: self.receivers)
     @rule()
@@ -205,12 +255,15 @@ class HubComparedWithModel(RuleBasedStateMachine):
             assert rounds < 1000
         for receiver in self.receivers:
             assert receiver.subscription.state is not WatcherState.UNSYNCED
+        self.store.finish_compaction()
+        assert self.store.freed_revision == self.store.compacted_revision, "the hub still holds back a compaction"
 
     @invariant()
     def watchers_have_seen_their_events(self) -> None:
         self.hub.check_invariants()
         for receiver in [*self.receivers, *self.cancelled_receivers]:
             if self.hub.is_synced(receiver.subscription):
+                receiver.held_until_tick = 0
                 assert receiver.seen[-1:] == [] or receiver.seen[-1][2] <= self.hub.revision
                 assert [seen[:3] for seen in receiver.seen] == [
                     seen[:3] for seen in receiver.expected(self.hub.revision)
@@ -261,7 +314,8 @@ def test_long_random_histories(seed: int):
         ),
         (15, lambda: machine.give_capacity([random.choice(capacities) for _ in range(4)])),
         (3, lambda: len(machine.receivers) > 8 and machine.cancel(random.randrange(4))),
-        (2, lambda: machine.compact(random.randrange(3, 12))),
+        (6, lambda: machine.compact(random.randrange(8))),
+        (4, machine.tick),
         (5, lambda: machine.compact_step(random.randint(1, 4))),
         (15, lambda: machine.catch_up(random.randint(1, 3))),
         (

@@ -20,8 +20,8 @@ from apiserver.explore.reporting.conclusion import conclude, conclude_plan
 from apiserver.explore.reporting.progress import show_progress
 from apiserver.explore.reporting.slow_timers import suggest_faster_clock
 from apiserver.explore.results import Exploration, FaultKind, Property
+from apiserver.explore.running.driver import Settings
 from apiserver.explore.running.pool import ClusterPool
-from apiserver.explore.running.runner import Settings
 from apiserver.explore.tolerances import Tolerances
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.operator.deployment import choose_deployment

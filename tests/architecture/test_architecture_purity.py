@@ -31,6 +31,18 @@ IMPURE = {"asyncio", "socket", "time", "random", "os", "threading", "logging", "
 """Modules of the standard library that do I/O, read clocks or return random numbers."""
 
 DECIDING = [
+    "apiserver/explore/running/checkpoints.py",
+    "apiserver/explore/running/durations.py",
+    "apiserver/explore/running/experiment.py",
+    "apiserver/explore/running/machine.py",
+    "apiserver/explore/running/messages.py",
+    "apiserver/explore/running/pods.py",
+    "apiserver/explore/running/situation.py",
+    "apiserver/explore/running/step_log.py",
+    "apiserver/explore/running/trials.py",
+    "apiserver/explore/running/verdicts.py",
+    "apiserver/explore/running/waiting.py",
+    "apiserver/explore/tolerances.py",
     "apiserver/testing/operator/idleness.py",
     "apiserver/testing/operator/samples.py",
 ]
@@ -41,6 +53,10 @@ They get what has happened as values, so their tests need no process and take no
 IMPURE_MODULES = {
     *IMPURE,
     *("aiohttp", "io", "psutil", "shutil", "signal", "tempfile", "urllib.request", "uuid"),
+    "apiserver.explore.cluster_copy",
+    "apiserver.explore.running.driver",
+    "apiserver.explore.running.injections",
+    "apiserver.explore.running.scenario",
     "apiserver.testing.aio",
     "apiserver.testing.operator.observer",
     "apiserver.testing.operator.pod",

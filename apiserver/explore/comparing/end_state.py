@@ -149,6 +149,7 @@ class StateRecorder:
 
     def __init__(self, cluster: AsyncLocalCluster, tolerances: Tolerances | None = None) -> None:
         self.writes = 0
+        self._last_read: tuple[int, EndState] | None = None  # with the number of writes that it has
         self._tolerances = tolerances or Tolerances()
         self._store = cluster.store.client()
         self._registry = cluster.registry
@@ -187,7 +188,12 @@ class StateRecorder:
         self._step += 1
 
     async def read(self) -> EndState:
-        """Returns the current state. Later writes do not change the result.
+        """Returns the current state. Later writes do not change the result. Raises as `catch_up` does."""
+        await self.catch_up()
+        return self.read_recorded()
+
+    async def catch_up(self) -> None:
+        """Waits until all writes so far are recorded.
 
         Raises:
             RuntimeError: The cluster was reset or restored.
@@ -198,12 +204,16 @@ class StateRecorder:
             await self._has_progressed.wait()
         if self._following.done():
             raise RuntimeError("the scenario must not reset or restore the cluster") from self._following.exception()
-        return self.read_recorded()
 
     def read_recorded(self) -> EndState:
-        """Returns the state at once, even if the newest write has not been recorded yet."""
-        self._state.periods = [*map(Period, self._started_s, self._read_clocks())]
-        return EndState(**{name: value.copy() for name, value in vars(self._state).items()})
+        """Returns the state at once, even if the newest write has not been recorded yet.
+
+        Until the next write, each call returns the same value. So a caller can tell by identity that nothing has changed.
+        """
+        if self._last_read is None or self._last_read[0] != self.writes:
+            self._state.periods = [*map(Period, self._started_s, self._read_clocks())]
+            self._last_read = self.writes, EndState(**{name: value.copy() for name, value in vars(self._state).items()})
+        return self._last_read[1]
 
     def _read_clocks(self) -> tuple[float, float]:
         return unpatched.time(), self._registry.clock.now_s()

@@ -12,7 +12,7 @@ from apiserver.explore.results import Run
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.testing.operator.permissions import READS, find_missing_rule, list_missing_rules
-from apiserver.testing.operator.supervisor import LOG_LINES
+from apiserver.testing.operator.redaction import LOG_LINES
 from kvcluster.support.terminal import sanitize
 
 REQUESTS_BEFORE, REQUESTS_AFTER = 3, 6

@@ -1,11 +1,16 @@
 """The engine: it runs experiments, and decides their verdicts. Read `experiment` first.
 
 experiment        what a run does and expects, and what it records
-runner            executes one experiment, and has the rules for waiting at a checkpoint
-scenario          runs the steps in a thread, and pauses them at each checkpoint
-step_log          the operator's requests in one step, and whether they are a hot loop
-trials            arms the faults or checks of a run one after another
-injections        injects a fault, and ends it
+machine           one run as a state machine, which takes samples and returns actions. It does no I/O
+  messages        those samples and actions
+  situation       what the samples of a run add up to
+  waiting         the rules for how long a run waits
+  checkpoints     compares the state at each checkpoint
+  step_log        the operator's requests in one step, and whether they are a hot loop
+  trials          which fault or check is next, and when it begins
+driver            takes the samples, and executes the actions
+  scenario        runs the steps in a thread, and pauses them at each checkpoint
+  injections      injects a fault, and ends it
 durations         the durations on which a verdict depends, each with its reason
 pods              the pods that do not start, or are about to become ready
 pool              the copies of the cluster, for parallel runs

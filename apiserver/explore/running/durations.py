@@ -1,7 +1,7 @@
 """The durations on which a verdict depends, besides those that define idle (apiserver/testing/operator/durations.py).
 
 All are measured on the clock of a run, which stands still while the operator or its cluster waits for a CPU
-(`Supervisor.now_s`). Those that stand for a timer of the operator shrink with its faster clock (`Timers`).
+(`ClientHistory.now_s`). Those that stand for a timer of the operator shrink with its faster clock (`Timers`).
 """
 
 from __future__ import annotations

@@ -2,19 +2,9 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from typing import TYPE_CHECKING
-
 from apiserver.client import Object, is_deleting
-from apiserver.errors import StatusError
 from apiserver.explore.comparing.end_state import POD, EndState
 from apiserver.explore.differences import ObjectName
-
-if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
-
-MAX_DIAGNOSED_PODS = 3
-"""The replicas of a workload are Pending for the same reason, and each diagnosis reads the whole namespace."""
 
 
 def _find_pods(state: EndState) -> dict[ObjectName, Object]:
@@ -29,16 +19,6 @@ def _find_pods(state: EndState) -> dict[ObjectName, Object]:
 def list_pending_pods(state: EndState) -> list[ObjectName]:
     """Returns the pods that have not started. If the cluster is idle, they never will."""
     return sorted(name for name, pod in _find_pods(state).items() if pod.get("status", {}).get("phase") == "Pending")
-
-
-async def diagnose_pending_pods(cluster: AsyncLocalCluster, state: EndState) -> dict[ObjectName, str]:
-    """Returns what `apiserver why` says about the first Pending pods."""
-    diagnoses = {}
-    for name in list_pending_pods(state)[:MAX_DIAGNOSED_PODS]:
-        with suppress(StatusError):  # the operator has just deleted the pod
-            diagnosis = await cluster.objects.why(f"pod/{name.name}", namespace=name.namespace)
-            diagnoses[name] = state.redact(diagnosis)
-    return diagnoses
 
 
 def is_warming_up(state: EndState) -> bool:

@@ -8,8 +8,9 @@ import os
 from collections.abc import Callable
 
 from apiserver.explore.cluster_copy import ClusterCopy
+from apiserver.explore.running.driver import InterferenceError, RunDriver, Settings, SharedPortError
 from apiserver.explore.running.experiment import Experiment, Recording
-from apiserver.explore.running.runner import SLOW_POLL_S, InterferenceError, Runner, Settings, SharedPortError
+from apiserver.explore.running.machine import SLOW_POLL_S
 from apiserver.testing.operator.durations import POLL_S
 from kvcluster.support.timing import unpatched
 
@@ -27,7 +28,7 @@ TURNS_NOTE = (
 WEBHOOK_TURNS_NOTE = "The operator's webhooks listen on a fixed port of the host, so the runs took turns."
 
 OnInterim = Callable[[Recording | None], None]
-"""Takes each new value of `Runner.interim`."""
+"""Takes each new value of `RunDriver.interim`."""
 
 
 def count_cores() -> int:
@@ -52,7 +53,7 @@ class ClusterPool:
         self._create_copy = create_copy
         self._clusters: list[ClusterCopy] = []
         self._free: list[ClusterCopy] = []
-        self._running: set[Runner] = set()
+        self._running: set[RunDriver] = set()
         self._admission = asyncio.Lock()  # runs start in the order of their calls
         self._numbers = itertools.count()
         self._interferences: list[InterferenceError] = []
@@ -89,8 +90,8 @@ class ClusterPool:
         if len(self._running) >= MAX_WAITING + (self._jobs or self._cores):
             return False
         if self._jobs is None:
-            return sum(runner.is_busy for runner in self._running) < self._cores
-        return sum(not runner.is_waiting for runner in self._running) < self._jobs
+            return sum(driver.is_busy for driver in self._running) < self._cores
+        return sum(not driver.is_waiting for driver in self._running) < self._jobs
 
     async def run(self, experiment: Experiment, on_interim: OnInterim | None = None) -> Recording:
         """Runs an experiment as soon as there is room. Raises ExplorationError if the operator cannot run at all."""
@@ -111,18 +112,19 @@ class ClusterPool:
             cluster.start()
         else:
             cluster = self._free.pop()
-        runner = Runner(experiment, self.settings, cluster, next(self._numbers), is_alone=self.takes_turns)
-        self._running.add(runner)
-        result = asyncio.wrap_future(cluster.submit(runner.execute))
+        machine = self.settings.build_machine(experiment, is_alone=self.takes_turns)
+        driver = RunDriver(machine, self.settings, cluster, next(self._numbers))
+        self._running.add(driver)
+        result = asyncio.wrap_future(cluster.submit(driver.execute))
         try:
             interim = None
             while not result.done():
                 await asyncio.wait([result], timeout=SLOW_POLL_S)
-                if on_interim is not None and runner.interim is not interim:
-                    interim = runner.interim
+                if on_interim is not None and driver.interim is not interim:
+                    interim = driver.interim
                     on_interim(interim)
         finally:
-            self._running.remove(runner)
+            self._running.remove(driver)
             result.cancel()
         self._free.append(cluster)  # but not after a cancellation, when the run may still be cleaning up
         return result.result()

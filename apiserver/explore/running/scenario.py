@@ -6,61 +6,44 @@ import asyncio
 import inspect
 import threading
 import traceback
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Protocol
+from typing import Any
 
 from apiserver.errors import StatusError
 from apiserver.explore.cluster_copy import RESTART, Call, ClusterCopy
 from apiserver.explore.results import Step
-from apiserver.testing.operator.durations import QUIET_S
+from apiserver.explore.running.messages import ScenarioStatus
+from apiserver.explore.running.situation import Situation
+from apiserver.explore.running.waiting import holds_reads
+from apiserver.testing.operator.durations import POLL_S, QUIET_S
+from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.support.process.loop_thread import Effect
 from kvcluster.support.timing import unpatched
-
-
-class Director(Protocol):
-    """What a scenario needs of its run. All methods are called in the cluster's event loop."""
-
-    @property
-    def patience_s(self) -> float:
-        """The shortest timeout of a wait."""
-
-    async def has_webhooks(self) -> bool:
-        """Returns whether the cluster calls webhooks of the operator."""
-
-    def find_time_left_s(self, timeout_s: float) -> float:
-        """Returns how much remains of the timeout of the present call. Faults and a busy host prolong it."""
-
-    def wake(self) -> None:
-        """Called when the scenario is paused or has ended."""
-
-    async def restart_operator(self) -> None:
-        """Kills the operator, and starts it again."""
-
-    async def before_call(self, effect: Effect) -> None:
-        """Called right before each call, which waits for it."""
-
-    async def before_step(self, number: int) -> None:
-        """Called right before each step, once it may start."""
 
 
 class Scenario:
     """One execution of the scenario. Use it in the cluster's event loop.
 
-    Attributes:
-        steps: The steps that have begun.
-        has_step_failed: Whether the last step has raised an error other than a timeout.
+    Args:
+        cluster: The cluster.
+        operator: The operator, which a step may restart.
+        run: The situation of the run. Its clock and its faults prolong the timeouts of the scenario.
     """
 
-    def __init__(self, cluster: ClusterCopy, director: Director) -> None:
-        self.steps: list[Step] = []
-        self.has_step_failed = False
+    def __init__(self, cluster: ClusterCopy, operator: Supervisor, run: Situation) -> None:
         self._cluster = cluster
-        self._director = director
+        self._operator = operator
+        self._run = run
+        self._steps: list[Step] = []
+        self._has_step_failed = False
+        self._timed_calls = 0
         self._outcome: Future[BaseException | None] = Future()
         self._calls: dict[asyncio.Task[object], Effect] = {}
-        self._gate: asyncio.Event | None = None
+        self._paused: deque[tuple[Call, asyncio.Future[int]]] = deque()  # the scenario may have threads of its own
+        self._has_stopped = asyncio.Event()
         self._is_closed = False
 
     def start(self, function: Callable[[Any], object]) -> None:
@@ -75,15 +58,24 @@ class Scenario:
             else:
                 self._outcome.set_result(None)
             with suppress(RuntimeError):  # the thread has outlived the cluster
-                loop.call_soon_threadsafe(self._director.wake)
+                loop.call_soon_threadsafe(self._has_stopped.set)
 
         threading.Thread(target=run, name="scenario", daemon=True).start()
 
     def resume(self) -> None:
         """Lets the step begin before which the scenario is paused."""
-        assert self._gate is not None
-        self._gate.set()
-        self._gate = None
+        call, permission = self._paused.popleft()
+        number = len(self._steps) + 1
+        self._steps.append(Step(number, call.describe(None), call.method))
+        self._has_step_failed = False
+        permission.set_result(number)
+
+    async def wait_for_pause(self, timeout_s: float) -> None:
+        """Returns after the timeout, or as soon as the scenario has paused or ended since the last call."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._has_stopped.wait()
+        self._has_stopped.clear()
 
     def close(self) -> None:
         """Cancels the present calls, and all later ones."""
@@ -92,29 +84,24 @@ class Scenario:
             call.cancel()
 
     @property
-    def is_paused(self) -> bool:
-        """Whether a step waits for `resume`."""
-        return self._gate is not None
-
-    @property
-    def has_ended(self) -> bool:
-        """Whether the function has returned or raised an error."""
-        return self._outcome.done()
-
-    @property
     def error(self) -> BaseException | None:
         """The error that the function has raised."""
-        return self._outcome.result() if self.has_ended else None
+        return self._outcome.result() if self._outcome.done() else None
 
-    @property
-    def is_in_call(self) -> bool:
-        """Whether a call of the cluster is in progress. Otherwise the function computes, sleeps, or has ended."""
-        return bool(self._calls)
-
-    @property
-    def is_in_step(self) -> bool:
-        """Whether a step is in progress."""
-        return not self.is_paused and any(Effect.WRITES in effect for effect in self._calls.values())
+    def read_status(self) -> ScenarioStatus:
+        has_ended = self._outcome.done()  # only once, since the thread may end at any time
+        error = self.error if has_ended else None
+        is_writing = any(Effect.WRITES in effect for effect in self._calls.values())
+        return ScenarioStatus(
+            steps=tuple(self._steps),
+            is_paused=bool(self._paused),
+            is_in_call=bool(self._calls),
+            is_in_step=is_writing and not self._paused,
+            timed_calls=self._timed_calls,
+            has_ended=has_ended,
+            error="" if error is None else describe_error(error),
+            has_step_failed=self._has_step_failed,
+        )
 
     async def _intercept(self, call: Call) -> object:
         if self._is_closed:
@@ -128,26 +115,27 @@ class Scenario:
             del self._calls[task]
 
     async def _execute_step(self, call: Call) -> object:
-        gate = self._gate = self._gate or asyncio.Event()  # the scenario may have threads of its own
-        self._director.wake()
-        await gate.wait()
-        number = len(self.steps) + 1
-        self.steps.append(Step(number, call.describe(None), call.method))
-        self.has_step_failed = False
-        await self._director.before_step(number)
+        permission = asyncio.get_running_loop().create_future()
+        self._paused.append((call, permission))
+        self._has_stopped.set()
+        number = await permission
         try:
             result = await self._execute(call)
         except Exception as error:
-            self.has_step_failed = not isinstance(error, TimeoutError)
+            self._has_step_failed = not isinstance(error, TimeoutError)
             raise
-        self.steps[number - 1] = Step(number, call.describe(result), call.method)
+        self._steps[number - 1] = Step(number, call.describe(result), call.method)
         return result
 
     async def _execute(self, call: Call) -> object:
         """Executes a call, without letting it fail merely because the operator is slow or down."""
-        await self._director.before_call(call.effect)
+        if call.effect & (Effect.WAITS | Effect.WRITES):
+            self._timed_calls += 1
+        while Effect.READS in call.effect and holds_reads(self._run):
+            await unpatched.sleep(POLL_S)
         if call.method == RESTART:
-            await self._director.restart_operator()
+            await self._operator.kill()
+            await self._operator.start()
             return None
         invoke = self._wait if Effect.WAITS in call.effect else _invoke
         while True:
@@ -155,21 +143,26 @@ class Scenario:
                 return await invoke(call)
             except StatusError as error:
                 # The server responds with 500 while it cannot reach a webhook, for example during a restart.
-                may_be_webhook = error.code == 500 and await self._director.has_webhooks()
-                if not may_be_webhook or self._director.find_time_left_s(self._director.patience_s) <= 0:
+                may_be_webhook = error.code == 500 and await self._operator.pod.serves_webhooks()
+                if not may_be_webhook or self._find_time_left_s(self._run.patience_s) <= 0:
                     raise
             await unpatched.sleep(QUIET_S)
 
     async def _wait(self, call: Call) -> object:
         """Repeats a wait until its timeout is over on the clock of the run. The first error names the whole timeout."""
-        timeout_s = max(call.options.get("timeout_s", 0), self._director.patience_s)
+        timeout_s = max(call.options.get("timeout_s", 0), self._run.patience_s)
         try:
             return await _invoke(call, timeout_s=timeout_s)
         except TimeoutError:
-            while (left_s := self._director.find_time_left_s(timeout_s)) > 0:
+            while (left_s := self._find_time_left_s(timeout_s)) > 0:
                 with suppress(TimeoutError):
                     return await _invoke(call, timeout_s=max(left_s, QUIET_S))
             raise
+
+    def _find_time_left_s(self, timeout_s: float) -> float:
+        if self._run.scenario.timed_calls != self._timed_calls:
+            return timeout_s  # the timeout begins with the next sample, which shows the present call
+        return self._run.find_time_left_s(timeout_s)
 
 
 async def _invoke(call: Call, **options: object) -> object:

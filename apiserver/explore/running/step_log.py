@@ -7,7 +7,8 @@ from collections import Counter
 from apiserver.explore.running.experiment import Activity, Experiment
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
-from apiserver.testing.operator.supervisor import Supervisor
+from apiserver.testing.operator.idleness import ClientHistory, find_frequent_request
+from apiserver.testing.operator.samples import ClientSample
 from apiserver.testing.operator.writes import REJECTIONS, is_write
 
 HOT_REQUESTS = 500
@@ -25,45 +26,56 @@ class StepLog:
     Attributes:
         began_s: When the step began, on the clock of the run.
         requests: The requests.
-        counts: Their numbers by verb and resource, as in `Activity`.
+        rejected: The writes of all clients that validation, admission or RBAC has rejected.
+        counts: The numbers of the requests by verb and resource, as in `Activity`.
         pause_s: The longest time for which the operator was quiet before one of those.
         last_pause_s: That time for the latest of those.
         requests_during_fault: How many were sent until the end of a lasting fault, which can cause any number.
     """
 
-    def __init__(self, operator: Supervisor) -> None:
+    def __init__(self, operator: ClientHistory) -> None:
         self.began_s = operator.now_s
         self.requests: list[LoggedRequest] = []
+        self.rejected: list[LoggedRequest] = []
         self.counts: Counter[tuple[str, str]] = Counter()
         self.pause_s = 0.0
         self.last_pause_s = 0.0
         self.requests_during_fault = 0
         self._operator = operator
-        self._first_request = len(operator.requests)
-        self._first_own_request = len(operator.own_requests)
         self._updates_by_path: Counter[str] = Counter()
         self._longest_quiet_s = 0.0  # since the last of those requests, or the last change
         self._changes = operator.changes
 
-    def update(self, quiet_s: float) -> None:
-        """Takes the new requests. `quiet_s` is how long the operator had been quiet at the previous sample."""
+    def add(self, sample: ClientSample, quiet_s: float) -> bool:
+        """Takes the requests of a sample, and returns whether `counts` has grown.
+
+        Args:
+            sample: The sample, which the operator's history has already taken.
+            quiet_s: How long the operator had been quiet at the previous sample.
+        """
         # The last sample before a request may find the operator awake already, for example in a TLS handshake.
         self._longest_quiet_s = max(self._longest_quiet_s, quiet_s)
-        known = self.counts.total()
-        for request in self._operator.own_requests[self._first_own_request + len(self.requests) :]:
+        has_grown = False
+        for request in sample.requests:
+            if request.status in REJECTIONS and is_write(request):
+                self.rejected.append(request)
+            if not sample.is_own(request):
+                continue
             self.requests.append(request)
             if request.verb == "watch" or request.resource in ("", *ROUTINE_RESOURCES):
                 continue
             self.counts[request.verb, request.resource_path] += 1
+            has_grown = True
             if _is_update(request):
                 self._updates_by_path[request.path] += 1
 
-        if self.counts.total() != known:
+        if has_grown:
             self.last_pause_s = self._longest_quiet_s
             self.pause_s = max(self.pause_s, self.last_pause_s)
-        if self.counts.total() != known or self._operator.changes != self._changes:
+        if has_grown or self._operator.changes != self._changes:
             self._longest_quiet_s = 0.0
             self._changes = self._operator.changes
+        return has_grown
 
     def forget_pauses(self) -> None:
         """Lets the step begin now, with the requests so far."""
@@ -82,12 +94,7 @@ class StepLog:
         requests = self.requests
         if self._has_hot_object:
             requests = list(filter(_is_update, requests))
-        return self._operator.find_frequent_request(requests)
-
-    def list_rejected_writes(self) -> list[LoggedRequest]:
-        """Returns the writes of all clients that validation, admission or RBAC has rejected."""
-        requests = self._operator.requests[self._first_request :]
-        return [request for request in requests if request.status in REJECTIONS and is_write(request)]
+        return find_frequent_request(requests)
 
     @property
     def _has_hot_object(self) -> bool:

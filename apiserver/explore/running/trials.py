@@ -1,106 +1,149 @@
-"""The faults or checks of one run: which one is next, and when a lasting fault ends."""
+"""The faults or checks of one run: which one is next, when it begins, and when a lasting fault ends.
+
+A lasting fault (held events, an operator that is down) ends when the run is blocked: nothing makes progress, because the
+scenario is at a checkpoint, or waits for something that the fault prevents. injections.py executes what is decided here.
+"""
 
 from __future__ import annotations
 
-from collections import deque
+from dataclasses import dataclass
 
-from apiserver.explore.planning.tracker import PointTracker
-from apiserver.explore.results import Check
-from apiserver.explore.running.durations import START_S, Timers
-from apiserver.explore.running.experiment import Experiment
-from apiserver.explore.running.injections import Injection, arm
-from apiserver.explore.running.scenario import Scenario
-from apiserver.server.fault_injection import ApiFaults
-from apiserver.testing.operator.durations import BACKOFF_S, SETTLED_S
-from apiserver.testing.operator.supervisor import Supervisor
+from apiserver.explore.results import Check, FaultKind, PlannedFault, Point, Step
+from apiserver.explore.running.experiment import Experiment, Trial
+from apiserver.explore.running.messages import Action, ArmFault, BeginFault, EndFault, ScenarioStatus
+
+LASTING: tuple[FaultKind, ...] = ("stale-cache", "stale-restart", "down", "expired")
+"""The faults that continue until the run ends them."""
+REQUEST_ERRORS: tuple[FaultKind, ...] = ("lost-response", "500", "429", "409")
+"""The faults that fail one request."""
+
+
+@dataclass
+class ArmedTrial:
+    """A trial that the run has got to.
+
+    Attributes:
+        position: Its index among the trials of the experiment.
+        trial: The trial.
+        has_begun: Whether the fault was injected, or the check has taken its first step.
+        is_lasting: Whether the fault has begun and not ended.
+        began_s: When it has begun, on the clock of the run.
+        ended_s: When it has ended.
+        could_span: Whether the next step was due while it lasted.
+    """
+
+    position: int
+    trial: Trial
+    has_begun: bool = False
+    is_lasting: bool = False
+    began_s: float = 0.0
+    ended_s: float = 0.0
+    could_span: bool = False
+
+    @property
+    def kind(self) -> str:
+        return self.trial.planned.kind
+
+    @property
+    def first_step(self) -> int | None:
+        """The step right before which the trial begins; None if a request of the operator defines it."""
+        planned = self.trial.planned
+        if isinstance(planned, Check):
+            return self.trial.step
+        if isinstance(planned.at, Step):
+            return planned.at.number
+        return None
+
+    @property
+    def awaited_point(self) -> Point | None:
+        """The request at which the fault is still to begin; None if there is no such request."""
+        planned = self.trial.planned
+        if self.has_begun or not isinstance(planned, PlannedFault) or not isinstance(planned.at, Point):
+            return None
+        if planned.kind == "stale-restart":  # it begins after the scenario; its request only defines the stale version
+            return None
+        return planned.at
+
+    def begin(self, now_s: float) -> BeginFault:
+        assert not self.has_begun
+        self.has_begun = True
+        self.is_lasting = self.kind in LASTING
+        self.began_s = self.ended_s = now_s
+        return BeginFault(self.position)
+
+    def end(self, now_s: float) -> EndFault:
+        assert self.is_lasting
+        self.is_lasting = False
+        self.ended_s = now_s
+        return EndFault(self.position)
 
 
 class Trials:
     """Arms the trials of an experiment one after another.
 
     Attributes:
-        current: The injection of the latest trial. Before the first trial, it does nothing.
-        armed: The injections of all trials so far.
+        armed: The trials so far.
+        current: The latest one; None before the first.
         takes_further: Whether further trials may begin. A run that has seen anything unusual takes none.
     """
 
-    def __init__(
-        self, experiment: Experiment, faults: ApiFaults, operator: Supervisor, tracker: PointTracker, scenario: Scenario
-    ) -> None:
-        self.current = Injection(faults, operator)
-        self.armed: list[Injection] = []
+    def __init__(self, experiment: Experiment) -> None:
+        self.armed: list[ArmedTrial] = []
+        self.current: ArmedTrial | None = None
         self.takes_further = True
         self._experiment = experiment
-        self._faults = faults
-        self._operator = operator
-        self._tracker = tracker
-        self._scenario = scenario
-        self._unarmed = deque(experiment.trials)
-        self._changes_before_step = -1
 
     @property
     def begun(self) -> int:
         """The number of trials that have begun."""
-        return sum(injection.has_begun for injection in self.armed)
+        return sum(armed.has_begun for armed in self.armed)
 
     @property
-    def is_before_dropped_check(self) -> bool:
-        """Whether the next step belongs to a check that the run does not take."""
-        if self.takes_further or not self._unarmed:
+    def is_lasting(self) -> bool:
+        """Whether a fault has begun and not ended."""
+        return self.current is not None and self.current.is_lasting
+
+    def _find_unarmed(self, step: int) -> Trial | None:
+        """Returns the next trial if it belongs to a step."""
+        for trial in self._experiment.trials[len(self.armed) :][:1]:
+            if trial.step == step:
+                return trial
+        return None
+
+    def is_dropped_check(self, step: int) -> bool:
+        """Returns whether a step begins a check that the run does not take."""
+        trial = self._find_unarmed(step)
+        return not self.takes_further and trial is not None and isinstance(trial.planned, Check)
+
+    def is_spanned(self, scenario: ScenarioStatus) -> bool:
+        """Returns whether the scenario is paused at a checkpoint beyond which the fault is to last."""
+        current = self.current
+        if current is None or not current.is_lasting:
             return False
-        trial = self._unarmed[0]
-        return isinstance(trial.planned, Check) and trial.step == len(self._scenario.steps) + 1
+        return scenario.is_paused and len(scenario.steps) < current.trial.spans_until
 
-    @property
-    def is_spanned(self) -> bool:
-        """Whether the scenario is paused at a checkpoint beyond which the fault is to last."""
-        scenario, injection = self._scenario, self.current
-        return scenario.is_paused and injection.is_lasting and len(scenario.steps) < injection.spans_until
+    def is_early(self, step: int) -> bool:
+        """Returns whether a step starts without waiting for the operator."""
+        return self.current is not None and self.current.kind == "early" and self.current.first_step == step
 
-    def arm_for_step(self, step: int, compared_s: float | None) -> None:
+    def arm_for_step(self, step: int, compared_s: float | None) -> list[Action]:
         """Arms the trial of a step, if there is one.
 
         Args:
             step: The step that is about to begin; 0 before the operator starts.
             compared_s: When the state was compared before this step, on the run's clock; None if it was not.
         """
-        if not self.takes_further or not self._unarmed or self._unarmed[0].step != step:
-            return
+        trial = self._find_unarmed(step)
+        if trial is None or not self.takes_further:
+            return []
+
         # The state must have been compared since the previous fault, which may have hit a late request only just now.
         previous = self.current
-        is_compared = compared_s is not None and previous.began_s < compared_s and not previous.is_lasting
-        if previous.has_begun and self._experiment.has_faults and not is_compared:
-            self.takes_further = False
-            return
-        self._tracker.forget_point()  # the previous fault may have missed its point
-        previous.disarm()
-        self.current = arm(self._unarmed.popleft(), self._faults, self._operator, self._tracker)
+        if previous is not None and previous.has_begun and self._experiment.has_faults:
+            is_compared = compared_s is not None and previous.began_s < compared_s and not previous.is_lasting
+            if not is_compared:
+                self.takes_further = False
+                return []
+        self.current = ArmedTrial(len(self.armed), trial)
         self.armed.append(self.current)
-
-    async def begin_step(self, step: int, compared_s: float | None) -> None:
-        """Arms the trial of a step, and begins a fault that precedes it. The arguments are those of `arm_for_step`."""
-        await self.current.poll()
-        self.arm_for_step(step, compared_s)
-        await self.current.before_step(step)
-        self._operator.note_change()
-        self._changes_before_step = self._operator.changes
-
-    def should_end_fault(self, timers: Timers) -> bool:
-        """Returns whether a lasting fault blocks the run, so that nothing is gained by letting it last."""
-        operator, scenario, injection = self._operator, self._scenario, self.current
-        usual_duration_s = self._experiment.profile.duration_s
-        # An operator that retries because of the fault never becomes idle.
-        lasting_s = operator.now_s - injection.began_s
-        if lasting_s > usual_duration_s + timers.scale(BACKOFF_S) and operator.has_connected:
-            return True
-        if lasting_s > usual_duration_s + START_S:
-            return True
-        if scenario.is_in_step and operator.changes == self._changes_before_step:
-            return False  # a slow step has not written yet, so the operator would miss nothing
-        if self.is_spanned:
-            return False
-        if scenario.is_in_call or scenario.has_ended:
-            min_idle_s = timers.scale(injection.min_idle_s)
-        else:
-            min_idle_s = SETTLED_S  # the scenario's next step may be a moment away
-        return min(lasting_s, operator.idle_s) >= min_idle_s
+        return [ArmFault(trial)]

@@ -9,7 +9,7 @@ from apiserver.explore.results import FAILURES, Check, PlannedFault, Run, Verdic
 from apiserver.explore.running.experiment import Ending, Recording
 from apiserver.explore.running.stack_traces import find_stack_traces
 from apiserver.explore.tolerances import ALSO_WITHOUT_FAULT, EXIT_AFTER_FAULT, INJECTED_ERROR, STACK_TRACE, Tolerances
-from apiserver.testing.operator.supervisor import LOG_LINES
+from apiserver.testing.operator.redaction import LOG_LINES
 from kvcluster.support.terminal import sanitize
 
 VERDICTS: Mapping[Ending, Verdict] = {

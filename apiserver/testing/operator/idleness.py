@@ -64,6 +64,7 @@ class IdleCriteria(NamedTuple):
         sleep_s: How long it may be silent between two polls.
         quiet_s: For how long it must have had no work.
         loop_rate: How often per second of real time it must not repeat a request.
+        needs_webhooks: Whether its webhooks must respond.
     """
 
     watched: frozenset[str] = frozenset()
@@ -71,6 +72,7 @@ class IdleCriteria(NamedTuple):
     sleep_s: float = 0.0
     quiet_s: float = QUIET_S
     loop_rate: float = LOOP_RATE
+    needs_webhooks: bool = True
 
     @classmethod
     def assume(cls, watched: frozenset[str], quiet_s: float = QUIET_S) -> IdleCriteria:
@@ -134,7 +136,8 @@ class ClientHistory:
         changes: How often that has happened.
         writes: How many of the client's own requests have changed an object.
         is_busy: Whether the client needed a CPU at the last sample.
-        failure: The client's last request, if it has failed. Requests for Events and Leases do not count.
+        last_request: The client's last request that was not for an Event or a Lease.
+        failure: That request, if it has failed and the process is still the same.
     """
 
     def __init__(self, rate: float = 1.0, max_computing_s: float = SLEEP_S) -> None:
@@ -145,6 +148,7 @@ class ClientHistory:
         self.changes = 0
         self.writes = 0
         self.is_busy = True
+        self.last_request: LoggedRequest | None = None
         self.failure: Failure | None = None
         self._max_computing_s = max_computing_s
         self._is_change = ChangeFilter()
@@ -227,6 +231,7 @@ class ClientHistory:
     def _add_own_request(self, request: LoggedRequest) -> None:
         if request.resource in ROUTINE_RESOURCES:
             return  # an Event that reports an error is no retry, and neither is the renewal of a Lease
+        self.last_request = request
         key = (request.verb, request.path)
         has_failed = request.status in RETRIED or request.status >= 500
         earlier = self._failures.pop(key, None)
@@ -308,7 +313,8 @@ def judge_client(history: ClientHistory, criteria: IdleCriteria) -> Judgement:
         return Judgement(state, quiet_s, is_ready=False)
 
     has_watches = sample.watched >= criteria.watched or history.unchanged_s > SLEEP_S
-    is_ready = sample.has_connected and not sample.awaits_webhooks and has_watches
+    has_webhooks = not sample.awaits_webhooks or not criteria.needs_webhooks
+    is_ready = sample.has_connected and has_webhooks and has_watches
     repeats = history.repeats
     silence_s = polling_s = 0.0
     if is_ready and quiet_s >= criteria.sleep_s:

@@ -18,6 +18,8 @@ MIN_SECRET_CHARS = 4
 """Shorter values of Secrets are not redacted in other strings, where they would match by chance."""
 LONG_SECRET_CHARS = 8
 """A value or line of this length is redacted even inside a word."""
+LOG_LINES = 30
+"""The lines of the operator's output that a report shows. Go's loggers print a stack trace below each error."""
 REDACTED = "<secret>"
 
 

@@ -27,8 +27,8 @@ from apiserver.testing.operator.idleness import (
 )
 from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
-from apiserver.testing.operator.redaction import read_hidden_values, redact
-from apiserver.testing.operator.supervisor import LOG_LINES, Command, Supervisor
+from apiserver.testing.operator.redaction import LOG_LINES, read_hidden_values, redact
+from apiserver.testing.operator.supervisor import Command, Supervisor
 from kvcluster.support.process.loop_thread import AsyncFacade, SyncFacade, blocking
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.terminal import sanitize

@@ -1,25 +1,20 @@
-"""Keeps the operator of one run alive, as a kubelet would. It has the run's clock, and the one definition of idle."""
+"""Keeps the operator of one run alive, as a kubelet would."""
 
 from __future__ import annotations
 
 import asyncio
 import itertools
 import os
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from time import thread_time
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.client import Object
 from apiserver.server.fault_injection import ClientActivity, LoggedRequest
-from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.testing.operator.deployment import find_service_account
-from apiserver.testing.operator.durations import QUIET_S, SLEEP_S
 from apiserver.testing.operator.faster_clock import FasterClock, find_faster_clock
 from apiserver.testing.operator.pod.operator_pod import OperatorPod
 from apiserver.testing.operator.pod.process import OperatorProcess, read_all_lines, read_last_lines
 from apiserver.testing.operator.samples import ProcessState
-from apiserver.testing.operator.writes import ChangeFilter, is_write
 from kvcluster.support.security.pki import PrivateKey, make_kubeconfig_key
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing.unpatched import monotonic
@@ -32,15 +27,6 @@ MAX_BACKOFF_S = 5.0
 
 A kubelet's limit of five minutes would outlast the patience.
 """
-POLLING_ROUNDS = 3
-"""An operator that has repeated a request this often without changing anything is polling.
-
-Two can be a retry; each further round makes every run of a polling operator longer.
-"""
-LOG_LINES = 30
-"""The lines of the operator's output that a report shows. Go's loggers print a stack trace below each error."""
-INVALID = (400, 422)
-"""The statuses of a write that no retry repairs. Operators provoke 404 and 409 on purpose, and 403 has its own alarm."""
 
 _run_numbers = itertools.count(1)
 
@@ -80,25 +66,6 @@ def build_command(
     return Command(arguments, variables, make_kubeconfig_key(), find_faster_clock(clock_rate, arguments))
 
 
-class IdleCriteria(NamedTuple):
-    """What the operator does when it has no work.
-
-    Attributes:
-        watched: The resources that it watches.
-        may_poll: Whether it may keep sending requests.
-        sleep_s: How long it may be silent between two polls.
-    """
-
-    watched: frozenset[str] = frozenset()
-    may_poll: bool = False
-    sleep_s: float = 0.0
-
-    @classmethod
-    def assume(cls, watched: frozenset[str]) -> IdleCriteria:
-        """Returns the criteria for an unknown operator, which is watching these resources. Without watches, it must poll."""
-        return cls(may_poll=True, sleep_s=0.0 if watched else SLEEP_S)
-
-
 class Supervisor:
     """The processes of the operator in one run. Each has its own credentials, so that a fence stops only one.
 
@@ -108,12 +75,10 @@ class Supervisor:
         requests: The requests of all clients and components since the start of the run.
         own_requests: Those of the operator.
         exit_codes: The codes with which the operator has exited by itself.
-        idle_criteria: What does not count as work.
-        now_s: The run's clock: the seconds until the last `observe`, without those in which the operator or its cluster
-            waited for a CPU. So a busy host rarely changes a verdict.
-        changed_s: When an object last changed, or `note_change` was called.
-        changes: How often that has happened.
-        is_busy: Whether the operator needed a CPU at the last `observe`.
+        process_prefix: How each of their names begins.
+        starts: How many processes have been started.
+        process: The present process; None if it has been killed.
+        activity: The requests and watches of that process.
     """
 
     def __init__(self, cluster: AsyncLocalCluster, command: Command) -> None:
@@ -122,26 +87,14 @@ class Supervisor:
         self.requests: list[LoggedRequest] = []
         self.own_requests: list[LoggedRequest] = []
         self.exit_codes: list[int] = []
-        self.idle_criteria = IdleCriteria()
-        self.now_s = self.changed_s = self._active_s = self._computing_s = self._due_s = 0.0
-        self.changes = self._observed_changes = 0
-        self.is_busy = True
-        self._observed_s = self._repeating_since_s = monotonic()
-        self._cluster_cpu_s = thread_time()
-        self._computed_s = 0.0  # how long the operator has needed a CPU since its last visible activity
-        self._owed_s: dict[str, float] = {}  # the waits of its threads that the clock has not made up for yet
         self._cluster = cluster
         self._command = command
-        self._repeats: Counter[tuple[str, str]] = Counter()
-        self._rejections: Counter[str] = Counter()
-        self._is_change = ChangeFilter()
         self.starts = 0
         self.process: OperatorProcess | None = None
         self._name = ""
         self.activity: ClientActivity | None = None
         self._restart_s: float | None = None
         self._switching = asyncio.Lock()  # the scenario's task kills, while the run's task restarts
-        self._awaits_webhooks = False
         self.pod = OperatorPod(cluster, command.deployment, command.arguments[0])
         cluster.fault_injector.requests.listeners.append(self._record)
 
@@ -161,22 +114,6 @@ class Supervisor:
         self.requests.append(request)
         if self.is_operator(request):
             self.own_requests.append(request)
-            if request.resource not in ("", *ROUTINE_RESOURCES):
-                self._repeats[request.verb, request.path] += 1
-                if is_write(request) and request.status in INVALID:
-                    self._rejections[f"{request.verb} {request.resource_path} (status {request.status})"] += 1
-        if self._is_change(request):
-            self.note_change()
-
-    def note_change(self) -> None:
-        """Records that the operator may have new work: an object has changed, it has started, or a fault has ended."""
-        self.changed_s = self.now_s
-        self.changes += 1
-        self._repeating_since_s = monotonic()
-        self._repeats.clear()
-        self._rejections.clear()
-
-    # ---- the process ----
 
     @property
     def state(self) -> ProcessState:
@@ -199,8 +136,6 @@ class Supervisor:
             self.process = await self.pod.start(name, arguments, env, kubeconfig, clock)
             self._name, self.activity, self._restart_s = name, activity, None
             self.starts += 1
-            self._awaits_webhooks = self.pod.has_webhooks
-            self.note_change()
 
     async def kill(self) -> None:
         """Kills the operator, and releases its Leases. It stays down until `start`."""
@@ -222,10 +157,6 @@ class Supervisor:
                 for verb in ("create", "update", "patch", "delete*"):
                     faults.fail(503, verb=verb, process=self._name)
             await self._forget_process()
-
-    def skip_webhooks(self) -> None:
-        """Lets the present process become ready although its webhooks do not respond."""
-        self._awaits_webhooks = False
 
     async def _forget_process(self) -> None:
         activity = self.activity
@@ -254,136 +185,3 @@ class Supervisor:
     def read_whole_log(self) -> list[str]:
         """Returns the output of all processes."""
         return read_all_lines(self.pod.log)
-
-    # ---- its activity ----
-
-    async def observe(self, interval_s: float) -> None:
-        """Advances the clock, and samples the activity. The last call should have been at most `interval_s` ago."""
-        process, activity = self.process, self.activity
-        silent_s = await activity.idle_s() if activity is not None else SLEEP_S
-        elapsed_s = monotonic() - self._observed_s
-        self._observed_s += elapsed_s
-        passed_s = elapsed_s - self._find_pause_s(elapsed_s, interval_s)
-        used_cpu_s = thread_time() - self._cluster_cpu_s
-        self._cluster_cpu_s += used_cpu_s
-        # A starved cluster needs several late samples for one request. A whole interval for each would exceed any timeout.
-        if max(silent_s, interval_s) < elapsed_s:
-            passed_s = min(passed_s, used_cpu_s)
-        self.now_s += passed_s
-        if self._awaits_webhooks and not self.pod.webhook_problem:  # its controllers may have waited for them
-            self._awaits_webhooks = False
-            self.note_change()
-        if self._observed_changes != self.changes:
-            self._observed_changes, self.changed_s = self.changes, self.now_s
-        if silent_s < elapsed_s:
-            self._active_s = self.now_s
-        is_computing = process is not None and process.is_computing
-        self.is_busy = is_computing or silent_s < elapsed_s
-        # Work without any request or change counts only for a while: it may be a busy loop, or an endless series of timers.
-        if self.has_timer_within(SLEEP_S - self.unchanged_s * self._command.rate):
-            self._due_s = self.now_s
-        if is_computing and self._silent_s < SLEEP_S:
-            self._computing_s = self.now_s
-            self._computed_s += passed_s
-        self._computed_s = min(self._computed_s, self._silent_s)
-
-    def _find_pause_s(self, elapsed_s: float, interval_s: float) -> float:
-        """Returns the part of the elapsed time that does not count. Threads that wait together count once."""
-        owed_s = self._owed_s
-        for thread, wait_s in (self.process.read_cpu_waits_s() if self.process else {}).items():
-            owed_s[thread] = owed_s.get(thread, 0.0) + wait_s  # Linux reports a wait only when it is over
-        # If this call is late, so is the cluster, which runs in the same thread.
-        pause_s = max(min(max(owed_s.values(), default=0.0), elapsed_s), elapsed_s - interval_s)
-        self._owed_s = {thread: wait_s - pause_s for thread, wait_s in owed_s.items() if wait_s > pause_s}
-        return pause_s
-
-    def has_timer_within(self, seconds: float) -> bool:
-        """Returns whether the cluster will do some work by itself, such as starting a pod."""
-        clock = self._cluster.clock
-        due_s = clock.next_due_s()
-        return clock.mode != "manual" and due_s is not None and due_s - clock.monotonic_s() < seconds
-
-    @property
-    def has_connected(self) -> bool:
-        """Whether the operator is running and has sent a request."""
-        return self.activity is not None and self.activity.requests > 0
-
-    @property
-    def is_ready(self) -> bool:
-        """Whether the operator has connected, its webhooks respond, and its usual watches are open or overdue."""
-        has_watches = self.watched >= self.idle_criteria.watched or self.unchanged_s > SLEEP_S
-        return self.has_connected and not self._awaits_webhooks and has_watches
-
-    def describe_unready(self) -> str:
-        """Returns a sentence on why the operator does not become ready; "" if it has connected and its webhooks respond."""
-        if not self.has_connected:
-            return (
-                f"the operator sent no request within {self.now_s:.0f} s; it must use the kubeconfig that is "
-                "named by $KUBECONFIG, or by {kubeconfig} in its command"
-            )
-        return self.pod.webhook_problem
-
-    @property
-    def watched(self) -> frozenset[str]:
-        """The resources that the operator is watching."""
-        watches = () if self.activity is None else self.activity.watches
-        return frozenset(watch.request.info.resource for watch in watches).difference(ROUTINE_RESOURCES)
-
-    @property
-    def unchanged_s(self) -> float:
-        """The seconds since `changed_s`."""
-        return self.now_s - self.changed_s
-
-    @property
-    def _silent_s(self) -> float:
-        return self.now_s - max(self.changed_s, self._active_s, self._due_s)
-
-    @property
-    def quiet_s(self) -> float:
-        """The seconds without computation since the last change, request or watch event, or work due in the cluster.
-
-        Once a computation has been over for QUIET_S, it has led to nothing, and the time before it counts again. Runtimes
-        wake up periodically, and on a busy host a sample often finds them waiting for a CPU.
-        """
-        resting_s = self.now_s - self._computing_s
-        return self._silent_s - self._computed_s if resting_s >= QUIET_S else min(self._silent_s, resting_s)
-
-    def find_frequent_request(self, among: Iterable[LoggedRequest] | None = None) -> str:
-        """Returns the operator's most frequent request, such as "update sites/status"; by default among all of them."""
-        sent = self.own_requests if among is None else among
-        requests = (request for request in sent if request.resource not in ROUTINE_RESOURCES)
-        counts = Counter(f"{request.verb} {request.resource_path or request.path}" for request in requests)
-        return max(counts, key=counts.__getitem__, default="none")
-
-    def find_rejected_write(self) -> str:
-        """Returns a write that the server has found invalid again and again since `changed_s`; "" if there is none."""
-        return next((write for write, count in self._rejections.items() if count >= POLLING_ROUNDS), "")
-
-    @property
-    def repeats(self) -> int:
-        """How often the operator has sent its most frequent request since `changed_s`."""
-        return max(self._repeats.values(), default=0)
-
-    def is_looping(self, rate: float) -> bool:
-        """Returns whether the operator has repeated a request `rate` times per second or more since `changed_s`.
-
-        These are real seconds, as in its own sleeps. On the clock of a starved run, any polling would look like a loop.
-        """
-        return self.repeats >= max(POLLING_ROUNDS, rate * (monotonic() - self._repeating_since_s))
-
-    @property
-    def idle_s(self) -> float:
-        """The seconds for which there has been no work. Every wait of a run goes by this.
-
-        The operator is idle if it is ready, or was stopped on purpose, and is quiet: no object changes, it sends no
-        request, gets no event and needs no CPU, and the cluster has no work due. An operator that polls is never quiet.
-        Its time counts half, which tells polling from the last requests after a change.
-        """
-        is_stopped = self.process is None and self._restart_s is None
-        if is_stopped:
-            return self.quiet_s
-        if not self.is_ready:
-            return 0.0
-        quiet_s = self.quiet_s if self.quiet_s >= self.idle_criteria.sleep_s else 0.0
-        is_polling = self.idle_criteria.may_poll and self.repeats >= POLLING_ROUNDS
-        return max(quiet_s, (self.now_s - max(self.changed_s, self._due_s)) / 2 if is_polling else 0.0)

@@ -5,7 +5,10 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+import pytest
+
 from apiserver import Exploration, LocalCluster
+from apiserver.explore.running import machine, situation, waiting
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"
 CRD = EXAMPLES / "site-crd.yaml"
@@ -20,3 +23,9 @@ def explore_source(kube: LocalCluster, source: str, **options) -> Exploration:
     """Explores an operator that is given as its source, which may import the modules of the examples."""
     defaults = {"samples": SAMPLE, "env": {"PYTHONPATH": str(EXAMPLES)}, "patience_s": 1, "check": False}
     return kube.explore(operator=[sys.executable, "-c", source], **defaults | options)
+
+
+def shorten_start(monkeypatch: pytest.MonkeyPatch, start_s: float) -> None:
+    """Sets how long an operator may take to start, which is also the shortest patience of a reference."""
+    for module in (machine, situation, waiting):
+        monkeypatch.setattr(module, "START_S", start_s)

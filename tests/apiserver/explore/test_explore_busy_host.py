@@ -11,9 +11,8 @@ from pathlib import Path
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.explore.running import runner
 from apiserver.explore.running.references import REFERENCES
-from apiserver.testing.operator import supervisor
+from apiserver.testing.operator import observer
 from apiserver.testing.operator.pod.process import OperatorProcess
 
 pytestmark = pytest.mark.integration
@@ -36,8 +35,7 @@ class SlowStarts:
         self._jumps: Counter[threading.Thread] = Counter()
         self._read_real_wait_s = OperatorProcess.read_cpu_waits_s
         monkeypatch.setattr(OperatorProcess, "read_cpu_waits_s", lambda process: self._read_cpu_waits_s(process))
-        for module in (runner, supervisor):
-            monkeypatch.setattr(module, "monotonic", self._monotonic)
+        monkeypatch.setattr(observer, "monotonic", self._monotonic)
 
     def _monotonic(self) -> float:
         return time.monotonic() + self._jumps[threading.current_thread()] * self.JUMP_S

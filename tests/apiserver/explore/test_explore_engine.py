@@ -17,6 +17,7 @@ import pytest
 from apiserver import Exploration, ExplorationError, ExplorationInterrupted, LocalCluster
 from apiserver.explore.reporting.progress import Lines
 from apiserver.explore.running.references import REFERENCES
+from tests.apiserver.explore.site_operators import shorten_start
 from tests.apiserver.testing.installations import BLOG, mirror
 from tests.waiting import WAIT_S
 
@@ -318,7 +319,7 @@ def test_bad_input_gets_one_sentence(kube: LocalCluster, arguments: dict, error:
 
 
 def test_an_operator_that_never_connects_is_quoted(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("apiserver.explore.running.runner.START_S", 1.0)
+    shorten_start(monkeypatch, 1.0)
     with pytest.raises(ExplorationError, match="(?s)sent no request within .*401 Unauthorized"):
         kube.explore(scenario, operator=["sh", "-c", "echo 401 Unauthorized; echo; exec sleep 600"], jobs=1)
 

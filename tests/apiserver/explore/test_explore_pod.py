@@ -8,8 +8,9 @@ import pytest
 import yaml
 
 from apiserver import ExplorationError, LocalCluster
-from apiserver.explore.running import runner
+from apiserver.explore.running import machine
 from apiserver.testing.operator.pod import services
+from tests.apiserver.explore.site_operators import shorten_start
 from tests.apiserver.testing.installations import BLOG, mirror
 from tests.apiserver.testing.operator_pods import WEBHOOK, create_site, install
 from tests.apiserver.testing.operator_pods import free_port as free_port
@@ -37,7 +38,7 @@ def test_a_webhook_that_never_responds_is_named(
     kube: LocalCluster, namespaces: None, manager: list[str], monkeypatch: pytest.MonkeyPatch
 ):
     install(kube, has_certificate=False)
-    monkeypatch.setattr(runner, "START_S", 1.0)
+    shorten_start(monkeypatch, 1.0)
     with pytest.raises(
         ExplorationError, match=r"^webhook hook.example.com does not respond behind service system/hook"
     ):
@@ -67,7 +68,7 @@ def test_without_a_deployment_a_webhook_must_respond_unless_the_scenario_routes_
     kube: LocalCluster, free_port: int, monkeypatch: pytest.MonkeyPatch, is_routed: bool
 ):
     monkeypatch.setattr(services, "DEFAULT_PORT", free_port)
-    monkeypatch.setattr(runner, "ASSUMED_WEBHOOKS_S", 0.0)
+    monkeypatch.setattr(machine, "ASSUMED_WEBHOOKS_S", 0.0)
     kube.apply(yaml.safe_load(WEBHOOK))
 
     def scenario(kube: LocalCluster) -> None:

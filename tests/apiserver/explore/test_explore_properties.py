@@ -16,9 +16,9 @@ from apiserver import ExplorationError, LocalCluster
 from apiserver.cli.explore.formats import FORMATS
 from apiserver.explore.properties import first_reference
 from apiserver.explore.properties.samples import read_samples
-from apiserver.explore.running import runner, scheduler
+from apiserver.explore.running import scheduler
 from apiserver.explore.steps import read_scenario
-from tests.apiserver.explore.site_operators import EXAMPLES, SAMPLE, build_site, explore_source
+from tests.apiserver.explore.site_operators import EXAMPLES, SAMPLE, build_site, explore_source, shorten_start
 from tests.apiserver.testing.installations import MIRROR_OPERATOR
 
 # It sets no owner references, and does not watch what it has created.
@@ -89,7 +89,7 @@ def test_a_violation_is_reported_with_steps_that_reproduce_it(kube: LocalCluster
 
     (steps := tmp_path / "steps.yaml").write_text(alarm.runs[0].reproduction)
     assert steps.read_text().endswith("- wait: configmaps/blog\n  until: exists\n")
-    monkeypatch.setattr(runner, "START_S", 5.0)  # a reference waits for at least so long
+    shorten_start(monkeypatch, 5.0)  # a reference waits for at least so long
     with pytest.raises(ExplorationError, match="the scenario fails without a fault: TimeoutError: .*configmap"):
         kube.explore(read_scenario(steps), operator=OPERATOR, patience_s=1)
 
@@ -103,7 +103,7 @@ def test_a_sample_that_the_operator_ignores_is_an_error(kube: LocalCluster):
 
 @pytest.mark.slow
 def test_a_webhook_that_times_out_is_an_error(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(runner, "START_S", 5.0)
+    shorten_start(monkeypatch, 5.0)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         webhook = {
             "name": "hook.example.com",

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from math import inf
 
@@ -104,31 +104,47 @@ class Scheduler:
         experiment = group[0].build(group)
         if self._misses[group[0]]:
             experiment = experiment._replace(is_fast=False)  # the faster clock may have been the reason
-        await self._evaluate(group, await self._pool.run(experiment, partial(self._on_interim, group)))
+        released: set[Case] = set()
+        recording = await self._pool.run(experiment, partial(self._on_interim, group, released))
+        await self._evaluate(group, recording, released)
 
-    def _on_interim(self, group: Sequence[Case], recording: Recording | None) -> None:
+    def _on_interim(self, group: Sequence[Case], released: set[Case], recording: Recording | None) -> None:
+        """Takes a run that is waiting for a late operator. `released` has the cases that this run has given back so far."""
         for case in group:
-            self._confirmation.suspects.pop(case, None)
-        if recording is not None:
-            [case] = _list_begun(group, recording)
-            self._confirmation.note_interim(case, recording)
+            if case not in released:
+                self._confirmation.suspects.pop(case, None)
+        if recording is None:
+            return
+        [late_case] = _list_begun(group, recording)
+        self._confirmation.note_interim(late_case, recording)
 
-    async def _evaluate(self, group: Sequence[Case], recording: Recording) -> None:
-        """Decides the cases that have begun in a run, and queues the others again."""
-        begun = _list_begun(group, recording)
-        for case in begun:
-            case.has_started = True
+        # A late run takes no further case. If the others waited for its end, and then failed too, each failure would be
+        # decided a whole patience after the previous one. Only the case that was armed last can still begin in this run.
+        last_armed = group[len(recording.trials) - 1]
+        others = {case for case in group if case not in (late_case, last_armed)}
+        self._queue_again(others - released, group, recording)
+        released |= others
+
+    def _queue_again(self, cases: Collection[Case], group: Sequence[Case], recording: Recording) -> None:
+        """Takes back those cases of a group that have not begun in its run."""
         has_warnings = any(checkpoint.assessment.warnings for checkpoint in recording.checkpoints)
         was_stopped = recording.has_failed or has_warnings or recording.is_late or bool(recording.exits)
         for position, case in reversed(list(enumerate(group))):
+            if case not in cases:
+                continue
             # A later case has had its chance only if the run has got to it, and has not been stopped by an earlier case.
             has_missed = position == 0 or (position < len(recording.trials) and not was_stopped)
-            if case in begun:
-                continue
             if has_missed:
                 self._retry(case, describe_miss(case, recording), recording)
             else:
                 self._queue.insert(0, case)
+
+    async def _evaluate(self, group: Sequence[Case], recording: Recording, released: Collection[Case] = ()) -> None:
+        """Decides the cases that have begun in a run, and queues the others again, unless they were released earlier."""
+        begun = _list_begun(group, recording)
+        for case in begun:
+            case.has_started = True
+        self._queue_again({*group} - {*begun, *released}, group, recording)
 
         if len(begun) == 1 and (recording.is_conclusive or not recording.has_failed):
             self._accept(begun[0], await self._confirmation.decide(begun[0], recording), recording)

@@ -96,6 +96,8 @@ class ComponentState(NamedTuple):
         initial_nodes: The UID of each Node of the initial state, by name.
         root_ca: The certificate that the store has in each namespace, if its publisher is dormant.
         assumptions: What the simulated nodes have assumed so far.
+        assumes_usage: Whether a simulated container uses what it requests, unless a rule or an annotation sets its usage.
+            Otherwise it has no metrics, as in the copies that `explore` makes.
     """
 
     node_specs: Sequence[NodeSpec] | None = None
@@ -103,6 +105,7 @@ class ComponentState(NamedTuple):
     initial_nodes: Mapping[str, str] = MappingProxyType({})
     root_ca: str = ""
     assumptions: Assumptions = Assumptions()
+    assumes_usage: bool = True
 
     def add_changes(self, before: ComponentState, after: ComponentState) -> ComponentState:
         """Returns the state for a store that has also got the changes from `before` to `after`."""
@@ -347,6 +350,7 @@ class BuiltinComponents:
             assume_success=self.settings.assume_success,
             assumptions=self.assumptions,
         )
+        self.fleet.rules.assumes_usage = self._state.assumes_usage
         return self.fleet
 
     async def _renew_leases(self, namespace: str, names: Iterable[str]) -> set[str]:

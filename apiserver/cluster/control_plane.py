@@ -91,7 +91,6 @@ class ControlPlane:
         builtin.start()
         if snapshot is not None and builtin.fleet is not None:
             builtin.fleet.rules.adopt(snapshot.pod_rules)
-            builtin.fleet.rules.assumes_usage = snapshot.assumes_usage
             builtin.fleet.keep_down(snapshot.down_nodes)
         await self._front.listener.serve(self.server.pipeline)
         if snapshot is not None and (fleet := builtin.fleet) is not None:

@@ -30,8 +30,6 @@ class ClusterSnapshot(NamedTuple):
         down_nodes: The simulated nodes that have failed or were removed. Only a baseline has them.
         faults: The active faults of the API server. Only a baseline has them.
         kubeconfig: The kubeconfig file if clients have changed it, or else b"". Only a baseline has it; others have None.
-        assumes_usage: Whether a simulated container uses what it requests, unless a rule or an annotation sets its usage.
-            Otherwise it has no metrics, as in the copies that `explore` makes.
 
     Example:
 
@@ -51,4 +49,3 @@ class ClusterSnapshot(NamedTuple):
     down_nodes: Sequence[str] = ()
     faults: Sequence[SavedFault] = ()
     kubeconfig: bytes | None = None
-    assumes_usage: bool = True

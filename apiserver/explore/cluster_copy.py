@@ -25,6 +25,7 @@ REVISIONS_PER_RUN = 1_000_000
 """The distance between the first revisions of two runs. It is far more than the writes of one run."""
 STORE_TICK_MS = 1000
 """Ticks are most of the cost of a copy that waits, and dozens may wait. Only the expiry of Events gets less precise."""
+AUTOSCALER = "horizontal-pod-autoscaler-controller"
 SETTLE_S = 2.0
 """How long the controllers of a new copy may work. They need milliseconds, unless a pod keeps crashing, for example."""
 
@@ -82,14 +83,20 @@ class ClusterCopy:
             "apply": (),
             "install": (),
         }
+        # The autoscaler first acts after 15 s, even without metrics: it writes a status, and applies `minReplicas`. So a run
+        # that waits for a retry would differ from its references. It runs only for a test that asks for it.
+        pod_rules = copy_pod_rules(original)
+        controllers = arguments.get("controllers", ["*"])
+        if controllers is not None and not any(rule.method == "use" for rule in pod_rules):
+            changes["controllers"] = [*controllers, f"-{AUTOSCALER}"]  # without effect if the list has its name
         self._kube = LocalCluster(**{**arguments, **changes})
         set_store_tick(self._kube, STORE_TICK_MS)
         thread_of(self._kube).failed_checks = thread_of(original).failed_checks  # the callbacks are those of the test
-        pod_rules = copy_pod_rules(original)
         self.has_exec_handlers = any(rule.method == "on_exec" for rule in pod_rules)
-        # An autoscaler acts every 15 s. With assumed load, its replicas and status would depend on a run's duration.
         self._snapshot = snapshot._replace(
-            server=snapshot.server._replace(routes={}), pod_rules=pod_rules, assumes_usage=False
+            server=snapshot.server._replace(routes={}),
+            components=snapshot.components._replace(assumes_usage=False),
+            pod_rules=pod_rules,
         )
         self._enforces_rbac = enforces_rbac
         self.backend = backend_of(self._kube)
@@ -116,7 +123,7 @@ class ClusterCopy:
             finished.add(ROLE_AGGREGATION)
         baseline = await self.backend.save()
         components = baseline.components._replace(dormant=baseline.components.dormant | finished)
-        self.backend.baseline = baseline._replace(components=components, assumes_usage=False)
+        self.backend.baseline = baseline._replace(components=components)
 
     async def reset(self, number: int) -> None:
         """Restores the baseline with its pod rules. Call it in the cluster's event loop.

@@ -4,6 +4,6 @@ effects           what an update or patch changes, in words that are fit for an 
 tracker           observes what the operator's requests do, and recognizes the one at a point
 points            names the requests of the reference runs, so that other runs can recognize them
 plan              the faults that can happen at each point and step, and the classes of equal ones
-budget     how a budget is spent
+budget            how a budget is spent
 selection         chooses runs by kind, id, pattern and shard, and orders them
 """

@@ -1,7 +1,7 @@
 """Turns the runs into an outcome, and shows it. `conclusion` is the entry point.
 
-conclusion        decides the outcome: alarms, warnings, or an error if nothing was tested
-claims       what the exploration claims, with its evidence, and the outcome
+conclusion        finds the alarms and the warnings, and raises the error for the outcome
+claims            what the exploration claims, with its evidence, and the outcome
 accepted          the file of accepted alarms
 causes            groups the failed runs by their probable cause
 denials           the verdict for a run in which RBAC has denied a request

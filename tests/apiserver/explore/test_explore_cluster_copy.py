@@ -12,8 +12,19 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.explore.cluster_copy import ClusterCopy
 from kvcluster.support.errors import UnusedFaultError
+from tests.builders import deployment
 
 POD = "{apiVersion: v1, kind: Pod, metadata: {name: db}, spec: {containers: [{name: db, image: db}]}}"
+AUTOSCALER = {
+    "apiVersion": "autoscaling/v2",
+    "kind": "HorizontalPodAutoscaler",
+    "metadata": {"name": "web"},
+    "spec": {
+        "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"},
+        "minReplicas": 2,
+        "maxReplicas": 3,
+    },
+}
 ROLE = """
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -50,6 +61,20 @@ def test_a_pod_has_metrics_only_if_the_test_sets_its_usage(kube: LocalCluster):
 
     with kube.pods(name="busy").use(cpu="1"), start_copy(kube) as copy:
         assert copy.submit(partial(list_measured_pods, copy)).result() == ["busy"]
+    with start_copy(kube) as copy:
+        assert copy.submit(partial(list_measured_pods, copy)).result() == []
+
+
+@pytest.mark.kube(time="manual")
+def test_the_autoscaler_changes_nothing_however_long_a_run_takes(kube: LocalCluster):
+    async def count_replicas_after_a_minute(copy: ClusterCopy) -> int:
+        await copy.reset(0)
+        await copy.backend.objects.create([deployment("web", replicas=1), AUTOSCALER])
+        await copy.backend.clock.advance(60)
+        return (await copy.backend.objects.get("deployment/web"))["spec"]["replicas"]
+
+    with start_copy(kube) as copy:
+        assert copy.submit(partial(count_replicas_after_a_minute, copy)).result() == 1
 
 
 def test_handlers_apply_in_each_run_and_afterwards_in_the_original(kube: LocalCluster):

@@ -60,7 +60,7 @@ class HttpServer:
     """The protocol factory for `create_server`. It also closes connections that time out."""
 
     def __init__(self, switch: PipelineSwitch, http2: Http2Settings = Http2Settings()) -> None:
-        self._shared = ServerState(switch)
+        self._shared = ServerState(switch, self._enforce_buffer_limit)
         self._web = web.Server(Http1Connection.serve, handler_cancellation=True)
         self._http2_settings = http2
         self._http2_connections: dict[Http2Connection, None] = {}

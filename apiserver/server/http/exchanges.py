@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import re
 import zlib
+from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
 from functools import lru_cache, partial
@@ -48,6 +49,11 @@ CHUNK_BYTES = 1024 * 1024
 
 The transport copies what the socket does not take, so this bounds the copy for a slow client.
 """
+BUFFER_CHECK_BYTES = 64 * 1024 * 1024
+"""After so many bytes of large responses, the limit on unread responses is enforced without waiting for the next second.
+
+In one second, the server can encode 800 MB of lists for clients that read none of them.
+"""
 GZIP_BYTES = 128 * 1024
 """Upstream's defaultGzipThresholdBytes. A smaller response is never compressed."""
 MAX_AUDIT_ID = 64
@@ -67,6 +73,9 @@ class RequestHead(NamedTuple):
 class ServerState:
     """State shared by the exchanges of one server.
 
+    Args:
+        limit_buffers: Enforces the limit on the unread responses of all clients.
+
     Attributes:
         switch: Passes requests to the pipeline.
         uploads: The reader of request bodies.
@@ -74,12 +83,21 @@ class ServerState:
         date: The current value of the Date header.
     """
 
-    def __init__(self, switch: PipelineSwitch) -> None:
+    def __init__(self, switch: PipelineSwitch, limit_buffers: Callable[[], None]) -> None:
         self.switch = switch
         self.uploads = BodyReader()
         self.is_stopping = False
         self.date = ""
         self._audit_prefix, self._audit_number = str(uuid4())[:24], 0
+        self._limit_buffers = limit_buffers
+        self._unchecked_bytes = 0
+
+    def count_large_write(self, size_bytes: int) -> None:
+        """Records a chunk of a large response. It may abort any channel, also that of the caller."""
+        self._unchecked_bytes += size_bytes
+        if self._unchecked_bytes >= BUFFER_CHECK_BYTES:
+            self._unchecked_bytes = 0
+            self._limit_buffers()
 
     def next_audit_id(self) -> str:
         """Returns a UUID made of a fixed random prefix and a counter, which is much faster than a random UUID."""
@@ -220,10 +238,12 @@ class Exchange:
                 channel.respond(response.status, common, own, b"", b"")
             elif response.rest or size <= CHUNK_BYTES:
                 channel.respond(response.status, common, own, response.body, response.rest)
+                if size > GZIP_BYTES:
+                    self._shared.count_large_write(size)
             else:
                 channel.send_head(response.status, common, own, has_length=True)
                 for offset in range(0, size, CHUNK_BYTES):
-                    channel.write(response.body[offset : offset + CHUNK_BYTES])
+                    self._shared.count_large_write(channel.write(response.body[offset : offset + CHUNK_BYTES]))
                     await unpatched.sleep(0)
                     await channel.drain()  # last, because it also decides whose turn it is to encode a chunk
                 channel.end()
@@ -263,7 +283,7 @@ class Exchange:
                 if is_long_running:
                     channel.expires_s = loop.time() + REQUEST_TIMEOUT_S  # for this chunk
                 if lines.data:
-                    channel.write(lines.data)
+                    self._shared.count_large_write(channel.write(lines.data))
                     await unpatched.sleep(0)
                     await channel.drain()  # last, because it also decides whose turn it is to encode a chunk
             self.lift_deadline()

@@ -212,6 +212,16 @@ async def test_the_limit_on_unread_responses_resets_the_streams_with_the_most(ht
         assert large.reset_code == frames.INTERNAL_ERROR
 
 
+async def test_large_responses_do_not_wait_for_the_next_check_of_that_limit(http: Http, monkeypatch):
+    monkeypatch.setattr(connections, "MAX_UNREAD_BYTES", 300_000)
+    monkeypatch.setattr(exchanges, "BUFFER_CHECK_BYTES", 300_000)
+    await http.create("large", filler="x" * 200_000)
+    http.connections._sweeper.cancel()
+    async with connect_http2(await open_tls(http.server), window_bytes=1000) as client:
+        streams = [client.open("GET", f"{CONFIGMAPS}/large") for _ in range(10)]
+        await client.wait(lambda: sum(stream.reset_code == frames.INTERNAL_ERROR for stream in streams) >= 8)
+
+
 async def test_the_limit_on_unfinished_bodies_resets_the_oldest_stream(http: Http, client: Http2Client, monkeypatch):
     monkeypatch.setattr(parsing, "MAX_UNFINISHED_BYTES", 1500)
     streams = [client.open("POST", CONFIGMAPS, JSON, has_body=True) for _ in range(2)]

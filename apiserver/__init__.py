@@ -149,3 +149,7 @@ __all__ = [
     "run_client_load",
     "sweep_client_load",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -113,3 +113,7 @@ __all__ = [
     "resource_name",
     "split_key",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -82,3 +82,7 @@ __all__ = [
     "delete_object",
     "set_finalizer",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -201,3 +201,7 @@ __all__ = [
     "unschedulable",
     "wait",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

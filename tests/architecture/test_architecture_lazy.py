@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import ast
+import importlib
 import os
 import pkgutil
+import re
 import subprocess
 import sys
 import zipfile
@@ -58,3 +60,11 @@ def test_no_submodule_hides_a_lazy_export(path: Path):
     package = ".".join(path.parent.relative_to(ROOT).parts)
     names = {name for module, names in exports.items() if module != package for name in names}
     assert not names & {module.name for module in pkgutil.iter_modules([str(path.parent)])}
+
+
+@pytest.mark.parametrize(
+    "name", re.findall(r"^::: (\S+)", "".join(map(Path.read_text, sorted(ROOT.glob("docs/api/*.md")))), re.MULTILINE)
+)
+def test_dir_and_help_show_the_names_of_a_public_module(name: str):
+    module = importlib.import_module(name)
+    assert set(module.__all__) <= set(dir(module))

@@ -252,6 +252,13 @@ class _RunCommand(click.Command):
     metavar="PORT",
     help="Client port of the first member, such as 2379. Default: any free ports.",
 )
+@option(
+    "--env",
+    "variables",
+    metavar="NAME",
+    multiple=True,
+    help="Put the endpoints into this variable, instead of ETCDCTL_ENDPOINTS. Can be repeated.",
+)
 @faults_option
 @snapshot_option
 @timeout_option
@@ -261,6 +268,7 @@ def run(
     command: list[str],
     members: int,
     base_port: int | None,
+    variables: Sequence[str],
     faults: bool,
     from_snapshot: Path | None,
     timeout: float,
@@ -272,6 +280,9 @@ def run(
     """
     from kvcluster.cli.wrapped_command import check_command, run_wrapped  # noqa: PLC0415 - only `run` needs it
 
+    for name in variables:
+        if not name.isidentifier():
+            context.fail(f"--env {name}: expected the name of a variable, such as ETCD_ENDPOINTS")
     if code := check_command(command, "kvcluster"):
         sys.exit(code)
 
@@ -297,6 +308,9 @@ def run(
             async with cluster:
                 environment = {**os.environ, **cluster.environment(), STATE_DIR_VARIABLE: state_dir}
                 environment.pop("ETCDCTL_DISCOVERY_SRV", None)  # etcdctl would prefer that domain's cluster to ours
+                # etcdctl exits if it gets both --endpoints and ETCDCTL_ENDPOINTS.
+                endpoints = environment.pop("ETCDCTL_ENDPOINTS")
+                environment |= dict.fromkeys(variables or ["ETCDCTL_ENDPOINTS"], endpoints)
                 return await run_wrapped(command, environment, TERMINATE_S)
 
     errors = (KvClusterError, OSError, ValueError)

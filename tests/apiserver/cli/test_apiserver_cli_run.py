@@ -104,6 +104,13 @@ def test_etcdctl_cannot_discover_another_cluster(home: Path) -> None:
 
 
 @pytest.mark.integration
+def test_env_names_the_variable_for_the_endpoints(home: Path) -> None:
+    script = 'echo "${ETCDCTL_ENDPOINTS:-unset} $MY_ETCD"'
+    with wrap(home, *STORE, "--env", "MY_ETCD", "--", "sh", "-c", script, ETCDCTL_ENDPOINTS="own:2379") as wrapper:
+        assert wrapper.communicate(timeout=WAIT_S)[0].startswith("unset http://127.0.0.1:")
+
+
+@pytest.mark.integration
 def test_the_command_gets_each_signal_once(home: Path) -> None:
     with wrap(home, *STORE, "--", sys.executable, "-c", REPORT_SIGNALS) as wrapper:
         assert read_line(wrapper) == "ready"

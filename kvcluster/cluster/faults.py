@@ -12,7 +12,6 @@ Upstream: the failure cases of etcd's tests/functional.
 
 from __future__ import annotations
 
-import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
@@ -117,16 +116,6 @@ class ClusterFaults(ABC, Generic[Id]):
         (name,) = await self._resolve(member)
         async with self._edit_links() as links:
             links.delays_s[name] = delay_s
-
-    async def delay(self, member: MemberRef, delay_s: float) -> None:
-        """Deprecated: the former name of `delay_member`.
-
-        Args:
-            member: The member.
-            delay_s: The added latency in seconds.
-        """
-        warnings.warn("faults.delay is deprecated; use faults.delay_member", DeprecationWarning, stacklevel=2)
-        await self.delay_member(member, delay_s)
 
     @checked
     async def drop(self, member: MemberRef, share: float) -> None:

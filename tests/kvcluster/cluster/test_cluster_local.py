@@ -240,8 +240,6 @@ async def test_invalid_arguments_are_rejected():
         await three.faults.drop(0, 10)
     with pytest.raises(ValueError, match="must not be negative: -2 s"):
         await three.faults.delay_member(0, -2)
-    with pytest.warns(DeprecationWarning, match="use faults.delay_member"), pytest.raises(ValueError, match="-2 s"):
-        await three.faults.delay(0, -2)
 
 
 async def test_a_backup_replaces_the_data_but_not_the_members():

@@ -16,7 +16,7 @@ from typing import Any, Literal
 import orjson
 
 from apiserver.client.models import Model, as_object, encode_model
-from apiserver.client.resources import ResourceLike, path_of
+from apiserver.client.resources import ResourceLike, path_of, suggest_remedy
 from apiserver.client.responses import WatchStream, build_status_error, decode_body, read_retry_after_s
 from apiserver.client.transport import LineStream, Pairs, Transport
 from apiserver.errors import StatusError
@@ -653,7 +653,7 @@ class Client:
                 body = b"\n".join([line async for line in stream])
             finally:
                 await stream.close()
-            raise build_status_error(stream.status, decode_body(body), body)
+            raise _add_remedy(build_status_error(stream.status, decode_body(body), body), "GET", path)
         return stream
 
     async def _call(self, method: str, path: str, query: Pairs = (), body: Any = None, headers: Pairs = ()) -> Object:
@@ -672,10 +672,18 @@ class Client:
                 self.on_warning(re.sub(r"\\(.)", r"\1", warning))
         decoded = decode_body(response.body)
         if response.status >= 300:
-            raise build_status_error(response.status, decoded, response.body)
+            raise _add_remedy(build_status_error(response.status, decoded, response.body), method, path)
         if not isinstance(decoded, dict):
             raise StatusError(500, "InternalError", f"{method} {path}: the response is not a JSON object")
         return decoded
+
+
+def _add_remedy(error: StatusError, method: str, path: str) -> StatusError:
+    """Adds a note to an error that is about the path itself. The server's message then says nothing about the mistake."""
+    is_about_object = bool((error.details or {}).get("name"))
+    if error.code in (404, 405) and not is_about_object and (remedy := suggest_remedy(method, path, error.code)):
+        error.add_note(remedy)
+    return error
 
 
 def _nonempty_pairs(**query: str | int) -> list[tuple[str, str]]:

@@ -11,6 +11,7 @@ the server checks that the resource is namespaced too.
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
 from typing import NamedTuple, Protocol
 from urllib.parse import quote
@@ -18,6 +19,9 @@ from urllib.parse import quote
 from apiserver.errors import not_found
 
 _RELATIVE = (".", "..")
+_PATH = re.compile(
+    r"/(?:api|apis/(?P<group>[^/]+))/(?P<version>[^/]+)(?P<namespace>/namespaces/[^/]+)?/(?P<plural>[^/]+)(?P<name>/[^/]+)?"
+)
 
 
 class ResourceLike(Protocol):
@@ -97,3 +101,34 @@ def path_of(
         raise ValueError(f"{names}: a name is required; an empty name would mean the whole collection")
     path += f"/{_escape(name)}"
     return f"{path}/{subresource}" if subresource else path
+
+
+def suggest_remedy(method: str, path: str, code: int) -> str:
+    """Returns how to correct a call whose path the server has rejected with this status; "" if nothing is known.
+
+    The client reads no discovery documents, so it knows only the names of the built-in resources.
+    """
+    from apiserver.objects.kinds.index import KINDS  # noqa: PLC0415 - only an error needs it
+
+    parts = _PATH.fullmatch(path)
+    if parts is None:
+        return ""
+    asked = ResourceName(parts["group"] or "", parts["version"], parts["plural"])
+    built_in = [_parse(name.replace(" ", "/")) for name in KINDS]
+
+    if asked not in built_in and code == 404:
+        plurals = (asked.plural.lower(), f"{asked.plural.lower()}s")
+        for known in built_in:
+            if known.plural in plurals and asked.group in ("", known.group):
+                return f'The server has no resource "{asked}". Did you mean "{known}"?'
+        if not asked.group:
+            return f'The core group has no resource "{asked.plural}". Write "GROUP/VERSION/PLURAL", as in "apps/v1/deployments".'
+
+    remedies = []
+    if not parts["namespace"] and (parts["name"] or method != "GET"):
+        remedies.append(f"If {asked.plural} are namespaced, pass the namespace.")
+    elif parts["namespace"] and code == 404:
+        remedies.append(f"If {asked.plural} are cluster-scoped, pass no namespace.")
+    if asked not in built_in and code == 404:
+        remedies.append(f'Check that the CRD of "{asked}" is installed, and serves this version.')
+    return " ".join(remedies)

@@ -300,3 +300,29 @@ async def test_an_unreachable_server_and_an_invalid_url_raise():
         await transport.close()
     with pytest.raises(ValueError, match="starts with http:// or https://"):
         HttpTransport("127.0.0.1:8001")
+
+
+@pytest.mark.parametrize(
+    ("call", "remedy"),
+    [
+        (lambda client: client.list("deployments"), 'Did you mean "apps/v1/deployments"?'),
+        (lambda client: client.watch("apps/v1beta1/deployments"), 'Did you mean "apps/v1/deployments"?'),
+        (lambda client: client.get("Pod", "p", "default"), 'Did you mean "v1/pods"?'),
+        (lambda client: client.list("sites"), 'Write "GROUP/VERSION/PLURAL"'),
+        (lambda client: client.list("example.com/v1/sites"), "CRD"),
+        (lambda client: client.get("pods", "p"), "pass the namespace"),
+        (lambda client: client.delete("pods", "p"), "pass the namespace"),
+        (lambda client: client.create("pods", POD | {"metadata": {"name": "p"}}), "pass the namespace"),
+        (lambda client: client.list("nodes", "default"), "pass no namespace"),
+    ],
+)
+async def test_an_error_about_the_path_names_the_remedy(client: Client, call, remedy: str):
+    with pytest.raises(StatusError) as caught:
+        await call(client)
+    assert remedy in caught.value.__notes__[0]
+
+
+async def test_a_missing_object_needs_no_remedy(client: Client):
+    with pytest.raises(StatusError) as caught:
+        await client.get("pods", "p", "default")
+    assert not hasattr(caught.value, "__notes__")

@@ -486,7 +486,9 @@ class ObjectCommands:
                 such as "pods".
             until: The state to wait for: a condition that becomes True ("Available", "Ready", "Complete"), a condition
                 with another status ("Ready=False"), a phase ("Running", "Succeeded"), "exists", "deleted", or a
-                predicate that takes the object. Conditions and phases are case-insensitive.
+                predicate that takes the object. Conditions and phases are case-insensitive. After a change of a
+                Deployment, StatefulSet or DaemonSet, use "rolled out", which waits like `kubectl rollout status`:
+                a Deployment is "Available" while its old pods still serve.
             label_selector: Waits until all objects that match, such as "app=web", are in the state; "" matches all.
                 Only "deleted" is reached if none matches.
             count: The minimum number of objects that must match `label_selector`. Set it if a controller may still be
@@ -500,7 +502,8 @@ class ObjectCommands:
         Raises:
             TimeoutError: The state was not reached. The message describes the object and what blocks it.
             TypeError: `until` is a coroutine function, or returns something that is always true, such as a coroutine.
-            ValueError: The reference or `count` is invalid, or `until` is "deleted" and the resource is unknown.
+            ValueError: The reference or `count` is invalid, `until` is "deleted" and the resource is unknown, or
+                `until` is "rolled out" and the object has no rollouts.
         """
         if inspect.iscoroutinefunction(until):
             raise TypeError("until must not be a coroutine function: its result would always be true")

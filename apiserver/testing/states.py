@@ -1,4 +1,4 @@
-"""The states that `wait` accepts. Upstream: kubectl/pkg/cmd/wait."""
+"""The states that `wait` accepts. Upstream: kubectl/pkg/cmd/wait, and `kubectl rollout status`."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from collections.abc import Callable
 from apiserver.client import Object
 from apiserver.client.conditions import explain_staleness, match_condition, status_of
 from kvcluster.support.predicates import is_true
+
+ROLLED_OUT = "rolled out"
 
 Until = str | Callable[[Object], object]
 
@@ -33,6 +35,8 @@ def is_in_state(kind: str, obj: Object | None, until: Until) -> bool:
         return is_true(until(obj))
     if until == "exists":
         return True
+    if until.lower() == ROLLED_OUT:
+        return _is_rolled_out(kind, obj)
     name, equals, value = until.lower().partition("=")
     condition = match_condition(obj, name)
     if condition is not None:
@@ -40,3 +44,14 @@ def is_in_state(kind: str, obj: Object | None, until: Until) -> bool:
     phase = status_of(obj).get("phase")
     is_current = kind == "Pod" or not explain_staleness(obj)  # a pod's phase does not depend on spec changes
     return isinstance(phase, str) and phase.lower() == until.lower() and is_current
+
+
+def _is_rolled_out(kind: str, obj: Object) -> bool:
+    """Raises ValueError for an object that has no rollouts, as `kubectl rollout status` does."""
+    from apiserver.diagnosis.readiness import describe_unready_state  # noqa: PLC0415 - the diagnosis is slow to load
+
+    if kind not in ("Deployment", "StatefulSet", "DaemonSet"):
+        raise ValueError(f'until "{ROLLED_OUT}": a {kind} has no rollouts; wait for one of its conditions instead')
+    if (obj["spec"].get("updateStrategy") or {}).get("type") == "OnDelete":
+        raise ValueError(f'until "{ROLLED_OUT}": the {kind} has the update strategy OnDelete, so it has no rollouts')
+    return not describe_unready_state(kind, obj)

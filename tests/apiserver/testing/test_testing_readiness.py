@@ -141,3 +141,26 @@ def test_an_object_is_deleted_also_if_another_has_taken_its_name(kube: LocalClus
             kube.settle()  # its controller is faster than the wait
         deletion.result()
     assert kube.wait("serviceaccount/default")["metadata"]["uid"] != before["metadata"]["uid"]
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet"])
+def test_a_rollout_is_not_finished_while_an_old_pod_serves(kube: LocalCluster, kind: str):
+    def set_image(image: str) -> None:
+        kube.patch(f"{kind}/web", {"spec": {"template": {"spec": {"containers": [{"name": "web", "image": image}]}}}})
+
+    kube.apply(workload(kind))
+    kube.wait(f"{kind}/web", "rolled out")
+    set_image("nginx:2")
+    kube.wait(f"{kind}/web", "rolled out")
+    serving = [pod for pod in kube.list("pods") if "deletionTimestamp" not in pod["metadata"]]
+    assert [pod["spec"]["containers"][0]["image"] for pod in serving] == ["nginx:2"]
+
+    set_image("nginx:does-not-exist")
+    kube.settle()
+    with pytest.raises(TimeoutError, match="is not rolled out"):
+        kube.wait(f"{kind}/web", "rolled out", timeout_s=0.01)
+
+
+def test_only_a_workload_has_rollouts(running: LocalCluster):
+    with pytest.raises(ValueError, match="a Node has no rollouts"):
+        running.wait("node/node-0", "rolled out")

@@ -115,19 +115,23 @@ def _describe_unready(kube: KubeCluster, context: str) -> str:
 
 
 def _describe(kube: LocalCluster, context: str) -> str:
-    """Returns the section of a failure report: what is not ready, the changes, the last requests and the operators."""
+    """Returns the section of a failure report: the last requests, what is not ready, the changes and the operators.
+
+    The requests are those of the code under test, so they come first.
+    """
     from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - only a failed test needs it
 
     changes = kube.history().about(context, MAX_CHANGES)
     requests = kube.requests.tail(MAX_REQUESTS)
-    report = _describe_unready(kube, context)
+    report = ""
+    has_requests = "\n" in requests  # a table with rows has several lines
+    if has_requests:
+        report += f"Last requests:\n{requests}\n"
+    report += _describe_unready(kube, context)
     record = thread_of(kube).run(backend_of(kube).read_assumptions)
     if assumptions := describe_assumptions(record.without_plain_servers()):
         report += f"{assumptions}\n"
     report += f"Changes:\n{changes}"
-    has_requests = "\n" in requests  # a table with rows has several lines
-    if has_requests:
-        report += f"\nLast requests:\n{requests}"
     for operator in backend_of(kube).operators:
         report += f"\n\n{thread_of(kube).run(operator.describe)}"
     return report

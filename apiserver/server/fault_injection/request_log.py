@@ -167,9 +167,10 @@ class LoggedRequest:
     def cells(self) -> tuple[str, ...]:
         """The request's row in `RequestLog.tail`. It omits the bodies, which may be secret."""
         name = f"{self.namespace}/{self.name}" if self.namespace else self.name
+        api_version = f"{self.group}/{self.info.version}".removeprefix("/")
         return (
-            format_local_time(self.time_s)[11:], self.client, self.verb, self.resource_path or self.path, name,
-            str(self.status or "none"), ", ".join(self.faults),
+            format_local_time(self.time_s)[11:], self.client, api_version, self.verb, self.resource_path or self.path,
+            name, str(self.status or "none"), ", ".join(self.faults),
         )  # fmt: skip
 
     def __repr__(self) -> str:
@@ -211,7 +212,7 @@ class RequestLog:
         self._registry = registry
         self._clock = clock
         self._in_flight: dict[int, tuple[float, Request]] = {}  # by number, with the arrival time
-        columns = ("TIME", "CLIENT", "VERB", "RESOURCE", "NAME", "STATUS", "FAULT")
+        columns = ("TIME", "CLIENT", "API VERSION", "VERB", "RESOURCE", "NAME", "STATUS", "FAULT")
         self.buffer = RequestBuffer(columns, size, self._find_in_flight)
 
     async def __call__(self, request: Request, serve: Serve) -> Response:

@@ -237,7 +237,9 @@ def test_unknown_argument(kube):
 """
     report = run_pytest(tmp_path, suite)
     assert "kube: seed=1" in report
-    assert re.search(r"another-client .* create +pods +default/web +201", report)
+    assert re.search(
+        r"kube: seed=1 -+\nLast requests:\n.*\n.*another-client +v1 +create +pods +default/web +201", report
+    )
     assert re.search(r"pods/web\n.*created by another-client", report)
     assert "Not ready:\n  pod/web: Pending: 0/1 nodes are available: 1 node(s) didn't match" in report
     assert "runs real images):\n  pod default/job, container c: `./migrate` keeps running\n" in report

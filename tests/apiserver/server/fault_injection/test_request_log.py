@@ -119,11 +119,11 @@ async def test_the_last_requests_can_be_shown_as_a_table(client: Client, request
     assert (
         requests.tail(2)
         == """\
-TIME          CLIENT  VERB    RESOURCE     NAME           STATUS  FAULT
-22:13:20.000  tester  create  secrets      default/s      201
-22:13:20.000  tester  patch   pods/status  default/web-0  503     fail 503"""
+TIME          CLIENT  API VERSION  VERB    RESOURCE     NAME           STATUS  FAULT
+22:13:20.000  tester  v1           create  secrets      default/s      201
+22:13:20.000  tester  v1           patch   pods/status  default/web-0  503     fail 503"""
     )
-    assert requests.tail(verb="list").endswith("tester  list  pods            200")
+    assert requests.tail(verb="list").endswith("tester  v1           list  pods            200")
 
 
 async def test_the_table_contains_requests_that_hang(client: Client, requests: RequestLog, faults: ApiFaults):

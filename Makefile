@@ -146,7 +146,7 @@ BENCH_scale = $(MEASURE) benchmarks.scale_report $(or $(BEFORE),ef363ddd)
 BENCH_simulate = $(MEASURE) benchmarks.simulate --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
 BENCH_store = $(MEASURE) benchmarks.store --pairs $(or $(PAIRS),5) $(ROWS)
 BENCH_tests = $(MEASURE) benchmarks.testing
-BENCH_watchers = $(MEASURE) benchmarks.watchers
+BENCH_watchers = $(MEASURE) benchmarks.watchers --pairs $(or $(PAIRS),5)
 
 # An etcd on the user's PATH comes before the old one in $(BIN).
 bench: export ETCD ?= $(shell command -v etcd)

@@ -66,6 +66,11 @@ class EventHistory:
         ]()  # compresses versions that are not the newest of their keys any more
         self._start = first  # the revision at the front of the first block, even if it has been dropped
 
+    def is_newest(self, revision: int) -> bool:
+        """Returns whether a read at this revision sees every change, including those of an open transaction."""
+        # A revision above the history is that of the open transaction, which sees its own changes.
+        return revision > self.last or (revision == self.last and not self.uncommitted)
+
     def append(self, batch: Batch) -> None:
         """Adds the events of revision last + 1, in the order in which they happened."""
         newest = self._newest

@@ -67,6 +67,12 @@ TABLES: Final = 64
 With a million keys, each has about 16,000, so that it doubles within a millisecond. The pause grows with the store.
 """
 
+MIN_RATIO_FOR_INSERTION: Final = 6
+"""If one tier has this many times as many keys of a range as the other, the few are inserted instead of sorting all.
+
+A sort reads every key, which is mostly cache misses. With 450 hot and 50 cold keys, inserting saves a tenth of a range read.
+"""
+
 _MASK: Final = TABLES - 1  # selects the last bits of a hash
 
 _key_of = attrgetter("key")
@@ -327,9 +333,11 @@ class KeyIndex:
         return count
 
     def scan(
-        self, key: bytes, end: bytes | None, revision: int, max_keys: int
+        self, key: bytes, end: bytes | None, revision: int, max_keys: int, is_newest: bool
     ) -> tuple[list[KeyValue], int, bytes | None]:
         """Reads the beginning of [key, end) at `revision`: up to `max_keys` hot keys, and as many cold ones.
+
+        `is_newest` promises that no version is newer than `revision`, which saves checking each of them.
 
         Returns:
             The pairs in key order, the number of keys that were visited, and the key at which the next scan begins. That key
@@ -338,7 +346,8 @@ class KeyIndex:
         # Each tier is asked for one key too many. If it has that key, the scan ends before it.
         next_key: bytes | None = None
         hot = self.live.between(key, end, max_keys + 1)
-        if revision < self._deleted_revision and (dead := self.dead.between(key, end, max_keys + 1)):
+        may_see_dead_keys = not is_newest and revision < self._deleted_revision
+        if may_see_dead_keys and (dead := self.dead.between(key, end, max_keys + 1)):
             hot = sorted(hot + dead, key=_key_of_versions)
         if len(hot) > max_keys:
             next_key = end = _key_of_versions(hot[max_keys])
@@ -347,21 +356,24 @@ class KeyIndex:
             next_key = cold.pop().key
         if next_key is not None:
             del hot[bisect_left(hot, next_key, key=_key_of_versions) :]
+        visited = len(hot) + len(cold)
 
         kvs: list[KeyValue] = []
-        for versions in hot:
-            newest = versions[-1] if isinstance(versions, list) else versions
-            if newest.mod_revision > revision:
-                older = version_at(versions, revision)
-                if older is not None:
-                    kvs.append(older)
-            elif newest.version:
-                kvs.append(newest)
+        if is_newest:
+            kvs = [versions[-1] if isinstance(versions, list) else versions for versions in hot]
+        else:
+            for versions in hot:
+                newest = versions[-1] if isinstance(versions, list) else versions
+                if newest.mod_revision > revision:
+                    older = version_at(versions, revision)
+                    if older is not None:
+                        kvs.append(older)
+                elif newest.version:
+                    kvs.append(newest)
+            cold = [kv for kv in cold if kv.mod_revision <= revision]
         if cold:
-            kvs += [kv for kv in cold if kv.mod_revision <= revision]
-            if hot:
-                kvs.sort(key=_key_of)  # two sorted runs, which the sort merges in one pass
-        return kvs, len(hot) + len(cold), next_key
+            kvs = _merge(kvs, cold)
+        return kvs, visited, next_key
 
     def walk(self, *, only_hot: bool = False) -> Iterator[Versions]:
         """Yields the versions of all keys, or of the hot ones, in key order.
@@ -420,3 +432,17 @@ def _append(table: dict[bytes, Versions], versions: Versions, kv: KeyValue) -> V
 
 def _key_of_versions(versions: Versions) -> bytes:
     return versions[0].key if isinstance(versions, list) else versions.key
+
+
+def _merge(first: list[KeyValue], second: list[KeyValue]) -> list[KeyValue]:
+    """Merges two lists that are sorted by key. It may change and return either of them."""
+    shorter, longer = (first, second) if len(first) < len(second) else (second, first)
+    if len(shorter) * MIN_RATIO_FOR_INSERTION <= len(longer):
+        position = 0
+        for kv in shorter:
+            position = bisect_left(longer, kv.key, position, key=_key_of)
+            longer.insert(position, kv)
+    else:
+        longer += shorter
+        longer.sort(key=_key_of)  # two sorted runs, which the sort merges in one pass
+    return longer

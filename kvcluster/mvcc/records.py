@@ -27,7 +27,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from zlib import crc32
 
 from kvcluster.mvcc.encoding import TaggedVarints, encode_key_value, splice_event
@@ -266,6 +266,9 @@ _CREATED_LOW: Final = tuple(bytes((0x10, 0x80 | bits)) for bits in range(0x80))
 _MODIFIED_LOW: Final = tuple(bytes((0x18, 0x80 | bits)) for bits in range(0x80))
 _REVISION_HIGH: Final = TaggedVarints(b"")
 
+# The tag and the length of a pair that has only its head. A tuple is faster than the dict.
+_HEAD_PREFIXES: Final = tuple(RANGE_KVS[size] for size in range(MAX_HEAD_BYTES + 1))
+
 _stored_value_of: Final = attrgetter("_value")
 
 
@@ -277,6 +280,10 @@ def encode_pairs(
     Values above SMALL_BYTES are pieces of their own, which the response shares with the store. So a step copies a bounded number
     of bytes, and a response that nobody reads takes little memory.
     """
+    if keys_only and field is RANGE_KVS:
+        encoded = _join_heads(kvs, with_lease)
+        if encoded is not None:
+            return [encoded]
     pieces: list[bytes] = []
     fields: list[bytes] = []
     # The values are fetched in a loop of their own, because the CPU then waits for several cache misses at the same time.
@@ -317,3 +324,14 @@ def encode_pairs(
             fields.append(lease)
     pieces.append(b"".join(fields))
     return pieces
+
+
+def _join_heads(kvs: Sequence[KeyValue], with_lease: bool) -> bytes | None:
+    """The fast path of keys_only, for pairs that consist of their cached heads. Returns None if a pair needs more."""
+    heads: list[Any] = [kv._head for kv in kvs if not (kv.lease and with_lease)]
+    if len(heads) < len(kvs) or not all(heads):
+        return None
+    fields = [b""] * (2 * len(heads))
+    fields[0::2] = [_HEAD_PREFIXES[len(head)] for head in heads]
+    fields[1::2] = heads
+    return b"".join(fields)

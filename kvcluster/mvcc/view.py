@@ -102,7 +102,7 @@ class ReadView:
     def cursor(self, key: bytes, range_end: bytes, revision: int = 0, limit: int = 0) -> Cursor:
         """Returns a cursor over the first `limit` (<= 0: all) pairs of a range. Raises the errors of `resolve`."""
         revision = self.resolve(revision) if revision else self.revision
-        return Cursor(self._index, key, end_of(key, range_end), revision, limit, self.step_records)
+        return Cursor(self._index, self._history, key, end_of(key, range_end), revision, limit, self.step_records)
 
     def count(self, key: bytes, range_end: bytes, revision: int = 0) -> Steps[int]:
         """Counts the keys of a range. Raises the errors of `resolve`.
@@ -114,8 +114,7 @@ class ReadView:
         end = end_of(key, range_end)
         history = self._history
         count = self._index.count(key, end)
-        # A revision above the history is that of the open transaction, which sees its own changes.
-        if revision > history.last or (revision == history.last and not history.uncommitted):
+        if history.is_newest(revision):
             yield RECORD_COST + count // KEYS_PER_COUNT_COST
             return count
 
@@ -191,15 +190,23 @@ class Cursor:
     """
 
     __slots__ = ("is_done", "count", "cost", "_index", "_key", "_end", "_revision", "_limit", "_step_records",
-                 "_skipped")  # fmt: skip
+                 "_skipped", "_history")  # fmt: skip
 
     def __init__(
-        self, index: KeyIndex, key: bytes, end: bytes | None, revision: int, limit: int, step_records: int
+        self,
+        index: KeyIndex,
+        history: EventHistory,
+        key: bytes,
+        end: bytes | None,
+        revision: int,
+        limit: int,
+        step_records: int,
     ) -> None:
         self.is_done = False
         self.count = 0
         self.cost = 0
         self._index = index
+        self._history = history
         self._key = key
         self._end = end
         self._revision = revision
@@ -215,7 +222,8 @@ class Cursor:
         if self._limit > 0:
             # A read with the limit 1 looks at one key first. The steps grow if it has to pass many deleted keys.
             max_keys = min(max_keys, remaining + self._skipped)
-        kvs, visited, next_key = self._index.scan(self._key, self._end, self._revision, max_keys)
+        is_newest = self._history.is_newest(self._revision)
+        kvs, visited, next_key = self._index.scan(self._key, self._end, self._revision, max_keys, is_newest)
         self._skipped += visited - len(kvs)
         self.cost = RECORD_COST * (visited + 1)
         if self._limit > 0 and len(kvs) >= remaining:

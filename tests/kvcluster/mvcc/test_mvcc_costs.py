@@ -70,6 +70,26 @@ def test_a_read_caches_no_value_and_no_long_key():
     assert "encode_key_value" not in calls_of(lambda: encode_pairs([short]))
 
 
+def test_keys_only_gives_the_same_bytes_from_the_cache_of_the_records():
+    store = Store()
+    kvs = [store.put(b"k" * size, b"value").kv for size in range(1, 200)]
+    first = encode_pairs(kvs, keys_only=True)
+    assert encode_pairs(kvs, keys_only=True) == first
+
+
+def test_a_read_of_the_newest_revision_skips_deleted_keys_after_a_rollback():
+    store = Store()
+    for key in (b"a", b"b"):
+        store.put(key, b"")
+    txn = store.begin()
+    txn.delete_range(b"a")
+    txn.commit()
+    txn = store.begin()
+    txn.delete_range(b"b")
+    txn.rollback()
+    assert [kv.key for kv in store.range(b"a", b"z").kvs] == [b"b"]
+
+
 def test_events_of_one_store_do_not_evict_the_encoded_bytes_of_another():
     """The stores of a process may run in different threads, so they must not share a cache."""
     quiet, busy = Store(), Store()

@@ -51,6 +51,10 @@ def test_events_equal_the_field_of_a_watch_response(kv: KeyValue, prev: KeyValue
 def test_range_bodies_equal_a_range_response_without_header(kvs: list[KeyValue], count: int, more: bool):
     keys_only = pb.RangeResponse(kvs=[to_message(kv.without_value()) for kv in kvs])
     assert b"".join(encode_pairs(kvs, keys_only=True)) == keys_only.SerializeToString()
+    without_leases = pb.RangeResponse(kvs=keys_only.kvs)
+    for message in without_leases.kvs:
+        message.lease = 0
+    assert b"".join(encode_pairs(kvs, keys_only=True, with_lease=False)) == without_leases.SerializeToString()
     body = b"".join(encode_pairs(kvs)) + range_totals(count, more)
     assert body == pb.RangeResponse(kvs=[to_message(kv) for kv in kvs], count=count, more=more).SerializeToString()
 

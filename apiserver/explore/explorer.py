@@ -46,7 +46,7 @@ from apiserver.explore.running.scheduler import Scheduler
 from apiserver.explore.running.stack_traces import find_stack_traces
 from apiserver.explore.running.verdicts import VERDICTS, describe_recording, summarize
 from apiserver.explore.steps import build_scenario
-from apiserver.explore.tolerances import PENDING_POD, SAMPLE_NOT_CHECKED, UNCONFIRMED
+from apiserver.explore.tolerances import PENDING_POD, SAMPLE_NOT_CHECKED, UNCONFIRMED, Tolerance
 from kvcluster.support.process.tasks import cancel_tasks
 
 ALL_FIELDS_HINT = "all_fields=True (--all-fields) changes them too, and a pattern for `only` selects some."
@@ -145,8 +145,8 @@ class Explorer:
             raise error
         self._obstacle = f"no fault could be tried: {error}"
 
-    def _warn(self, tolerance: str, symptom: str) -> None:
-        warning = Alarm("not checked", [symptom], tolerance=tolerance)
+    def _warn(self, tolerance: Tolerance, symptom: str) -> None:
+        warning = Alarm("not checked", [symptom], tolerance=tolerance.id)
         if warning not in self._findings:
             self._findings.append(warning)
 
@@ -193,7 +193,7 @@ class Explorer:
             raise ExplorationError(describe_recording(firsts[0].obstacle, firsts[0].recording))
         for first in firsts:
             self._references.append(first.recording)
-            if first.obstacle:
+            if SAMPLE_NOT_CHECKED.holds(first.obstacle):
                 self._warn(SAMPLE_NOT_CHECKED, f"{first.sample.label}: {first.obstacle}")
                 continue
             for diagnosis in describe_pending_pods(first.recording):
@@ -288,7 +288,7 @@ class Explorer:
                 self._notes.append(f"{omission[0].upper()}{omission[1:]}: {failure.error}")
             else:
                 self._warn(SAMPLE_NOT_CHECKED, f"{omission}: {failure.error}")
-        self._findings += [crash._replace(tolerance=UNCONFIRMED) for crash in crashes.values()]
+        self._findings += [crash._replace(tolerance=UNCONFIRMED.id) for crash in crashes.values()]
         if fields := life_cycle.fields_over_budget:
             self._notes.append(f"Because of the budget, no fault was injected into a change of {', '.join(fields)}.")
         return references, life_cycle.meanings

@@ -8,11 +8,8 @@ from typing import NamedTuple
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.predicates import is_condition_message
-from apiserver.explore.differences import VOLUMES, Difference, ObjectName, overlaps
+from apiserver.explore.differences import Difference, ObjectName, overlaps
 from apiserver.explore.tolerances import HISTORY_FIELD, MISSED_STEP, RECREATED_DEPENDENT, Effect, Tolerances
-
-_WITHOUT_OWNER = ("Endpoints", "IPAddress")
-"""These kinds come and go with a Service, but have no owner reference to it. The Service has a difference of its own."""
 
 
 class Tolerated(NamedTuple):
@@ -66,7 +63,7 @@ def assess_step(
     stale = []
     has_missed_steps = False
 
-    # Leave out what only the missed steps would have caused. That never explains an object that the run has deleted.
+    # Leave out what only the missed steps would have caused.
     from_equivalent = None
     if equivalent is not None and comparison.differences:
         from_equivalent = equivalent.compare(state).differences
@@ -74,26 +71,19 @@ def assess_step(
     if comparison.differences and (equivalent is not None or may_lack_volumes):
         deleted = expected.list_deleted(state)
     for difference in comparison.differences:
-        is_missing = difference.kind == "missing"
-        is_as_earlier = from_equivalent is not None and not overlaps(difference, from_equivalent)
-        is_unused_volume = may_lack_volumes and is_missing and difference.name.group_kind in VOLUMES
-        is_lost = is_missing and difference.name in deleted
-        if (is_as_earlier or is_unused_volume) and not is_lost and tolerances.apply(MISSED_STEP):
+        if tolerances.covers(MISSED_STEP, difference, from_equivalent, deleted, may_lack_volumes=may_lack_volumes):
             has_missed_steps = True
         else:
             remaining.append(difference)
 
-    # A reconcile that is under way when its object is deleted creates the dependents again. No operator can prevent that.
     collected: set[ObjectName] = set()
     if comparison.recreated and has_deleted:
         collected = expected.list_collected(state)
     for difference in comparison.recreated:
-        is_dependent = has_deleted_sample
-        if has_deleted and not is_dependent:
-            follows_service = difference.name.kind in _WITHOUT_OWNER and difference.is_derived
-            is_dependent = follows_service or difference.name in collected
-        if is_dependent and tolerances.apply(RECREATED_DEPENDENT):
-            warnings.append(Tolerated(difference, RECREATED_DEPENDENT))
+        if tolerances.covers(
+            RECREATED_DEPENDENT, difference, collected, has_deleted_sample=has_deleted_sample, has_deleted=has_deleted
+        ):
+            warnings.append(Tolerated(difference, RECREATED_DEPENDENT.id))
         else:
             remaining.append(difference)
 
@@ -105,7 +95,7 @@ def assess_step(
             if not overlaps(message, from_previous):
                 remaining.remove(message)
                 if tolerances.apply(HISTORY_FIELD):
-                    warnings.append(Tolerated(message, HISTORY_FIELD))
+                    warnings.append(Tolerated(message, HISTORY_FIELD.id))
                 else:
                     stale.append(message)
 
@@ -119,7 +109,7 @@ def assess_differences(differences: Iterable[Difference], tolerances: Tolerances
     warnings = []
     for difference in differences:
         tolerance = tolerances.find(difference)
-        if tolerance is None or not tolerances.apply(tolerance.id):
+        if tolerance is None or not tolerances.apply(tolerance):
             violations.append(difference)
         elif tolerance.effect is Effect.WARN:
             warnings.append(Tolerated(difference, tolerance.id))

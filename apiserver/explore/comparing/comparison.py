@@ -106,8 +106,9 @@ class ExpectedState:
         run = self._stabilize(state)
         found = list(self._compare_copies(run))
         for name in _sort(self._written | run.written):
-            expected, *others = set(self._count(name))
-            if others:
+            counts = list(self._count(name))
+            expected = counts[0]
+            if VARYING.holds(counts):
                 self.tolerances.apply(VARYING)
             elif len(run.list_objects(name)) != expected:
                 found.append(self._describe_count(name, run, expected))

@@ -27,7 +27,6 @@ from apiserver.client import Object, is_deleting
 from apiserver.explore.comparing.pod_inputs import ContainerStart, update_starts
 from apiserver.explore.comparing.times import Period
 from apiserver.explore.differences import NODE, POD, SECRET, SERVICE, ObjectName
-from apiserver.explore.kopf import PEERING_KINDS
 from apiserver.explore.tolerances import EVENTS_AND_LEASES, Tolerances
 from apiserver.objects.kinds import Resource
 from apiserver.testing.operator.redaction import REDACTED, choose_hidden_values, list_secret_values, redact
@@ -38,12 +37,6 @@ if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
 
 __all__ = ["NODE", "POD", "SECRET", "SERVICE", "Change", "EndState", "StateRecorder"]
-
-ACTIVITY_KINDS = frozenset(
-    [("", "Event"), ("events.k8s.io", "Event"), ("coordination.k8s.io", "Lease"),
-     ("coordination.k8s.io", "LeaseCandidate"), *PEERING_KINDS]
-)  # fmt: skip
-"""The groups and kinds that only record activity or liveness. They are not part of the state."""
 
 
 @dataclass(repr=False, eq=False)
@@ -170,7 +163,7 @@ class StateRecorder:
                 self._by_key[kv.key] = decoded
         self._state.initial = list(self._by_key.values())
         for decoded in sorted(self._state.initial, key=lambda one: one.name.kind == "Pod"):  # pods read the others
-            if decoded.name.group_kind not in ACTIVITY_KINDS or not self._tolerances.is_enabled(EVENTS_AND_LEASES):
+            if not EVENTS_AND_LEASES.holds(decoded.name) or not self._tolerances.is_enabled(EVENTS_AND_LEASES):
                 self._put(decoded.name, decoded.obj)
         self._revision = initial.revision
         self._watcher = await self._store.watch(b"\0", b"\0", start_revision=initial.revision + 1)
@@ -236,7 +229,7 @@ class StateRecorder:
         if decoded is None:
             return
         name, obj = decoded.name, decoded.obj
-        if name.group_kind in ACTIVITY_KINDS and self._tolerances.apply(EVENTS_AND_LEASES):
+        if self._tolerances.covers(EVENTS_AND_LEASES, name):
             return
         state = self._state
         previous = state.objects.get(name)

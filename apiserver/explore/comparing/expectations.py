@@ -123,7 +123,7 @@ def learn(nodes: Sequence[Node], tolerances: Tolerances) -> Expectation:
             values.append(node)
     if not branches:
         return _Scalar(values, tolerances)
-    if values or len({branch.is_list for branch in branches}) > 1:
+    if values or VARYING.holds(branch.is_list for branch in branches):
         tolerances.apply(VARYING)
         return Expectation(nodes, tolerances, Disagreement.VALUE)
     return _Container(branches, tolerances)
@@ -155,7 +155,7 @@ class _Scalar(Expectation):
         self.is_literal = self.is_exact and first.generation is None
 
         # The tolerance that is at work if another value than the example is accepted.
-        self._tolerance = INCIDENTAL
+        self._tolerance: Tolerance = INCIDENTAL
         if self._template is not None and any(isinstance(reason, Disagreement) for reason in self.reasons):
             self._tolerance = VARYING
         elif first.generation is not None:
@@ -203,7 +203,7 @@ class ExpectedItems:
     def __init__(self, runs: Sequence[Sequence[Node]], tolerances: Tolerances) -> None:
         self._tolerances = tolerances
         counts = set(map(len, runs))
-        self.is_open = len(counts) > 1
+        self.is_open = VARYING.holds(counts)
         self.has_one_order = not self.is_open
         if counts == {1}:
             self.items = [learn([run[0] for run in runs], tolerances)]
@@ -435,7 +435,7 @@ def _fill_absent(runs: Sequence[Sequence[Node]], *, is_item: bool) -> Sequence[S
 def _record_tolerances(node: Node, tolerances: Tolerances) -> None:
     """Records the tolerances by which a negligible field may differ, or be absent."""
     if isinstance(node, Ignored) and isinstance(node.exclusion, Tolerance):
-        tolerances.apply(node.exclusion.id)
+        tolerances.apply(node.exclusion)
     elif isinstance(node, Branch) and not isinstance(node, Absent):
         if not node.entries:
             tolerances.apply(EQUIVALENT_FORM)

@@ -17,7 +17,7 @@ from apiserver.explore import kopf
 from apiserver.explore.comparing.places import Place
 from apiserver.explore.comparing.tokens import Token, Tokenizer
 from apiserver.explore.differences import SECRET
-from apiserver.explore.paths import ANNOTATIONS, SPEC, STATUS, Path, Role, Segment, is_within
+from apiserver.explore.paths import ANNOTATIONS, STATUS, Path, Role, Segment, is_within
 from apiserver.explore.tolerances import BOOKKEEPING, EQUIVALENT_FORM, Exclusion, Tolerances
 from apiserver.objects.meta import canonical_quantity
 from apiserver.testing.operator.redaction import decode_secret
@@ -59,9 +59,11 @@ class Value:
         self.periods = origin.tokenizer.state.periods
         self.generation: Token | None = None
         self._origin = origin
-        if place.is_quantity and origin.tolerances.is_enabled(EQUIVALENT_FORM):
+        if EQUIVALENT_FORM.holds(place.path, is_quantity=place.is_quantity) and origin.tolerances.is_enabled(
+            EQUIVALENT_FORM
+        ):
             with suppress(ValueError):
-                raw = canonical_quantity(raw)  # an operator in Go rewrites 10 as "10" with each update
+                raw = canonical_quantity(raw)
         self.is_string = isinstance(raw, str)
         self.text: str = raw if self.is_string else json.dumps(raw)
         if place.field_name.endswith(("Generation", "generation")) and origin.tolerances.is_enabled(BOOKKEEPING):
@@ -211,7 +213,7 @@ def is_negligible(node: Node) -> bool:
         return False
     if node.entries:
         return all(is_negligible(child) for _, child in node.entries)
-    return (path == SPEC or is_within(path, STATUS)) and node.origin.tolerances.is_enabled(EQUIVALENT_FORM)
+    return EQUIVALENT_FORM.holds(path, is_empty=True) and node.origin.tolerances.is_enabled(EQUIVALENT_FORM)
 
 
 def walk_values(node: Node) -> Iterator[Value]:

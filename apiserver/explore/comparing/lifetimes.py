@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from apiserver.explore.comparing.stable_state import StableState
 from apiserver.explore.differences import ObjectName
-from apiserver.explore.tolerances import FEWER_WRITES, Tolerances
+from apiserver.explore.tolerances import FEWER_WRITES, VARYING, Tolerances
 
 
 @dataclass
@@ -58,7 +58,7 @@ def read_lifetimes(run: StableState, name: ObjectName) -> Lifetimes:
 
 def agree(references: Sequence[Lifetimes]) -> bool:
     """Returns whether all references have the same numbers of creates and deletes."""
-    return len({(len(reference.creates), reference.deletes) for reference in references}) == 1
+    return not VARYING.holds((len(reference.creates), reference.deletes) for reference in references)
 
 
 def describe_writes(run: Lifetimes, usual: Lifetimes, tolerances: Tolerances) -> Iterator[str]:
@@ -67,7 +67,7 @@ def describe_writes(run: Lifetimes, usual: Lifetimes, tolerances: Tolerances) ->
         ("deleted", run.deletes, usual.deletes),
         ("created", len(run.creates), len(usual.creates)),
     ):
-        if actual == expected or (actual < expected and tolerances.apply(FEWER_WRITES)):
+        if actual == expected or tolerances.covers(FEWER_WRITES, actual, expected):
             continue
         if expected:
             yield f"was {verb} {format_count(actual)} instead of {format_count(expected)}"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from apiserver.client import Object, is_deleting
 from apiserver.explore import kopf
 from apiserver.explore.differences import POD, VOLUMES, Difference, DifferenceContent, ObjectName
 from apiserver.explore.paths import ANNOTATIONS, LABELS, STATUS, UNNAMED_ITEM, Path, Role, fields, is_within
@@ -82,6 +83,11 @@ def is_built_in_condition_message(name: ObjectName, path: Path) -> bool:
 
 def is_condition_message(path: Path) -> bool:
     return len(path) > 1 and path[-1:] == _MESSAGE and path[-2].role is Role.CONDITION
+
+
+def is_terminating_pod(name: ObjectName, obj: Object) -> bool:
+    """Returns whether a pod only waits for its grace period. It counts as deleted, since runs vary in duration."""
+    return name.group_kind == POD and is_deleting(obj) and not obj["metadata"].get("finalizers")
 
 
 def is_kopf_attempt(_: ObjectName, path: Path) -> bool:

@@ -13,9 +13,9 @@ from apiserver.explore.comparing.end_state import Change, EndState
 from apiserver.explore.comparing.fields import Branch, build_tree
 from apiserver.explore.comparing.names import GroupKind, NamePatterns, StableNames
 from apiserver.explore.comparing.places import Place
-from apiserver.explore.comparing.tokens import Tokenizer, is_terminating_pod
+from apiserver.explore.comparing.tokens import Tokenizer
 from apiserver.explore.differences import POD, ObjectName
-from apiserver.explore.tolerances import INCIDENTAL, RETIRED_OBJECT, TOLERANCES, Exclusion, Tolerances
+from apiserver.explore.tolerances import INCIDENTAL, RETIRED_OBJECT, Exclusion, Tolerances
 
 
 class StableState:
@@ -49,21 +49,14 @@ class StableState:
                 continue
             self.written.add(stable)
             if name in state.objects and self._is_retired(name):
-                self.left_out.add((stable, TOLERANCES[RETIRED_OBJECT]))
+                self.left_out.add((stable, RETIRED_OBJECT))
 
     def _find_exclusion(self, name: ObjectName) -> Exclusion | None:
         """A mask may have the name of the object, or its stable name."""
         return self._tolerances.find_exclusion(name) or self._tolerances.find_exclusion(self.names.translate(name))
 
     def _is_retired(self, name: ObjectName) -> bool:
-        """Returns whether an existing object counts as absent. An operator that was down may rightly skip a rollout."""
-        obj = self.state.objects[name]
-        if name.group == "apps" and obj["metadata"].get("ownerReferences"):
-            is_scaled_to_zero = name.kind == "ReplicaSet" and obj.get("spec", {}).get("replicas") == 0
-            is_retired = is_scaled_to_zero or name.kind == "ControllerRevision"
-        else:
-            is_retired = is_terminating_pod(name, obj)
-        return is_retired and self._tolerances.apply(RETIRED_OBJECT)
+        return self._tolerances.covers(RETIRED_OBJECT, name, self.state.objects[name])
 
     def _find_groups(self, kind: GroupKind) -> dict[ObjectName, list[Object]]:
         if kind not in self._groups:

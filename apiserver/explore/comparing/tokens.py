@@ -12,9 +12,10 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from apiserver.client import Object, is_deleting
+from apiserver.client import Object
 from apiserver.explore.comparing.end_state import NODE, POD, SERVICE, EndState
 from apiserver.explore.comparing.names import DIGIT, UID, StableNames, find_occurrences
+from apiserver.explore.comparing.predicates import is_terminating_pod
 from apiserver.explore.comparing.times import TIME, is_near, parse_time
 from apiserver.explore.differences import ObjectName
 
@@ -188,11 +189,6 @@ class Tokenizer:
         if obj is None or obj["metadata"].get("uid") != uid or is_terminating_pod(name, obj):
             return f"a deleted {stable}", loss
         return str(stable), loss
-
-
-def is_terminating_pod(name: ObjectName, obj: Object) -> bool:
-    """Returns whether a pod only waits for its grace period. It counts as deleted, since runs vary in duration."""
-    return name.group_kind == POD and is_deleting(obj) and not obj["metadata"].get("finalizers")
 
 
 def _list_addresses(name: ObjectName, obj: Object) -> list[str]:

@@ -31,8 +31,6 @@ CHECKS_PER_RUN = 5
 WITHIN_RUN = (Goal.UNCHANGED, Goal.UNDISTURBED, Goal.INTACT)
 """These goals compare with an earlier state of the same run, so they hold until the operator reacts."""
 NOTHING_BROKEN = "the spec that cannot work has no effect on another object, so there is nothing to recover from"
-CONNECTING = ("exec", "attach", "portforward", "proxy")
-"""The subresources through which a client reaches the process in a pod."""
 
 
 class SampleChecks:
@@ -380,11 +378,9 @@ class CheckCase(Case):
 
     def tolerate(self, failure: Run, recording: Recording) -> Run:
         edit, last = self._script.edit, recording.last
-        if edit is not None and recording.ending is Ending.WRONG_STATE and edit.stays_in(last.state):
-            # An edit of a template replaces pods, but no edit explains the loss of another object.
-            lost = [one for one in last.assessment.violations if one.kind == "missing" and not one.is_derived]
-            if not lost:
-                return tolerate(failure, EDIT_NOT_REVERTED, self._checks.tolerances)
+        has_edit_stayed = edit is not None and recording.ending is Ending.WRONG_STATE and edit.stays_in(last.state)
+        if EDIT_NOT_REVERTED.holds(last.assessment.violations, has_edit_stayed=has_edit_stayed):
+            return tolerate(failure, EDIT_NOT_REVERTED, self._checks.tolerances)
         return _tolerate_simulated_pod(failure, recording, self._checks.tolerances)
 
 
@@ -393,8 +389,7 @@ def _tolerate_simulated_pod(failure: Run, recording: Recording, tolerances: Tole
     if recording.ending in (Ending.EXITED, Ending.HOT_LOOP):
         return failure
     for request in recording.last.requests:
-        is_handled = request.subresource == "exec" and recording.has_exec_handlers
-        if request.subresource in CONNECTING and not is_handled:
+        if SIMULATED_POD.holds(request, has_exec_handlers=recording.has_exec_handlers):
             reason = f"the operator has tried to reach a simulated pod ({request.resource_path})"
             return tolerate(failure, SIMULATED_POD, tolerances, reason)
     return failure

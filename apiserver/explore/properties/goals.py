@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -10,10 +9,10 @@ from typing import Any, NamedTuple
 from apiserver.client import Object
 from apiserver.explore.comparing.assessment import Assessment, Tolerated
 from apiserver.explore.comparing.comparison import ExpectedState
-from apiserver.explore.comparing.end_state import POD, EndState
+from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.predicates import CheckContext
-from apiserver.explore.differences import REPLICA_SET, Difference, DifferenceContent, NotCompared, ObjectName, overlaps
-from apiserver.explore.paths import ANNOTATIONS, is_desired_state
+from apiserver.explore.differences import Difference, NotCompared, ObjectName, overlaps
+from apiserver.explore.paths import is_desired_state
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import OTHER_PREFIX, Goal
 from apiserver.explore.tolerances import (
@@ -21,7 +20,6 @@ from apiserver.explore.tolerances import (
     OPAQUE_ANNOTATION,
     SHARED_NAME,
     SHARED_OBJECT,
-    TOLERANCES,
     VARYING,
     Effect,
     Tolerances,
@@ -108,7 +106,7 @@ class SampleStates:
             from_previous = previous.compare(state).differences
         for difference in differences:
             name = difference.name
-            if self._may_be_shared(difference, goal, start) and tolerances.apply(SHARED_OBJECT):
+            if self._is_shared(difference, goal, start):
                 continue
             is_affected = target is not None and overlaps(difference, target.effects)
             context = CheckContext(
@@ -121,19 +119,20 @@ class SampleStates:
             )
             tolerance = tolerances.find(difference, context)
             if tolerance is None and goal is Goal.BESIDE and self._is_named_by_both_specs(name, start):
-                tolerance = TOLERANCES[SHARED_NAME]
-            if goal is Goal.GONE and difference.kind == "missing":
-                tolerance = TOLERANCES[DESTROYED_OBJECT]
-            if tolerance is None or not tolerances.apply(tolerance.id):
+                tolerance = SHARED_NAME
+            if DESTROYED_OBJECT.holds(difference, is_sample_deleted=goal is Goal.GONE):
+                tolerance = DESTROYED_OBJECT
+            if tolerance is None or not tolerances.apply(tolerance):
                 violations.append(difference)
             elif tolerance.effect is Effect.WARN:
                 warnings.append(Tolerated(difference, tolerance.id))
             elif not difference.is_derived:
                 self._ignored[NotCompared(name, difference.path, describe_exclusion(tolerance))] = None
 
-        are_opaque = all(self._is_opaque_annotation(one, state) for one in violations)
-        if violations and are_opaque and tolerances.apply(OPAQUE_ANNOTATION):
-            warnings += [Tolerated(one, OPAQUE_ANNOTATION) for one in violations]
+        if violations and tolerances.covers(
+            OPAQUE_ANNOTATION, violations, state.objects, self.sample.name, self.own_resources
+        ):
+            warnings += [Tolerated(one, OPAQUE_ANNOTATION.id) for one in violations]
             violations = []
         return Assessment(tuple(violations), tuple(warnings))
 
@@ -190,44 +189,30 @@ class SampleStates:
         )
         return self._tolerances.find(difference, context) is not None
 
-    def _may_be_shared(self, difference: Difference, goal: Goal, start: Start) -> bool:
-        """Returns whether an object may differ because it serves two custom resources, as a list of routes does."""
-        if difference.name == self.sample.name:
+    def _is_shared(self, difference: Difference, goal: Goal, start: Start) -> bool:
+        name, before = difference.name, start.state.objects
+        if name == self.sample.name or goal not in (Goal.BESIDE, Goal.UNDISTURBED):
             return False
         if goal is Goal.BESIDE:
-            return difference.name in start.state.objects and difference.name not in self._controlled
-        if goal is Goal.UNDISTURBED and difference.is_excess and not difference.is_derived:
-            return _find_controller(start.state.objects.get(difference.name, {})) is None
-        return False
+            has_controller = name in self._controlled
+        else:
+            has_controller = _find_controller(before.get(name, {})) is not None
+        return self._tolerances.covers(
+            SHARED_OBJECT,
+            difference,
+            is_sample_second=goal is Goal.BESIDE,
+            existed=name in before,
+            has_controller=has_controller,
+        )
 
     def _is_named_by_both_specs(self, name: ObjectName, start: Start) -> bool:
-        """Returns whether the earlier object has a dependent of the sample, whose name contains a choice of the user.
-
-        The user would choose differently for a second object. A value in which the two objects already differ, such as
-        `replicas`, cannot be the reason for the common name.
-        """
+        """Returns whether the earlier object has a dependent of the sample, whose name contains a choice of the user."""
         if name not in self._controlled or name not in start.state.objects:
             return False
         sample = self.sample
         earlier = start.state.objects.get(sample.name._replace(name=OTHER_PREFIX + sample.name.name), {})
-        choices = _list_choices(self.references[0].objects[sample.name], sample.schema)
-        choices &= _list_choices(earlier, sample.schema)
-        return any(choice in _as_words(name.name) for choice in choices)
-
-    def _is_opaque_annotation(self, difference: Difference, state: EndState) -> bool:
-        """Returns whether a difference is a hash that the operator has put into the metadata of a dependent."""
-        name, path = difference.name, difference.field
-        if difference.content is not DifferenceContent.HASH or path[:-1] != ANNOTATIONS or name == self.sample.name:
-            return False
-        if name.group_kind == REPLICA_SET:  # it has a copy of the annotations of its Deployment
-            return True
-        if name.group_kind == POD:  # with the hash of an earlier template, the pod has missed a rollout
-            for other, obj in state.objects.items():
-                if other.group in ("apps", "batch"):
-                    metadata = obj.get("spec", {}).get("template", {}).get("metadata", {})
-                    if path[-1].label in metadata.get("annotations", ()):
-                        return False
-        return difference.resource in self.own_resources
+        stored = self.references[0].objects[sample.name]
+        return SHARED_NAME.holds(name, _list_choices(stored, sample.schema), _list_choices(earlier, sample.schema))
 
 
 def compare_within_run(before: EndState, after: EndState, tolerances: Tolerances) -> list[Difference]:
@@ -279,9 +264,9 @@ def _list_controlled(sample: Sample, state: EndState) -> set[ObjectName]:
 
 
 def _list_choices(obj: Object, schema: Object) -> set[str]:
-    """Returns the values in the desired state of an object, in the form of `_as_words`."""
+    """Returns the values in the desired state of an object."""
     desired = {key: value for key, value in obj.items() if key not in ("apiVersion", "kind", "metadata", "status")}
-    return {_as_words(choice) for choice in _walk_choices(desired, schema)}
+    return set(_walk_choices(desired, schema))
 
 
 def _walk_choices(value: Any, schema: Object) -> Iterator[str]:
@@ -301,8 +286,3 @@ def _walk_choices(value: Any, schema: Object) -> Iterator[str]:
             yield from _walk_choices(item, schema.get("items", {}))
     elif value is not None and not isinstance(value, bool) and "enum" not in schema:
         yield str(value)
-
-
-def _as_words(text: str) -> str:
-    """Returns "-blog-example-com-" for "Blog.example.com", since operators turn values into valid names in that way."""
-    return "-{}-".format("-".join(re.findall(r"[a-z0-9]+", text.lower())))

@@ -103,7 +103,7 @@ def _find_alarms(
     without_runs = list(exploration.warnings)
     for missing in usual_denials:
         without_runs.append(
-            Alarm("permission denied", [str(missing)], tolerance=DENIED_READ if missing.is_read else "")
+            Alarm("permission denied", [str(missing)], tolerance=DENIED_READ.id if DENIED_READ.holds(missing) else "")
         )
     for finding in without_runs:
         reason = next((entry.reason for entry in entries if entry.covers(finding.symptoms[0])), "")
@@ -112,13 +112,14 @@ def _find_alarms(
     # Report the accepted alarms that have not occurred.
     notes = list(exploration.notes)
     for entry in entries:
-        if any(entry.covers(finding.symptoms[0]) for finding in without_runs) or any(map(entry.find_symptoms, runs)):
-            continue
+        has_matched = any(entry.covers(finding.symptoms[0]) for finding in without_runs) or any(
+            map(entry.find_symptoms, runs)
+        )
         sentence = f"{entry.place} matches no run ({entry.reason})"
-        if _has_untried_faults(entry, exploration):
+        if UNUSED_ENTRY.holds(has_matched=has_matched, has_untried_faults=_has_untried_faults(entry, exploration)):
+            findings.append(_tolerate(Alarm("not checked", [sentence], tolerance=UNUSED_ENTRY.id), tolerances))
+        elif not has_matched:
             notes.append(f"{sentence}, but not all of its faults were tried.")
-        else:
-            findings.append(_tolerate(Alarm("not checked", [sentence], tolerance=UNUSED_ENTRY), tolerances))
 
     alarms = [finding for finding in findings if not finding.reason and finding.verdict != "warning"]
     warned = [finding for finding in findings if not finding.reason and finding.verdict == "warning"]
@@ -139,7 +140,7 @@ def _find_alarms(
 
 def _tolerate(finding: Alarm, tolerances: Tolerances) -> Alarm:
     """Returns a finding as a warning if it names a tolerance that is not turned off, and otherwise as an alarm."""
-    if finding.tolerance and tolerances.apply(finding.tolerance):
+    if finding.tolerance and tolerances.apply(TOLERANCES[finding.tolerance]):
         return finding._replace(verdict="warning")
     return finding._replace(tolerance="")
 

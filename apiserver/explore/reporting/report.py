@@ -108,7 +108,7 @@ def format_alarm(alarm: Alarm, replay: Replay) -> str:
 
 def _format_silencing(alarm: Alarm) -> list[str]:
     """Returns the masks that would silence a result if it is only about a few fields, and otherwise an accepted alarm."""
-    if alarm.tolerance == UNUSED_ENTRY:
+    if alarm.tolerance == UNUSED_ENTRY.id:
         return []
     is_about_fields = bool(alarm.runs)
     masks: dict[str, None] = {}
@@ -116,7 +116,7 @@ def _format_silencing(alarm: Alarm) -> list[str]:
         masks |= dict.fromkeys(difference.mask for difference in run.differences)
         kinds = {difference.kind for difference in run.differences}
         # A failed check does not list the differences that follow from others, and a mask would reveal those.
-        is_complete = run.tolerance == OPAQUE_ANNOTATION if run.check else not run.error
+        is_complete = run.tolerance == OPAQUE_ANNOTATION.id if run.check else not run.error
         if not is_complete or not kinds or not kinds <= {"field", "order"}:
             is_about_fields = False
     if is_about_fields and len(masks) <= MAX_MASKS:

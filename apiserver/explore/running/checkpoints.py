@@ -48,9 +48,10 @@ class Checkpoints:
             tolerated_creates = self._tolerated_creates.get(difference.name, -inf)
             if difference.kind == "recreated" and difference.extra_creates <= tolerated_creates:
                 continue
-            is_by_chance = run.is_tested and difference.key in self._chance_keys
-            if is_by_chance and run.conditions.tolerances.apply(ALSO_WITHOUT_FAULT):
-                warnings.append(Tolerated(difference, ALSO_WITHOUT_FAULT))
+            if run.is_tested and run.conditions.tolerances.covers(
+                ALSO_WITHOUT_FAULT, {difference.key}, self._chance_keys
+            ):
+                warnings.append(Tolerated(difference, ALSO_WITHOUT_FAULT.id))
             else:
                 violations.append(difference)
         assessment = assessment._replace(violations=violations, warnings=warnings)

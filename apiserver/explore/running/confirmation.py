@@ -131,15 +131,16 @@ class Confirmation:
         noise = await self._find_noise(case, recording)
         if noise is None:
             return self.doubt(run, "control runs fail before they get as far")
-        if recording.symptoms and recording.symptoms <= noise:
+        if ALSO_WITHOUT_FAULT.holds(recording.symptoms, noise):
             return tolerate(run, ALSO_WITHOUT_FAULT, self._tolerances, "a control run shows the same")
-        blamed = [difference for difference in run.differences if difference.key not in noise]
+        blamed = [difference for difference in run.differences if not ALSO_WITHOUT_FAULT.holds({difference.key}, noise)]
         if blamed and len(blamed) < len(run.differences) and self._tolerances.apply(ALSO_WITHOUT_FAULT):
             run = run._replace(differences=blamed)
 
-        if await self._is_repeatable(case, recording, earlier, noise):
-            return run
-        return self.doubt(run, "another run did not show the same")
+        failed_runs = 2 if await self._is_repeatable(case, recording, earlier, noise) else 1
+        if UNCONFIRMED.holds(failed_runs):
+            return self.doubt(run, "another run did not show the same")
+        return run
 
     def doubt(self, failure: Run, reason: str) -> Run:
         """Returns a failure as unconfirmed."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from apiserver.client import Object, is_deleting
 from apiserver.explore.comparing.end_state import POD, EndState
 from apiserver.explore.differences import ObjectName
+from apiserver.explore.tolerances import PENDING_POD
 
 
 def _find_pods(state: EndState) -> dict[ObjectName, Object]:
@@ -17,8 +18,8 @@ def _find_pods(state: EndState) -> dict[ObjectName, Object]:
 
 
 def list_pending_pods(state: EndState) -> list[ObjectName]:
-    """Returns the pods that have not started. If the cluster is idle, they never will."""
-    return sorted(name for name, pod in _find_pods(state).items() if pod.get("status", {}).get("phase") == "Pending")
+    """Returns the pods that have not started."""
+    return sorted(name for name, pod in _find_pods(state).items() if PENDING_POD.holds(pod))
 
 
 def is_warming_up(state: EndState) -> bool:

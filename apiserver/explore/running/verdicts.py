@@ -8,7 +8,14 @@ from apiserver.explore.reporting.evidence import describe_failure
 from apiserver.explore.results import FAILURES, Check, PlannedFault, Run, Verdict
 from apiserver.explore.running.experiment import Ending, Recording
 from apiserver.explore.running.stack_traces import find_stack_traces
-from apiserver.explore.tolerances import ALSO_WITHOUT_FAULT, EXIT_AFTER_FAULT, INJECTED_ERROR, STACK_TRACE, Tolerances
+from apiserver.explore.tolerances import (
+    ALSO_WITHOUT_FAULT,
+    EXIT_AFTER_FAULT,
+    INJECTED_ERROR,
+    STACK_TRACE,
+    Tolerance,
+    Tolerances,
+)
 from apiserver.testing.operator.redaction import LOG_LINES
 from kvcluster.support.terminal import sanitize
 
@@ -58,14 +65,14 @@ def mark_not_checked(run: Run, reason: str, *, is_applicable: bool = True) -> Ru
     return run._replace(verdict="not checked", remark=reason, error="", differences=(), tolerance="", is_late=False)
 
 
-def tolerate(run: Run, tolerance: str, tolerances: Tolerances, reason: str = "") -> Run:
+def tolerate(run: Run, tolerance: Tolerance, tolerances: Tolerances, reason: str = "") -> Run:
     """Turns a failure into a warning, unless the tolerance is turned off. `reason` continues "wrong state, but"."""
     remarks = [run.remark]
     if reason:
         remarks.append(f"{run.verdict}, but {reason}")
     run = run._replace(remark="; ".join(filter(None, remarks)))
     if tolerances.apply(tolerance):
-        return run._replace(verdict="warning", tolerance=tolerance)
+        return run._replace(verdict="warning", tolerance=tolerance.id)
     return run
 
 
@@ -77,7 +84,7 @@ def report_exits(run: Run, recording: Recording, tolerances: Tolerances) -> Run:
         crashed = run._replace(verdict="operator exited", error=f"the operator exits with code {code}")
         if not is_tested:
             return tolerate(crashed, ALSO_WITHOUT_FAULT, tolerances, "before the fault")
-        if not tolerances.apply(EXIT_AFTER_FAULT):
+        if not tolerances.covers(EXIT_AFTER_FAULT, run, has_fault_begun=is_tested):
             return crashed
     return run
 
@@ -89,9 +96,9 @@ def report_stack_traces(run: Run, recording: Recording, tolerances: Tolerances) 
     experiment = recording.experiment
     errors = []
     for trace in find_stack_traces(recording.log):
-        if trace.frame in experiment.profile.stack_traces:
+        if not STACK_TRACE.holds(trace, experiment.profile.stack_traces):
             continue
-        if experiment.has_faults and trace.reports_failure_of(recording.requests) and tolerances.apply(INJECTED_ERROR):
+        if tolerances.covers(INJECTED_ERROR, trace, recording.requests, has_faults=experiment.has_faults):
             continue
         errors.append(recording.last.state.redact(sanitize(str(trace))))
     if not errors:

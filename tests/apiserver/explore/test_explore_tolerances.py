@@ -13,7 +13,7 @@ from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.properties.goals import SampleStates, Start
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
-from apiserver.explore.tolerances import TOLERANCES, Effect, Tolerances
+from apiserver.explore.tolerances import TOLERANCES, Effect, Tolerances, ToleranceWithCondition
 from tests.apiserver.explore.recorded_states import Action, Play, manifest, player, secret, site
 from tests.builders import config_map, deployment, pvc
 
@@ -108,6 +108,11 @@ def test_leases_and_retired_objects_are_compared_on_request(play: Play):
         tolerances = Tolerances(disabled=disabled)
         comparison = ExpectedState([play()], tolerances).compare(play(*actions, tolerances=tolerances))
         assert {one.name.kind for one in comparison.differences} & {"Lease", "ReplicaSet"} == kinds
+
+
+def test_each_tolerance_has_its_condition_beside_its_entry():
+    for tolerance in TOLERANCES.values():
+        assert isinstance(tolerance, ToleranceWithCondition) or tolerance.covers_field or tolerance.covers_difference
 
 
 def test_an_unknown_id_is_rejected():

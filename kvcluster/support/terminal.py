@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import re
+from collections.abc import Container, Sequence
 from typing import Any, TextIO
 
 _CONTROL_CHARACTERS = re.compile(
@@ -36,6 +37,21 @@ def sanitize_line(text: str) -> str:
 def echo(text: object = "", *, file: TextIO | None = None, end: str = "\n", flush: bool = False) -> None:
     """Like `print`, but sanitizes the string, which may have several lines."""
     print(sanitize(str(text)), file=file, end=end, flush=flush)
+
+
+def align(rows: Sequence[Sequence[str]], right: Container[int] = ()) -> list[str]:
+    """Returns the rows of a table as plain lines, with two spaces between the columns and none at the end.
+
+    Args:
+        rows: The cells. All rows have the same length.
+        right: The positions of the columns that are aligned to the right, such as those with numbers.
+    """
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    lines = []
+    for row in rows:
+        cells = [cell.rjust(widths[at]) if at in right else cell.ljust(widths[at]) for at, cell in enumerate(row)]
+        lines.append("  ".join(cells).rstrip())
+    return lines
 
 
 def new_console(**options: Any) -> Any:

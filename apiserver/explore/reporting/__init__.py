@@ -8,7 +8,7 @@ denials           the verdict for a run in which RBAC has denied a request
 slow_timers       suggests a faster clock
 progress          the progress bar, or a line for each result
 report            the result as text, with the help of `layout`
-layout            the indentation and the columns of the text
+layout            the indentation and the sections of the text
 evidence          the requests and the log of one run
 matrix            the table of what was tried
 coverage          the properties and the fields that were checked

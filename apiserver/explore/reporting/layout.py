@@ -5,12 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 
-def align(rows: Sequence[Sequence[str]]) -> list[str]:
-    """Returns the rows of a table as lines."""
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
-
-
 def limit(lines: Sequence[str], count: int) -> list[str]:
     """Returns the first lines, and says how many follow."""
     return list(lines) if len(lines) <= count + 1 else [*lines[:count], f"… and {len(lines) - count} more"]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from apiserver.explore.reporting.layout import align
 from apiserver.explore.results import FAULT_KINDS, Exploration, PlannedFault, Point, Step
 from apiserver.testing.operator.permissions import READS
+from kvcluster.support.terminal import align
 
 LEGEND = {
     "A": "alarm",

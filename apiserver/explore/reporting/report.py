@@ -14,11 +14,11 @@ from apiserver.explore.reporting.accepted import suggest_entry
 from apiserver.explore.reporting.claims import explain_outcome, find_outcome, list_claims
 from apiserver.explore.reporting.coverage import count_verdicts, format_coverage
 from apiserver.explore.reporting.evidence import format_evidence
-from apiserver.explore.reporting.layout import align, indent, limit, pluralize, section
+from apiserver.explore.reporting.layout import indent, limit, pluralize, section
 from apiserver.explore.reporting.matrix import format_matrix
 from apiserver.explore.results import Alarm, Check, Exploration, Omission, PlannedFault, Run
 from apiserver.explore.tolerances import OPAQUE_ANNOTATION, TOLERANCES, UNUSED_ENTRY
-from kvcluster.support.terminal import sanitize
+from kvcluster.support.terminal import align, sanitize
 
 MAX_SYMPTOMS = 10
 """This limit and the next four keep each part on one screen. The result and the JSON output have everything."""

@@ -18,6 +18,7 @@ from kvcluster.bench.doubts import collect_doubts, find_doubts
 from kvcluster.bench.report.metrics import FAULT_COUNTS, METRICS, format_number, metrics_of, read_runs
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
+from kvcluster.support.terminal import align
 
 SAME = 0.02
 """The tolerance within which a ratio counts as 1: runs of the same server differ by more than that."""
@@ -194,13 +195,7 @@ def _title(name: str) -> str:
 def compare_text(comparison: Comparison) -> str:
     """Formats the comparison as a table, with a trailing newline."""
     cells = [("metric", comparison.a.name, comparison.b.name, "ratio", ""), *(row.cells() for row in comparison.rows)]
-    widths = [max(len(cell[column]) for cell in cells) for column in range(5)]
-    lines = [
-        "  ".join(
-            [cell[0].ljust(widths[0]), *(cell[column].rjust(widths[column]) for column in (1, 2, 3)), cell[4]]
-        ).rstrip()
-        for cell in cells
-    ]
+    lines = align(cells, right=(1, 2, 3))
     lines += [*comparison.notes(), *comparison.warnings()]
     return "\n".join(lines) + "\n"
 
@@ -215,8 +210,6 @@ def median_run(runs: Runs) -> Result:
 
 def spread_text(runs: Runs) -> str:
     """Formats the median and the spread of each metric of one side, with a trailing newline."""
-    spreads = {_title(name): spread for name, spread in _spreads(runs).items()}
-    width = max(map(len, spreads))
-    lines = [f"  {title:<{width}}  {spread}" for title, spread in spreads.items()]
+    lines = align([("", _title(name), spread) for name, spread in _spreads(runs).items()])
     lines += [f"Doubtful: {doubt}." for doubt in _count_doubts(runs)]
     return "\n".join([f"Median (lowest – highest) of {len(runs)} runs:", *lines]) + "\n"

@@ -22,6 +22,7 @@ from kvcluster.bench.report.metrics import (
 from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
 from kvcluster.bench.report.tables import Table, group_table, series_table
 from kvcluster.bench.result import Result
+from kvcluster.support.terminal import align
 
 BAR_WIDTH = 40
 ROWS = 10
@@ -76,12 +77,7 @@ def _table(table: Table) -> list[str]:
     """Aligns the first column to the left, and the numbers to the right."""
     if not table:
         return []
-    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-    lines = [""]
-    for name, *numbers in table:
-        cells = [number.rjust(width) for number, width in zip(numbers, widths[1:], strict=True)]
-        lines.append("  ".join(["", name.ljust(widths[0]), *cells]))
-    return lines
+    return ["", *(f"  {line}" for line in align(table, right=range(1, len(table[0]))))]
 
 
 def _watch(watch: WatchResult, metrics: Mapping[str, float]) -> list[str]:
@@ -112,8 +108,7 @@ def _metric_rows(metrics: Mapping[str, float], names: Iterable[str]) -> list[str
 
 
 def _rows(*rows: tuple[str, str]) -> list[str]:
-    width = max((len(name) for name, _ in rows), default=0) + 1
-    return [f"  {name + ':':<{width}}  {value}" for name, value in rows]
+    return align([("", f"{name}:", value) for name, value in rows])
 
 
 def _ms(value: float) -> str:

@@ -8,6 +8,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Generic, Protocol, TypeVar
 
+from kvcluster.support.terminal import align
+
 MAX_REQUESTS = 10_000
 """The number of requests to keep before the oldest is dropped.
 
@@ -120,8 +122,7 @@ class RequestBuffer(Generic[Entry]):
         entries = (*self.of_clients, *self._own, *self._find_in_flight())
         matching = in_order(entry for entry in entries if matcher.covers_entry(entry))
         rows = [self._columns, *(entry.cells for entry in matching[max(len(matching) - count, 0) :])]
-        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-        return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
+        return "\n".join(align(rows))
 
     async def wait(
         self, count: int, timeout_s: float, matcher: Matcher[Entry], describe_latest: Callable[[], str]

@@ -6,12 +6,12 @@ state there when it stops, so that a suite can restart the API server alone.
 
 from __future__ import annotations
 
-import asyncio
 import os
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+
+import aiohttp
 
 from apiserver.envtest.placeholder import DATA_DIR_HEADER, LOCAL_ADDRESSES, SNAPSHOT_FILE, SOCKET_FILE
 from kvcluster import AsyncCluster
@@ -37,17 +37,14 @@ async def claim_data_dir(etcd_servers: Sequence[str]) -> Path | None:
     if address not in LOCAL_ADDRESSES:
         return None
     try:
-        async with asyncio.timeout(PROBE_TIMEOUT_S):
-            reader, writer = await asyncio.open_connection("127.0.0.1", int(port))
-            writer.write(b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-            head = await reader.readuntil(b"\r\n\r\n")
-            writer.close()
-    except (OSError, EOFError, ValueError, OverflowError):
-        return None  # the store's client reports the error
-    match = re.search(DATA_DIR_HEADER + rb": ([0-9a-f]+)", head)
-    if match is None:
-        return None
-    data_dir = Path(os.fsdecode(bytes.fromhex(match[1].decode())))
+        async with (
+            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(PROBE_TIMEOUT_S)) as session,
+            session.get(f"http://127.0.0.1:{int(port)}/health", allow_redirects=False) as response,
+        ):
+            encoded_path = bytes.fromhex(response.headers[DATA_DIR_HEADER.decode()])
+    except (aiohttp.ClientError, OSError, KeyError, ValueError):
+        return None  # it is a real member, or the store's client reports the error
+    data_dir = Path(os.fsdecode(encoded_path))
     check_own_dir(data_dir)  # any process can listen on that port
     return None if try_lock(data_dir) is None else data_dir
 

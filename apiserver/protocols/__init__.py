@@ -1,6 +1,7 @@
 """Streaming and transport protocols between the API server, nodes and clients. Each module can be used on its own.
 
-upgrading       HTTP connection upgrades
+upgrading       the server side of an HTTP connection upgrade
+requesting      its client side: a request on a connection that the caller keeps
 web_sockets     the server side of a WebSocket
 spdy            SPDY, the protocol of `kubectl exec` and `port-forward`, sans I/O
 forwarding      TCP and UDP port forwarding from the host

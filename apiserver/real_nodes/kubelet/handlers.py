@@ -27,6 +27,7 @@ from apiserver.nodes.pods import (
 )
 from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
+from apiserver.protocols.requesting import InvalidResponseError, send_request
 from kvcluster.support.security.trust import build_client_context
 from kvcluster.wire import ClientConnection, Outcome, codes
 
@@ -126,20 +127,16 @@ async def _get(target: HandlerTarget, http: Object) -> ActionFailure | None:
     for header in http.get("httpHeaders") or ():
         headers = {name: value for name, value in headers.items() if name.lower() != header["name"].lower()}
         headers[header["name"]] = header.get("value") or ""
-    lines = [f"GET {_path(http)} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
     reader, writer = await target.runtime.connect(target.sandbox_id, port, host)
     try:
         if (http.get("scheme") or "HTTP").upper() == "HTTPS":
             await writer.start_tls(build_client_context(verifies=False))
-        writer.write("\r\n".join(lines).encode())
-        first = await reader.readline()
+        code = (await send_request((reader, writer), "GET", _path(http), headers.items())).status
+    except InvalidResponseError as error:
+        destination = _destination(target, {"httpGet": http})
+        return ActionFailure("", f'{destination}: malformed HTTP response "{error.first_line}"')
     finally:
         writer.close()
-    status = first.split()
-    if len(status) < 2 or not status[0].startswith(b"HTTP/") or not status[1].isdigit():
-        status_line = first.decode("utf-8", "replace").strip()
-        return ActionFailure("", f'{_destination(target, {"httpGet": http})}: malformed HTTP response "{status_line}"')
-    code = int(status[1])
     return None if 200 <= code < 400 else ActionFailure("", f"HTTP probe failed with statuscode: {code}")
 
 

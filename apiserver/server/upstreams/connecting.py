@@ -17,11 +17,11 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterable
 from functools import lru_cache, partial
-from io import BytesIO
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 from weakref import WeakKeyDictionary
 
+from apiserver.protocols.requesting import MAX_HEAD_BYTES, InvalidResponseError, send_request
 from apiserver.server.upstreams.services import Upstream
 from kvcluster.support.process.local_socket import connect_local
 from kvcluster.support.security.trust import build_client_context, load_certificate
@@ -35,8 +35,6 @@ P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 CONNECT_S = 5.0
 """It allows for two lost SYNs (1 s + 2 s), and leaves half of a webhook's default timeout. Then the request fails."""
-MAX_HEAD_BYTES = 64 * 1024
-"""The limit on a response's headers, as for lines in asyncio's streams. Beyond it, the connection counts as broken."""
 MAX_REJECTION_BYTES = 1024 * 1024
 """The maximum body size that is read from a response that rejects an upgrade.
 
@@ -44,8 +42,6 @@ It is usually a short Status; the rest is dropped.
 """
 _EXPIRED, _SELF_SIGNED, _HOSTNAME_MISMATCH = (9, 10), 18, 62  # X509_V_ERR_… of OpenSSL
 _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
-
-_REQUEST = "GET /portForward/{pod}?port={port} HTTP/1.1\r\nHost: kubelet\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
 
 
 class _TlsSources(NamedTuple):
@@ -83,18 +79,16 @@ def tls_context(ca_bundle: str = "", *, verifies: bool = True, certificate: byte
 
 async def connect_pod(path: str, pod: str, port: int) -> socket.socket:
     """Connects to a port of the pod "NAMESPACE/NAME", through the kubelet's socket at `path`. Raises OSError."""
-    loop = asyncio.get_running_loop()
     connection = await connect_local(path)
     try:
-        await loop.sock_sendall(connection, _REQUEST.format(pod=quote(pod), port=port).encode())
-        head = b""
-        while b"\r\n\r\n" not in head:  # the pod sends nothing before it receives a request
-            received = await loop.sock_recv(connection, MAX_HEAD_BYTES)
-            if not received or len(head) > MAX_HEAD_BYTES:
-                raise ConnectionResetError("the kubelet closed the connection")
-            head += received
-        if b" 101 " not in head.partition(b"\r\n")[0]:
-            raise ConnectionRefusedError(head.partition(b"\r\n\r\n")[2].decode("utf-8", "replace").strip())
+        headers = [("Host", "kubelet"), ("Connection", "Upgrade"), ("Upgrade", "tcp")]
+        try:
+            response = await send_request(connection, "GET", f"/portForward/{quote(pod)}?port={port}", headers)
+        except InvalidResponseError:
+            raise ConnectionResetError("the kubelet closed the connection") from None
+        # After an upgrade there is no rest, because the pod sends nothing before it receives a request.
+        if response.status != 101:
+            raise ConnectionRefusedError(response.rest.decode("utf-8", "replace").strip())
         return connection
     except BaseException:
         connection.close()
@@ -218,13 +212,13 @@ class Upgrade(NamedTuple):
 async def upgrade(
     upstream: Upstream, tls: ssl.SSLContext | None, method: str, target: str, headers: Iterable[tuple[str, str]]
 ) -> Upgrade:
-    """Sends an upgrade request on its own connection. Raises ConnectionError and the errors of `request_upgrade`."""
+    """Sends an upgrade request on its own connection. Raises ConnectionError and the errors of `send_request`."""
     reader = asyncio.StreamReader(MAX_HEAD_BYTES)
     transport, protocol = await connect(upstream, tls, lambda: asyncio.StreamReaderProtocol(reader))
     writer = asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
     status = 0
     try:
-        status, response_headers = await request_upgrade(reader, writer, method, target, headers)
+        status, response_headers, _ = await send_request((reader, writer), method, target, headers)
         if status == 101:
             return Upgrade(status, response_headers, streams=(reader, writer))
         body = await reader.read(min(int(response_headers.get("Content-Length") or 0), MAX_REJECTION_BYTES))
@@ -232,30 +226,3 @@ async def upgrade(
     finally:
         if status != 101:
             writer.close()
-
-
-async def request_upgrade(
-    reader: asyncio.StreamReader,
-    writer: asyncio.StreamWriter,
-    method: str,
-    target: str,
-    headers: Iterable[tuple[str, str]],
-) -> tuple[int, HTTPMessage]:
-    """Sends a request on a new connection. Returns the status and the headers of the response, whose body follows.
-
-    Raises ValueError if the response is not HTTP, or if a header contains a line break.
-    """
-    from http.client import parse_headers  # noqa: PLC0415 - clusters start faster without it
-
-    lines = [f"{name}: {value}" for name, value in headers]
-    if any("\r" in line or "\n" in line for line in lines):  # a username from a certificate may contain newlines
-        raise ValueError("a header contains a line break")
-    writer.write("\r\n".join([f"{method} {target} HTTP/1.1", *lines, "", ""]).encode())
-    try:
-        first, _, rest = (await reader.readuntil(b"\r\n\r\n")).partition(b"\r\n")
-    except (asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-        raise ValueError("the server closed the connection") from None
-    protocol, _, status = first.partition(b" ")
-    if not protocol.startswith(b"HTTP/") or not status[:3].isdigit():
-        raise ValueError("the response is not HTTP")
-    return int(status[:3]), parse_headers(BytesIO(rest))

@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.protocols.forwarding import NewSocket
+from apiserver.protocols.requesting import InvalidResponseError, send_request
 from apiserver.protocols.spdy import Opened, Received, SpdyConnection, SpdyError
 
 REMOTE_COMMAND_PROTOCOL, PORT_FORWARD_PROTOCOL = "v4.channel.k8s.io", "portforward.k8s.io"
@@ -34,13 +35,12 @@ After it, the connection is closed, and what remains is lost.
 class SpdyClientSession(asyncio.Protocol):
     """A SPDY connection to the streaming server. Unread data in a stream applies backpressure to the server.
 
-    The session keeps the task in `work` alive.
+    The session keeps the task in `work` alive. `received` is what the server has sent together with its upgrade.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, received: bytes) -> None:
         self.work: asyncio.Task[None] | None = None
-        self.accepted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._head = b""
+        self._received = received
         self._spdy = SpdyConnection()
         self._streams: dict[int, asyncio.StreamReader] = {}
         self._may_write = asyncio.Event()
@@ -83,18 +83,9 @@ class SpdyClientSession(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        self.data_received(self._received)
 
     def data_received(self, data: bytes) -> None:
-        if not self.accepted.done():
-            self._head += data
-            if b"\r\n\r\n" not in self._head:
-                return
-            head, _, data = self._head.partition(b"\r\n\r\n")
-            if head.split(b" ", 2)[1] != b"101":
-                message = (data or head.partition(b"\r\n")[0]).decode(errors="replace").strip()
-                self.accepted.set_exception(RuntimeFailure("", f"the runtime rejected the stream: {message}"))
-                return
-            self.accepted.set_result(None)
         try:
             for event in self._spdy.receive(data):
                 if isinstance(event, Opened) or (reader := self._streams.get(event.stream)) is None or reader.at_eof():
@@ -109,8 +100,6 @@ class SpdyClientSession(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._may_write.set()
-        if not self.accepted.done():
-            self.accepted.set_exception(RuntimeFailure("", "the runtime has closed the stream"))
         for reader in self._streams.values():
             reader.feed_eof()
 
@@ -124,24 +113,30 @@ class SpdyClientSession(asyncio.Protocol):
 async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdyClientSession:
     """Connects to the streaming server with one of the subprotocols above. Raises RuntimeFailure."""
     target = urlsplit(url)
-    request = (
-        f"POST {target.path}{'?' + target.query if target.query else ''} HTTP/1.1\r\n"
-        f"Host: {target.netloc}\r\nContent-Length: 0\r\n"
-        f"Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: {protocol}\r\n\r\n"
-    )
-    loop, sock = asyncio.get_running_loop(), new_socket()
-    try:
-        await loop.sock_connect(sock, (target.hostname or "127.0.0.1", target.port or 80))
-        transport, session = await loop.create_connection(SpdyClientSession, sock=sock)
-    except OSError as error:
-        sock.close()
-        raise RuntimeFailure("", f"cannot reach the runtime's streaming server at {target.netloc}: {error}") from error
-    try:
-        transport.write(request.encode())
-        await session.accepted
-    except BaseException:
-        transport.close()
-        raise
+    path = f"{target.path}?{target.query}" if target.query else target.path
+    headers = {
+        "Host": target.netloc,
+        "Content-Length": "0",
+        "Connection": "Upgrade",
+        "Upgrade": "SPDY/3.1",
+        "X-Stream-Protocol-Version": protocol,
+    }
+    loop = asyncio.get_running_loop()
+    with contextlib.ExitStack() as on_failure:
+        sock = on_failure.enter_context(new_socket())
+        try:
+            await loop.sock_connect(sock, (target.hostname or "127.0.0.1", target.port or 80))
+            response = await send_request(sock, "POST", path, headers.items())
+        except OSError as error:
+            message = f"cannot reach the runtime's streaming server at {target.netloc}: {error}"
+            raise RuntimeFailure("", message) from error
+        except InvalidResponseError:
+            raise RuntimeFailure("", "the runtime has closed the stream") from None
+        if response.status != 101:
+            reason = response.rest.decode(errors="replace").strip() or f"status {response.status}"
+            raise RuntimeFailure("", f"the runtime rejected the stream: {reason}")
+        _, session = await loop.create_connection(lambda: SpdyClientSession(response.rest), sock=sock)
+        on_failure.pop_all()
     return session
 
 

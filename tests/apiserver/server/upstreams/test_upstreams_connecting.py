@@ -12,8 +12,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from apiserver.protocols.requesting import send_request
 from apiserver.server.upstreams import Upstream, open_session, tls_context
-from apiserver.server.upstreams.connecting import request_upgrade
 from tests.ports import free_ports
 
 NAME = "web.shop.svc"
@@ -65,11 +65,11 @@ async def test_an_invalid_response_to_an_upgrade_is_an_error(response: bytes):
         far.sendall(response)
         far.shutdown(socket.SHUT_WR)
         with pytest.raises(ValueError, match="closed the connection|response is not HTTP"):
-            await request_upgrade(reader, writer, "GET", "/", [])
+            await send_request((reader, writer), "GET", "/", [])
 
 
 async def test_a_name_of_several_lines_adds_no_headers_to_an_upgrade():
     near, far = socket.socketpair()
     reader, writer = await asyncio.open_connection(sock=near)
     with far, closing(writer), pytest.raises(ValueError, match="line break"):
-        await request_upgrade(reader, writer, "GET", "/", [("X-Remote-User", "ada\r\nX-Remote-Group: system:masters")])
+        await send_request((reader, writer), "GET", "/", [("X-Remote-User", "ada\r\nX-Remote-Group: system:masters")])

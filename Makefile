@@ -179,7 +179,7 @@ fuzz: $(INTEGRATION_STAMP)  ## Attack both servers while another client works, t
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.fuzz.attacks
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.fuzz.run --seconds $(or $(FOR),600)
 
-differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), kube-apiserver (CASES=50000, REQUESTS=100000, SEED=1) and kube-scheduler (PODS=5000)
+differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), kube-apiserver (CASES=50000, REQUESTS=100000, SEED=1) and kube-scheduler (PODS=5000, SCENARIOS=30)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.kvcluster.differential.run --operations $(or $(OPERATIONS),200000)
 	@test -x $(BIN)/kube-apiserver || $(BIN)/python tools/binaries kube-apiserver kubectl
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.crds.run --cases $(or $(CASES),50000) --seed $(or $(SEED),1)
@@ -188,6 +188,7 @@ differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), ku
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.kinds.run --requests $(or $(REQUESTS),100000) --seed $(or $(SEED),1)
 	@test -x $(BIN)/kube-scheduler || $(BIN)/python tools/binaries kube-apiserver kube-scheduler
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.scheduler.run --pods $(or $(PODS),5000) --seed $(or $(SEED),1)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.scheduler_queue.run --scenarios $(or $(SCENARIOS),30) --seed $(or $(SEED),1)
 
 decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes)
 	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest tests/decisions)

@@ -75,7 +75,15 @@ class EventRecorder:
         self._dropping = False
 
     def event(
-        self, obj: Object, type: str, reason: str, message: str, *, action: str = "", field_path: str = ""
+        self,
+        obj: Object,
+        type: str,
+        reason: str,
+        message: str,
+        *,
+        action: str = "",
+        field_path: str = "",
+        related: Object | None = None,
     ) -> None:
         """Queues an Event. It never blocks, and drops the Event if the queue is full.
 
@@ -86,6 +94,7 @@ class EventRecorder:
             message: A human-readable description. It is truncated to 1024 characters.
             action: The action that was taken or that failed.
             field_path: The involved field, such as "spec.containers{web}".
+            related: A second object, such as the pod for which the involved pod is preempted.
         """
         if len(self._queue) >= MAX_QUEUED:
             if not self._dropping:
@@ -111,6 +120,8 @@ class EventRecorder:
             queued.count += 1
             return
         built = self._build(obj, type, reason, message, action, field_path)
+        if related is not None:
+            built["related"] = reference_to(related)
         self._queue[key] = _Queued(built, self._clock.now_s(), self._clock.now_s())
         if self._writer is None:
             self._writer = asyncio.get_running_loop().create_task(self._write(), name=f"events of {self._component}")

@@ -297,6 +297,10 @@ GATES: dict[str, Gate] = {
         requires="ContainerRestartRules NodeDeclaredFeatures",
         rules="Restart rules can have the action RestartAllContainers, and sidecars can have rules.",
     ),
+    "SchedulerPopFromBackoffQ": Gate(
+        {"1.34": BETA},
+        rules="An idle scheduler retries an unschedulable pod without waiting for its backoff.",
+    ),
     "SELinuxChangePolicy": Gate(
         {"1.34": BETA, "1.36": GA_LOCKED}, fields="PodSpec.securityContext.seLinuxChangePolicy"
     ),
@@ -487,7 +491,6 @@ GATES: dict[str, Gate] = {
     "RuntimeClassInImageCriApi": Gate({"1.34": ALPHA}),
     "SchedulerAsyncAPICalls": Gate({"1.34": BETA_OFF}),
     "SchedulerAsyncPreemption": Gate({"1.34": BETA}),
-    "SchedulerPopFromBackoffQ": Gate({"1.34": BETA}),
     "SchedulerPreQueueingHints": Gate({"1.37": ALPHA}),
     "SchedulerQueueingHints": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
     "SELinuxMountReadWriteOncePod": Gate({"1.34": BETA, "1.36": GA_LOCKED}),

@@ -218,8 +218,9 @@ class SchedulingCycle:
     def _schedule_pod(self, pod: PodInfo) -> ScheduleResult:
         nodes = self._cache.nodes
         if not nodes:
+            reason = "no nodes available to schedule pods"
             return ScheduleResult(
-                None, {}, "no nodes available to schedule pods", tuple(self._profile.weights), equivalence_key=()
+                None, {}, reason, nomination=Nomination(""), equivalence_key=(), queueing_hints=("Node/Add",)
             )
         attempt = self._search(pod, self._sample_start)
         self._last_attempt = attempt
@@ -504,7 +505,7 @@ class SchedulingCycle:
         is_pod_specific = (
             pre_filter_status is not None
             or attempt.has_uncached_filters
-            or bool(nomination.node_name)
+            or bool(nomination.node_name or rejections.nominated)
             or self._required_node_names(pod) is not None
             or NOT_SAMPLED in attempt.rejected
         )
@@ -530,12 +531,16 @@ class SchedulingCycle:
 
         Returns the nomination, and the plugins' reasons if no node was nominated.
         """
-        nomination, reasons = Nomination(), []
+        reasons = []
+        kept_or_cleared = Nomination()
         for name, method in self._profile.points["post_filter"]:
             nomination = call_plugin(name, method, state, pod, rejections) or Nomination()
-            if nomination.node_name and not nomination.reason:
-                return nomination, []
-            reasons += [nomination.reason] if nomination.reason else []
-            if nomination.node_name or nomination.is_last:
+            if nomination.node_name:
+                return nomination, [*reasons, nomination.reason] if nomination.reason else []
+            if nomination.node_name == "":
+                kept_or_cleared = nomination
+            if nomination.reason:
+                reasons.append(nomination.reason)
+            if nomination.is_last:
                 break
-        return nomination, reasons
+        return kept_or_cleared, reasons

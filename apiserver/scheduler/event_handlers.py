@@ -12,10 +12,11 @@ from apiserver.client import InformerFactory, Object
 from apiserver.client import key_of as object_key
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.framework import Code, Status
+from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.permits import Permits
-from apiserver.scheduler.pod_info import PodInfo, PodKey, key_of, scheduler_of
+from apiserver.scheduler.pod_info import PodInfo, PodKey, key_of, nomination_of, scheduler_of
 from apiserver.scheduler.profile import SchedulingProfile
-from apiserver.scheduler.queue import SchedulingQueue
+from apiserver.scheduler.queue import QueuedPod, SchedulingQueue
 from apiserver.scheduler.reports import Reporter
 
 
@@ -53,70 +54,144 @@ class EventHandlers:
                 on_delete=partial(self._on_other, f"{resource}/Delete"),
             )
         informers.informer("nodes").add_handler(
-            on_add=partial(self._on_node, "Node/Add"),
-            on_update=lambda old, node: self._on_node("Node/Update", node),
-            on_delete=self._on_node_deleted,
+            on_add=self._on_node, on_update=lambda old, node: self._on_node(node), on_delete=self._on_node_deleted
         )
         informers.informer("pods").add_handler(
-            on_add=partial(self._on_pod, "Pod/Add"), on_update=self._on_pod_changed, on_delete=self._on_pod_deleted
+            on_add=self._on_pod_added, on_update=self._on_pod_changed, on_delete=self._on_pod_deleted
         )
 
-    def on_event(self, event: str) -> None:
+    def on_event(self, event: str, may_help: Callable[[QueuedPod], bool] | None = None) -> None:
         """Handles a cluster event that may make a pod schedulable, such as "Node/Add"."""
-        self._queue.on_event(event)
+        self._queue.on_event(event, may_help)
         self._wake()
 
-    def _on_pod(self, event: str, pod: Object) -> None:
-        if not pod["spec"].get("nodeName") and scheduler_of(pod) not in self._profiles:
-            return
-        info = PodInfo(pod)
-        if info.node_name:
-            self._on_pod_bound(info.key)
-            old_node = self._cache.node_of(info.key)
-            self._cache.set_pod(info)
-            is_removed = old_node is not None and self._cache.node_of(info.key) is None
-            self.on_event("Pod/Delete" if is_removed else event)
-        elif info.is_terminating or info.is_finished:
-            self._queue.remove(info.key)  # it may be queued, if a finalizer keeps the pod after its deletion
-            self._cache.clear_nomination(info.key)
-        elif not self._cache.is_assumed(info.key):
-            nominated = (pod.get("status") or {}).get("nominatedNodeName")
-            if nominated and info.key not in self._queue:  # nominated before the scheduler was restarted
-                self._cache.nominate(info, nominated)
-            self._queue.add(info)
-            self._wake()
+    # ---- pods ----
 
-    def _on_pod_bound(self, key: PodKey) -> None:
-        self._queue.remove(key)
-        self._reporter.forget(key)
+    def _on_pod_added(self, pod: Object) -> None:
+        if pod["spec"].get("nodeName"):
+            self._on_assigned_pod("Pod/Add", pod)
+        else:
+            self._on_pending_pod(pod, old_nomination="")
 
     def _on_pod_changed(self, old: Object, pod: Object) -> None:
         key = key_of(pod)
         if key_of(old) != key:  # deleted and recreated while no watch was open
             self._on_pod_deleted(old)
-        elif pod["spec"].get("nodeName") and self._cache.refresh(key, pod):
-            if not old["spec"].get("nodeName"):  # bound to the node where it was assumed to be
-                self._on_pod_bound(key)
-                self.on_event("Pod/Update")
+            self._on_pod_added(pod)
+        elif not pod["spec"].get("nodeName"):
+            self._on_pending_pod(pod, nomination_of(old))
+        elif not old["spec"].get("nodeName"):
+            self._on_pod_bound(key, old, pod)
+        elif not self._cache.refresh(key, pod):
+            self._on_assigned_pod("Pod/Update", pod)
+
+    def _on_pending_pod(self, pod: Object, old_nomination: str) -> None:
+        if scheduler_of(pod) not in self._profiles:
             return
-        self._on_pod("Pod/Update", pod)
+        info = PodInfo(pod)
+        if info.is_terminating or info.is_finished:
+            self._queue.remove(info.key)  # it may be queued, if a finalizer keeps the pod after its deletion
+            self.set_nomination(info, "")
+        elif not self._cache.is_assumed(info.key):
+            self._queue.add(info)
+            # Any client may write a nomination. If the field has not changed, the scheduler's own write may be on its way.
+            if nomination_of(pod) != old_nomination:
+                self.set_nomination(info, nomination_of(pod))
+            elif node_name := self._cache.nominated_node(info.key):
+                self._cache.nominate(info, node_name)
+            self._wake()
+
+    def _on_pod_bound(self, key: PodKey, old: Object, pod: Object) -> None:
+        self._queue.remove(key)
+        self._reporter.forget(key)
+        assumed = self._cache.pods.all.get(key)
+        if not self._cache.refresh(key, pod):  # another client has bound the pod, or the pod has changed as well
+            self._cache.set_pod(PodInfo(pod))
+        bound = self._cache.pods.all.get(key)
+        if bound is not None:
+            self._on_pod_event("Pod/Update", None, bound)
+        if assumed is not None and (bound is None or bound.node_name != assumed.node_name):
+            self._on_pod_event("Pod/Delete", assumed, None)
+        if nomination_of(old):
+            self._on_nomination_ended(PodInfo(old))
+
+    def _on_assigned_pod(self, event: str, pod: Object) -> None:
+        info = PodInfo(pod)
+        old = self._cache.pods.all.get(info.key)
+        self._cache.set_pod(info)
+        if info.is_finished:
+            if old is not None:
+                self._on_pod_event("Pod/Delete", old, None)
+            return
+        self._on_pod_event(event, old, info)
+        if old is not None and any(info.requests.get(name, 0) < amount for name, amount in old.requests.items()):
+            self._on_pod_event("Pod/ScaleDown", old, info)
 
     def _on_pod_deleted(self, pod: Object) -> None:
         key = key_of(pod)
         self._queue.remove(key)
-        self._cache.clear_nomination(key)
         self._reporter.forget(key)
         self._permits.resolve(key, Status(Code.UNSCHEDULABLE, "pod was deleted"))
-        self._cache.remove_pod(key)
-        self.on_event("Pod/Delete")
+        if self._cache.nominated_node(key):
+            self.set_nomination(PodInfo(pod), "")
+        assigned = self._cache.pods.all.get(key)
+        if assigned is not None:
+            self._cache.remove_pod(key)
+            self._on_pod_event("Pod/Delete", assigned, None)
+        self._wake()  # an equivalent pod may have become the probe
 
-    def _on_node(self, event: str, node: Object) -> None:
-        if self._cache.set_node(node):
-            self.on_event(event)
+    def _on_pod_event(self, event: str, old: PodInfo | None, new: PodInfo | None) -> None:
+        self.on_event(event, partial(self._may_help, event, old, new))
+
+    # ---- nominations ----
+
+    def set_nomination(self, pod: PodInfo, node_name: str, *, is_just_tried: bool = False) -> None:
+        """Nominates a pending pod in the cache, or clears its nomination if `node_name` is empty.
+
+        The end of a nomination may retry the pod itself too, unless it is the result of the pod's own attempt.
+        """
+        old_node_name = self._cache.nominated_node(pod.key)
+        if node_name:
+            self._cache.nominate(pod, node_name)
+            self._queue.separate(pod.key)
+        else:
+            self._cache.clear_nomination(pod.key)
+        if old_node_name and old_node_name != node_name:
+            self._on_nomination_ended(pod, is_just_tried=is_just_tried)
+
+    def _on_nomination_ended(self, pod: PodInfo, *, is_just_tried: bool = False) -> None:
+        """For pods of the same or a lower priority, a nominated pod was on its node. So for them, it has been deleted."""
+
+        def may_help(queued: QueuedPod) -> bool:
+            if is_just_tried and queued.info.key == pod.key:
+                return False
+            return queued.info.priority <= pod.priority and self._may_help("Pod/Delete", pod, None, queued)
+
+        self.on_event("Pod/Delete", may_help)
+
+    # ---- nodes and other objects ----
+
+    def _on_node(self, node: Object) -> None:
+        name = node["metadata"]["name"]
+        old = self._cache.nodes.get(name)
+        if not self._cache.set_node(node):
+            return
+        new = self._cache.nodes[name]
+        events = ["Node/Add" if old is None else "Node/Update"]
+        if old is not None and (old.taints != new.taints or (old.unschedulable and not new.unschedulable)):
+            events.append("Node/UpdateTaint")
+        for event in events:
+            self.on_event(event, partial(self._may_help, event, old, new))
 
     def _on_node_deleted(self, node: Object) -> None:
         self._cache.remove_node(node["metadata"]["name"])
         self.on_event("Node/Delete")
+
+    def _may_help(
+        self, event: str, old: PodInfo | NodeInfo | None, new: PodInfo | NodeInfo | None, queued: QueuedPod
+    ) -> bool:
+        profile = self._profiles[queued.info.scheduler_name]
+        return profile.may_help(queued.info, queued.rejected_by, event, old, new)
 
     def _on_other(self, event: str, *objects: Object) -> None:
         if any(profile.queueing_hint(event, *objects) for profile in self._profiles.values()):

@@ -36,5 +36,5 @@ async def evict(
         log.warning("pod %s: preemption by %s: %s", victim.name, preemptor.name, failure)
         return False
     message = f"Preempted by pod {preemptor.key.uid} on node {node_name}"
-    recorder.event(victim.pod, "Normal", "Preempted", message, action="Preempting")
+    recorder.event(victim.pod, "Normal", "Preempted", message, action="Preempting", related=preemptor.pod)
     return True

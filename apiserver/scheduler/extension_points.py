@@ -148,7 +148,7 @@ class PostFilterPlugin(NamedPlugin, Protocol):
         Returns:
             `Nomination(node_name, victims)` nominates the node and deletes the victims; no further plugin is called.
             `Nomination(reason=reason)` adds the reason to the pod's condition and continues with the next plugin.
-            None continues silently.
+            `Nomination("", reason=reason)` also clears the pod's nomination. None continues silently.
         """
 
 
@@ -340,7 +340,7 @@ class PostBindPlugin(NamedPlugin, Protocol):
 
 
 class EnqueueExtensions(NamedPlugin, Protocol):
-    """Limits when a pod that this plugin has rejected is retried. Without it, any cluster event causes a retry.
+    """Limits when a pod that this plugin has rejected is retried. Without it, the pod is retried after each backoff.
 
     Attributes:
         events: The events that may make such a pod schedulable, such as "Node/Add", "Pod/Delete" or

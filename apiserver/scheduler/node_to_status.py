@@ -33,7 +33,8 @@ class Nomination(NamedTuple):
     """The result of `post_filter` (upstream: PostFilterResult).
 
     Attributes:
-        node_name: The node where the pod fits once the victims are deleted, or None.
+        node_name: The node where the pod fits once the victims are deleted. None keeps the pod's nomination, and ""
+            clears it.
         victims: The pods that the scheduler deletes.
         reason: Appended to the message in the pod's condition.
         candidates: The candidates from which this node was chosen.

@@ -33,6 +33,11 @@ def scheduler_of(pod: dict[str, Any]) -> str:
     return (pod.get("spec") or {}).get("schedulerName") or "default-scheduler"
 
 
+def nomination_of(pod: dict[str, Any]) -> str:
+    """Returns the pod's `status.nominatedNodeName`, or ""."""
+    return (pod.get("status") or {}).get("nominatedNodeName") or ""
+
+
 NON_ZERO_REQUESTS = {"cpu": 100, "memory": 200 * 1024 * 1024}
 """The default requests used to score a container without requests, as in Kubernetes, so that such pods are spread too."""
 

@@ -9,7 +9,7 @@ Upstream: pkg/scheduler/profile.
 from __future__ import annotations
 
 import importlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
@@ -17,6 +17,7 @@ from apiserver.scheduler.extension_points import Plugin
 from apiserver.scheduler.framework import SUCCESS, Status
 from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, rejection_of
 from apiserver.scheduler.plugin_checks import METHODS, find_problems
+from apiserver.scheduler.pod_info import PodInfo
 
 BUILT_IN = "apiserver.scheduler.plugins."
 
@@ -84,6 +85,8 @@ class SchedulingProfile:
         self.points: Points = {point: [] for point in METHODS}
         self.weights: dict[str, int] = {}
         self.normalizers: dict[str, Callable[..., None]] = {}
+        # For each plugin, the events that it waits for, each with its hint if it has one.
+        self._events: dict[str, dict[str, Callable[..., bool] | None]] = {}
         self.is_built_in = all(is_built_in(plugin) for plugin, _ in self.plugins)
         self.caches_third_party_results = any(
             hasattr(plugin, "sign") and not is_built_in(plugin) for plugin, _ in self.plugins
@@ -117,6 +120,14 @@ class SchedulingProfile:
             self.points[point].append((name, method))
             if "sign" not in methods:
                 self.uncached[point].append((name, method))
+        events = getattr(plugin, "events", ("*",))
+        self._events[name] = hints = dict.fromkeys(events)
+        if is_built_in(plugin):  # a subclass may filter by other rules, so the hints that it inherits are not used
+            for event in events:
+                hints[event] = getattr(plugin, "node_hint" if event.startswith("Node/") else "pod_hint", None)
+        if "Node/Add" in events:
+            # A new node has the taint not-ready at first. As upstream, any change of taints therefore counts like a new node.
+            hints.setdefault("Node/UpdateTaint", None)
         if "normalize_scores" in methods:
             self.normalizers[name] = methods["normalize_scores"]
 
@@ -148,14 +159,24 @@ class SchedulingProfile:
                     return True
         return False
 
+    def may_help(self, pod: PodInfo, rejected_by: Collection[str], event: str, old: object, new: object) -> bool:
+        """Returns whether a change of a node or of an assigned pod may help a pod that waits for this event.
+
+        A built-in plugin may examine the change with `node_hint(pod, old, new)` or `pod_hint(pod, old, new)`, which get two
+        NodeInfos or PodInfos. `old` is None for a new object, and `new` for a deleted pod. Upstream: QueueingHintFn.
+        """
+        is_examined = False
+        for name in rejected_by:
+            if event in self._events.get(name, ()):
+                is_examined = True
+                hint = self._events[name][event]
+                if hint is None or hint(pod, old, new):
+                    return True
+        return not is_examined  # the event was not among a plugin's `events`, but in the status that it has returned
+
     def events_of(self, names: Iterable[str]) -> list[str]:
         """Returns the cluster events that retry a pod rejected by these plugins. A plugin without `events` adds "*"."""
-        wanted = list(names)
-        events: dict[str, None] = {}
-        for plugin, _ in self.plugins:
-            if plugin.name in wanted:
-                events.update(dict.fromkeys(getattr(plugin, "events", ("*",))))
-        return list(events)
+        return list(dict.fromkeys(event for name in names for event in self._events.get(name, ())))
 
 
 def _in_order(methods: list[tuple[str, Callable[..., Any]]], names: list[str]) -> list[tuple[str, Callable[..., Any]]]:

@@ -9,13 +9,14 @@
                    └─────────────────────────── backoff ◀─────────────────────────────┘
 
 `active` is a heap, ordered by the profile's sort key. A pod that does not fit anywhere waits for an event that may change this
-(`events` of the plugins that rejected it), and then for its backoff: 1 s, doubling up to 10 s. After an error, only consecutive
-errors count for the backoff, so that a pod's earlier rejections do not delay its retry. Events that happen while the pod is in
-flight count too, so that none is missed. An event is a string such as "Node/Add". An event about a single object ends with a
-space and the object's key: "resource.k8s.io/v1/resourceclaims/Add default/gpu".
+(`events` of the plugins that rejected it), and then for its backoff: 1 s, doubling up to 10 s. That backoff only gives way to
+other pods: while no pod is active, the pod whose backoff ends first is popped at once. After an error, a pod always waits, and
+only consecutive errors count for its backoff. Events that happen while the pod is in flight count too, so that none is missed.
+An event is a string such as "Node/Add". An event about a single object ends with a space and the object's key:
+"resource.k8s.io/v1/resourceclaims/Add default/gpu".
 
 If a pod does not fit, equivalent pods do not fit either. So they wait together, and only one of them, the probe, is retried after
-an event; the next one follows when the probe has a node. No operation scans all pods.
+an event; the next one follows when the probe has a node or a nomination. No operation scans all pods.
 
 The queue has no tasks: `next_due_s()` returns when the scheduler should call `pop` again.
 
@@ -25,6 +26,7 @@ Upstream: pkg/scheduler/backend/queue.
 from __future__ import annotations
 
 import heapq
+import math
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Hashable
 from itertools import islice
@@ -66,6 +68,7 @@ class QueuedPod:
         equivalence_key: A key that is equal for pods that fit on the same nodes.
         rejections: The number of attempts in which the pod was unschedulable.
         errors: The number of consecutive errors since the last rejection.
+        rejected_by: The plugins that rejected the pod in its last attempt.
         ungated_by: The events after which a gated pod is checked again.
     """
 
@@ -76,7 +79,7 @@ class QueuedPod:
         "attempts",
         "rejections",
         "errors",
-        "due_s",
+        "rejected_by",
         "equivalence_key",
         "ungated_by",
     )
@@ -86,7 +89,7 @@ class QueuedPod:
         self.added_s = now_s
         self.unschedulable_since_s = now_s
         self.attempts = self.rejections = self.errors = 0
-        self.due_s = 0.0
+        self.rejected_by: Collection[str] = ()
         self.equivalence_key: Hashable = None
         self.ungated_by: Collection[str] = ()
 
@@ -120,6 +123,7 @@ class SchedulingQueue:
         initial_backoff_s: The backoff after the first failed attempt. It doubles with each further one.
         max_backoff_s: The maximum backoff.
         max_unschedulable_s: The time after which a pod is retried even without an event.
+        pops_from_backoff: Whether a rejected pod skips its backoff while no pod is active (the gate SchedulerPopFromBackoffQ).
     """
 
     def __init__(
@@ -131,6 +135,7 @@ class SchedulingQueue:
         initial_backoff_s: float = 1.0,
         max_backoff_s: float = 10.0,
         max_unschedulable_s: float = 300.0,
+        pops_from_backoff: bool = True,
     ) -> None:
         self._clock = clock
         self._sort_key = sort_key
@@ -138,11 +143,18 @@ class SchedulingQueue:
         self._initial_backoff_s = initial_backoff_s
         self._max_backoff_s = max_backoff_s
         self._max_unschedulable_s = max_unschedulable_s
+        self._pops_from_backoff = pops_from_backoff
         self._pods: dict[PodKey, QueuedPod] = {}
         self._active: list[tuple[tuple[Any, ...], int, PodKey]] = []
         self._active_keys: dict[PodKey, int] = {}
         self._backoff: list[tuple[float, int, PodKey]] = []
         self._backoff_keys: dict[PodKey, int] = {}
+        # The pods that may skip their backoff, by the whole second at which it ends, and then by their sort key, as upstream.
+        self._skippable: list[tuple[int, tuple[Any, ...], int, PodKey]] = []
+        self._skippable_keys: dict[PodKey, int] = {}
+        self._preempting: dict[
+            PodKey, bool
+        ] = {}  # whether each of these pods is to be retried when its preemption ends
         self._waiting: OrderedDict[Hashable, UnschedulableGroup] = OrderedDict()  # ordered by tried_s
         self._waiting_by_event: dict[str, dict[Hashable, None]] = {}  # The keys in _waiting that each event may help.
         self._gated: dict[PodKey, QueuedPod] = {}
@@ -163,7 +175,7 @@ class SchedulingQueue:
         """Returns the number of pods in each state: active, backoff, unschedulable, gated, in_flight."""
         by_state = {
             "active": len(self._active_keys),
-            "backoff": len(self._backoff_keys),
+            "backoff": len(self._backoff_keys) + len(self._skippable_keys),
             "gated": len(self._gated),
             "in_flight": len(self._in_flight),
         }
@@ -208,11 +220,29 @@ class SchedulingQueue:
             self._remove_from_group(queued)
             self._activate_after_backoff(queued)
 
+    def separate(self, key: PodKey) -> None:
+        """Makes a waiting pod wait on its own, because its nomination lets it fit where equivalent pods do not."""
+        queued = self._pods.get(key)
+        if queued is None or queued.equivalence_key == key:
+            return
+        waiting = self._waiting.get(queued.equivalence_key)
+        if waiting is not None and key in waiting.pods:
+            del waiting.pods[key]
+            self._join_group(queued, key, waiting.queueing_hints)
+
+    def on_assumed(self, key: PodKey) -> None:
+        """Activates the next equivalent pod of a pod that has got a node, before a pod of lower priority can take its room."""
+        queued = self._pods.get(key)
+        if queued is not None and self._remove_from_group(queued):
+            self._activate_probe(queued.equivalence_key)
+
     def remove(self, key: PodKey) -> None:
         """Removes a pod that was deleted or bound to a node."""
         queued = self._pods.pop(key, None)
         self._active_keys.pop(key, None)
         self._backoff_keys.pop(key, None)
+        self._skippable_keys.pop(key, None)
+        self._preempting.pop(key, None)
         self._ungate(key)
         self._in_flight.pop(key, None)
         if queued is not None and self._remove_from_group(queued):
@@ -228,13 +258,22 @@ class SchedulingQueue:
 
     def _activate_after_backoff(self, queued: QueuedPod) -> None:
         """Moves the pod to `active`, or to the backoff queue if its backoff has not expired."""
-        queued.due_s = queued.unschedulable_since_s + self.backoff_s(queued.errors or queued.rejections)
-        if queued.due_s <= self._clock.monotonic_s():
+        key = queued.info.key
+        if key in self._preempting:
+            self._preempting[key] = True
+            return
+        due_s = queued.unschedulable_since_s + self.backoff_s(queued.errors or queued.rejections)
+        if due_s <= self._clock.monotonic_s():
             self._activate(queued)
             return
         self._sequence += 1
-        self._backoff_keys[queued.info.key] = self._sequence
-        heapq.heappush(self._backoff, (queued.due_s, self._sequence, queued.info.key))
+        if self._pops_from_backoff and not queued.errors:
+            self._skippable_keys[key] = self._sequence
+            sort_key = self._sort_key(queued.info, queued.added_s)
+            heapq.heappush(self._skippable, (math.ceil(due_s), sort_key, self._sequence, key))
+        else:
+            self._backoff_keys[key] = self._sequence
+            heapq.heappush(self._backoff, (due_s, self._sequence, key))
 
     def backoff_s(self, failures: int) -> float:
         """Returns the backoff after this many failed attempts: by default 1, 2, 4, 8, 10, 10 … seconds."""
@@ -247,14 +286,27 @@ class SchedulingQueue:
             _, sequence, key = heapq.heappop(self._active)
             if self._active_keys.get(key) == sequence:
                 del self._active_keys[key]
-                queued = self._pods[key]
-                queued.attempts += 1
-                self._in_flight[key] = self._events
-                return queued
+                return self._start_attempt(key)
+        while self._skippable:
+            _, _, sequence, key = heapq.heappop(self._skippable)
+            if self._skippable_keys.get(key) == sequence:
+                del self._skippable_keys[key]
+                return self._start_attempt(key)
         return None
+
+    def _start_attempt(self, key: PodKey) -> QueuedPod:
+        queued = self._pods[key]
+        queued.attempts += 1
+        self._in_flight[key] = self._events
+        return queued
 
     def _flush(self) -> None:
         now_s = self._clock.monotonic_s()
+        while self._skippable and self._skippable[0][0] <= now_s:
+            _, _, sequence, key = heapq.heappop(self._skippable)
+            if self._skippable_keys.get(key) == sequence:
+                del self._skippable_keys[key]
+                self._activate(self._pods[key])
         while self._backoff and self._backoff[0][0] <= now_s:
             _, sequence, key = heapq.heappop(self._backoff)
             if self._backoff_keys.get(key) == sequence:
@@ -264,7 +316,8 @@ class SchedulingQueue:
             equivalence_key, waiting = next(iter(self._waiting.items()))
             if now_s < self._retry_s(waiting):
                 break
-            self._wait_for_event(equivalence_key)
+            waiting.tried_s = now_s
+            self._waiting.move_to_end(equivalence_key)
             self._activate_probe(equivalence_key)
 
     # ---- unschedulable pods ----
@@ -292,15 +345,39 @@ class SchedulingQueue:
             if ANY_EVENT in queueing_hints and self._remove_from_group(queued):
                 self._activate_probe(queued.equivalence_key)  # the error may concern this pod only
             return True
-        if self._remove_from_group(queued):
-            self._wait_for_event(queued.equivalence_key)
-        queued.equivalence_key = key if equivalence_key is None else (equivalence_key, queued.info.priority)
-        waiting = self._waiting.setdefault(queued.equivalence_key, UnschedulableGroup())
-        waiting.pods[key] = queued
+        group_key = key if equivalence_key is None else (equivalence_key, queued.info.priority)
+        if self._remove_from_group(queued) and group_key != queued.equivalence_key:
+            # The probe has fared differently, for example by preempting pods. So it says nothing about the rest of its group.
+            self._activate_probe(queued.equivalence_key)
+        self._join_group(queued, group_key, queueing_hints)
+        return True
+
+    def _join_group(self, queued: QueuedPod, group_key: Hashable, queueing_hints: Collection[str]) -> None:
+        queued.equivalence_key = group_key
+        waiting = self._waiting.setdefault(group_key, UnschedulableGroup())
+        waiting.pods[queued.info.key] = queued
+        for event in waiting.queueing_hints:
+            _discard(self._waiting_by_event, event, group_key)
         waiting.queueing_hints = queueing_hints
         if waiting.probe is None:
-            self._wait_for_event(queued.equivalence_key)
-        return True
+            self._wait_for_event(group_key)
+
+    def start_preemption(self, key: PodKey) -> None:
+        """Keeps an in-flight pod from being retried until `end_preemption`, so that it does not select more victims."""
+        if key in self._pods:
+            self._preempting[key] = False
+
+    def end_preemption(self, key: PodKey, *, has_failed: bool) -> None:
+        """Retries the pod if an event has come meanwhile, or if a victim could not be deleted, so that no event will come."""
+        is_due = self._preempting.pop(key, None)
+        if is_due is None:  # the pod was removed
+            return
+        queued = self._pods[key]
+        if has_failed:
+            queued.errors += 1
+            self._remove_from_group(queued)
+        if is_due or has_failed:
+            self._activate_after_backoff(queued)
 
     def should_report(self, queued: QueuedPod) -> bool:
         """Returns whether to report why an in-flight pod does not fit. Every pod is reported once.
@@ -317,12 +394,15 @@ class SchedulingQueue:
         waiting.reported_s = now_s
         return True
 
-    def on_event(self, event: str) -> None:
-        """Handles a cluster event such as "Node/Add": retries the pods that it may help."""
+    def on_event(self, event: str, may_help: Callable[[QueuedPod], bool] | None = None) -> None:
+        """Handles a cluster event such as "Node/Add": retries the pods that wait for it, unless `may_help` returns False."""
         self._events += 1
         self._last_events[_event_type(event)] = self._events
         for equivalence_key in list(self._waiting_by_event.get(event, ())):
-            self._activate_probe(equivalence_key)
+            # The newest pod of a group has the newest reasons.
+            newest = next(reversed(self._waiting[equivalence_key].pods.values()), None)
+            if newest is None or may_help is None or may_help(newest):
+                self._activate_probe(equivalence_key)
         for key in list(self._gated_by_event.get(event, ())):
             gated = self._ungate(key)
             if gated is not None:
@@ -367,8 +447,8 @@ class SchedulingQueue:
         return bool(self._backoff_keys)
 
     def next_due_s(self) -> float | None:
-        """Returns the seconds until a pod becomes active without an event: 0 if one is active, None if none will."""
-        if self._active_keys:
+        """Returns the seconds until a pod becomes active without an event: 0 if one can be popped, None if none will."""
+        if self._active_keys or self._skippable_keys:
             return 0.0
         due = [due_s for due_s, _, _ in self._backoff[:1]]
         due += map(self._retry_s, islice(self._waiting.values(), 1))

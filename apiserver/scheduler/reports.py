@@ -14,7 +14,7 @@ import socket
 from typing import NamedTuple
 
 from apiserver.client import Client, EventRecorder, Object, TimerClock, WorkQueue
-from apiserver.errors import ignoring
+from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import format_time
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
@@ -31,37 +31,62 @@ def scheduler_recorder(client: Client, clock: TimerClock) -> EventRecorder:
 
 
 class FailureReport(NamedTuple):
-    """The reason and message of the condition, and the pod's nominated node, if any."""
+    """The reason and message of the condition."""
 
     reason: str
     message: str
-    nominated: str | None = None
 
 
 class Reporter:
-    """Writes failure reports in the background, until `close` is called."""
+    """Writes failure reports and nominations in the background, until `close` is called."""
 
     def __init__(self, client: Client, recorder: EventRecorder, clock: TimerClock) -> None:
         self._client = client
         self._recorder = recorder
         self._clock = clock
-        self._last: dict[PodKey, tuple[PodInfo, FailureReport]] = {}
+        self._last: dict[PodKey, FailureReport] = {}
+        # The fields of each pod's status that are still to be written, and the FailedScheduling Events that go with them.
+        self._patches: dict[PodKey, Object] = {}
+        self._events: dict[PodKey, tuple[PodInfo, str]] = {}
+        self._in_progress: dict[PodKey, asyncio.Event] = {}
         self._queue: WorkQueue[PodKey] = WorkQueue(clock)
         self._writing: asyncio.Task[None] | None = None
 
     def report(self, pod: PodInfo, report: FailureReport) -> None:
         """Queues a report. It never blocks or fails."""
-        if pod.key in self._last and self._last[pod.key][1] == report:
+        if self._last.get(pod.key) == report:
             return
-        self._last[pod.key] = pod, report
-        self._queue.forget(pod.key)
-        self._queue.add(pod.key)
+        self._last[pod.key] = report
+        self._events[pod.key] = pod, report.message
+        condition = build_condition(pod, "PodScheduled", "False", report.reason, report.message, self._clock.now_s())
+        self._add(pod.key, {"conditions": [condition]})
+
+    def nominate(self, key: PodKey, node_name: str) -> None:
+        """Queues a write of `status.nominatedNodeName`. An empty name clears the field."""
+        self._add(key, {"nominatedNodeName": node_name or None})
+
+    def _add(self, key: PodKey, fields: Object) -> None:
+        self._patches[key] = self._patches.get(key, {}) | fields
+        self._queue.forget(key)
+        self._queue.add(key)
         if self._writing is None:
             self._writing = asyncio.get_running_loop().create_task(self._queue.run(WRITERS, self._write, _log_failure))
+
+    async def flush(self, key: PodKey) -> None:
+        """Finishes the writes for a pod that is about to be bound. A later write would mark a bound pod as unschedulable."""
+        while key in self._in_progress:
+            await self._in_progress[key].wait()
+        try:
+            await self._write(key)
+        except (StatusError, ServerUnreachableError) as error:
+            _log_failure(key, error)
+            self.forget(key)
 
     def forget(self, key: PodKey) -> None:
         """Drops the reports about a pod that has a node or was deleted."""
         self._last.pop(key, None)
+        self._patches.pop(key, None)
+        self._events.pop(key, None)
 
     async def close(self) -> None:
         self._queue.close()
@@ -70,17 +95,20 @@ class Reporter:
             await asyncio.wait([self._writing])
 
     async def _write(self, key: PodKey) -> None:
-        if key not in self._last:
+        fields = self._patches.get(key)
+        if fields is None or key in self._in_progress:
             return
-        pod, report = self._last[key]
-        if not self._queue.failures(key):
-            self._recorder.event(pod.pod, "Warning", "FailedScheduling", report.message, action="Scheduling")
-        with ignoring("NotFound"):
-            condition = build_condition(
-                pod, "PodScheduled", "False", report.reason, report.message, self._clock.now_s()
-            )
-            patch = {"status": {"conditions": [condition], "nominatedNodeName": report.nominated}}
-            await self._client.patch_status("pods", key.name, patch, namespace=key.namespace)
+        if key in self._events:
+            pod, message = self._events.pop(key)
+            self._recorder.event(pod.pod, "Warning", "FailedScheduling", message, action="Scheduling")
+        self._in_progress[key] = asyncio.Event()
+        try:
+            with ignoring("NotFound"):
+                await self._client.patch_status("pods", key.name, {"status": fields}, namespace=key.namespace)
+        finally:
+            self._in_progress.pop(key).set()
+        if self._patches.get(key) is fields:  # otherwise more fields have been added meanwhile
+            del self._patches[key]
 
 
 def build_condition(pod: PodInfo, type: str, status: str, reason: str, message: str, now_s: float) -> Object:

@@ -23,7 +23,7 @@ from random import Random
 from typing import Any
 
 from apiserver.client import Client, InformerFactory, LoopClock, TimerClock
-from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, is_enabled, using_features
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.config import SchedulerConfig
 from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
@@ -34,7 +34,7 @@ from apiserver.scheduler.node_to_status import Candidate, Nomination
 from apiserver.scheduler.permits import Permits
 from apiserver.scheduler.plugin_calls import PluginFailure, call_async, call_for_status, call_plugin, describe_exception
 from apiserver.scheduler.plugins.default_preemption import nominate_best
-from apiserver.scheduler.pod_info import PodInfo, PodKey
+from apiserver.scheduler.pod_info import PodInfo, PodKey, nomination_of
 from apiserver.scheduler.profile import PluginError, SchedulingProfile
 from apiserver.scheduler.profile_builder import build_profiles
 from apiserver.scheduler.queue import ANY_EVENT, QueuedPod, SchedulingQueue
@@ -98,6 +98,7 @@ class Scheduler:
         self._features = find_features(version, feature_gates)
         with using_features(self._features):
             self.profiles = build_profiles(config, client, self._clock)
+            pops_from_backoff = is_enabled("SchedulerPopFromBackoffQ")
         first = next(iter(self.profiles.values()))
         if any(p.points["sort_key"][0][0] != first.points["sort_key"][0][0] for p in self.profiles.values()):
             raise PluginError("all profiles share one queue, so they need the same sort_key plugin")
@@ -112,6 +113,7 @@ class Scheduler:
             initial_backoff_s=config.initial_backoff_s,
             max_backoff_s=config.max_backoff_s,
             max_unschedulable_s=config.max_unschedulable_s,
+            pops_from_backoff=pops_from_backoff,
         )
         self._informers = InformerFactory(client, self._clock)
         self._recorder = scheduler_recorder(client, self._clock)
@@ -255,6 +257,7 @@ class Scheduler:
             self._handle_unschedulable(queued, profile, decision)
             return
         self.cache.assume(info, decision.node_name)
+        self.queue.on_assumed(info.key)
         status, skip_pre_bind = self._reserve(profile, decision, info)
         if status.code is Code.WAIT:
             self._permits.hold(info.key)  # a gang may be larger than `max_bindings`
@@ -310,10 +313,8 @@ class Scheduler:
                 log.warning("pod %s: %s", queued.info.name, failure)
         self.cache.forget(queued.info.key)
         rejected_by = (status.plugin,) if status.rejected else ()
-        self._handle_unschedulable(
-            queued, profile, ScheduleResult(None, {}, status.reason, rejected_by, failed=not status.rejected)
-        )
-        self._handlers.on_event("Pod/Delete")
+        result = ScheduleResult(None, {}, status.reason, rejected_by, not status.rejected, Nomination(""))
+        self._handle_unschedulable(queued, profile, result)
 
     async def _bind(
         self,
@@ -329,9 +330,12 @@ class Scheduler:
         if status.code is Code.WAIT:
             status = await self._permits.wait(info.key, status)
         if status.ok:
+            await self._reporter.flush(info.key)
             status = await self._run_binding(profile, decision, info, node_name, skip_pre_bind)
         if not status.ok:
             self._unreserve(queued, profile, decision, status)
+            # Other pods may have been rejected while this pod was assumed to be on the node.
+            self._handlers.on_event("Pod/Delete", lambda other: other is not queued)
             return
         self.queue.remove(info.key)
         message = f"Successfully assigned {info.name} to {node_name}"
@@ -392,18 +396,34 @@ class Scheduler:
         reason = "SchedulerError" if decision.failed else "Unschedulable"
         if decision.failed:
             log.warning("pod %s: %s", queued.info.name, decision.reason)
-        if queued.info.key in self.queue and (decision.equivalence_key is None or self.queue.should_report(queued)):
-            self._reporter.report(queued.info, FailureReport(reason, decision.reason, nomination.node_name))
-        if nomination.node_name is None:
-            self.cache.clear_nomination(queued.info.key)
-        else:
-            self.cache.nominate(queued.info, nomination.node_name)
-        events = decision.queueing_hints or tuple(profile.events_of(decision.rejected_by))
-        queueing_hints = (ANY_EVENT,) if decision.failed else events
+        info = queued.info
+        if info.key not in self.queue:  # another client has bound or deleted the pod meanwhile
+            return
+        if decision.equivalence_key is None or self.queue.should_report(queued):
+            self._reporter.report(info, FailureReport(reason, decision.reason))
+
         if nomination.victims:
-            self._preemptions.start(self._preempt(queued, nomination, queueing_hints))
-        else:
-            self.queue.add_unschedulable(queued, queueing_hints, decision.equivalence_key)
+            self.queue.start_preemption(info.key)
+            self._preemptions.start(self._preempt(info, nomination))
+        events = decision.queueing_hints or tuple(profile.events_of(decision.rejected_by))
+        queued.rejected_by = decision.rejected_by
+        self.queue.add_unschedulable(queued, (ANY_EVENT,) if decision.failed else events, decision.equivalence_key)
+
+        if decision.failed:
+            self._nominate(info, "", is_just_tried=True)
+        elif nomination.node_name is not None:
+            self._nominate(info, nomination.node_name, is_just_tried=True)
+        if nomination.victims and nomination.node_name:
+            # The victims were selected without regard to nominated pods of lower priority, which may no longer fit.
+            for other in list(self.cache.nominated[nomination.node_name].values()):
+                if other.priority < info.priority:
+                    self._nominate(other, "", is_just_tried=False)
+
+    def _nominate(self, info: PodInfo, node_name: str, *, is_just_tried: bool) -> None:
+        """Sets the pod's nomination in the cache and in its status. An empty name clears it."""
+        if node_name != self.cache.nominated_node(info.key) or node_name != nomination_of(info.pod):
+            self._reporter.nominate(info.key, node_name)
+            self._handlers.set_nomination(info, node_name, is_just_tried=is_just_tried)
 
     async def _run_preempt_plugins(
         self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult
@@ -421,18 +441,15 @@ class Scheduler:
         self._handle_unschedulable(queued, profile, decision._replace(nomination=nomination))
         self._wake.set()
 
-    async def _preempt(self, queued: QueuedPod, nomination: Nomination, queueing_hints: Collection[str]) -> None:
-        """Deletes the victims. Until that is done, the pod stays in flight, so that it does not select more victims.
-
-        If a victim cannot be deleted, no event will follow, so the pod is retried after its backoff.
-        """
+    async def _preempt(self, preemptor: PodInfo, nomination: Nomination) -> None:
+        """Deletes the victims, while other pods are scheduled."""
         evictions = []
         for victim in nomination.victims:
             if victim.key in self._permits:
                 self.reject(victim.key, "preempted")
             else:
                 context = self._client, self._recorder, self._clock
-                evictions.append(evict(*context, victim, queued.info, nomination.node_name or ""))
+                evictions.append(evict(*context, victim, preemptor, nomination.node_name or ""))
         are_all_evicted = all(await asyncio.gather(*evictions))
-        self.queue.add_unschedulable(queued, queueing_hints if are_all_evicted else (ANY_EVENT,))
+        self.queue.end_preemption(preemptor.key, has_failed=not are_all_evicted)
         self._wake.set()

@@ -5,7 +5,7 @@ Upstream: the packages of the same names in pkg/scheduler/framework/plugins, and
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable
+from collections.abc import Callable, Collection, Hashable
 
 from apiserver.client import Client
 from apiserver.errors import StatusError
@@ -25,6 +25,13 @@ from apiserver.scheduler.plugin_results import Reads
 from apiserver.scheduler.pod_info import PodInfo
 
 CORDON = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
+
+
+def is_newly_accepted(
+    filter_node: Callable[[CycleState, PodInfo, NodeInfo], Status], pod: PodInfo, old: NodeInfo | None, new: NodeInfo
+) -> bool:
+    """Returns whether a filter accepts a node that is new, or that it has rejected before its change."""
+    return filter_node({}, pod, new).ok and (old is None or not filter_node({}, pod, old).ok)
 
 
 class SchedulingGates:
@@ -54,7 +61,7 @@ class NodeUnschedulable:
     """Filters out cordoned nodes (spec.unschedulable), unless the pod tolerates their taint."""
 
     name = "NodeUnschedulable"
-    events = ("Node/Add", "Node/Update")
+    events = ("Node/Add", "Node/Update", "Node/UpdateTaint")
 
     def sign(self, pod: PodInfo) -> Hashable:
         return tolerates(pod.tolerations, CORDON)
@@ -66,6 +73,9 @@ class NodeUnschedulable:
         if not node.unschedulable or tolerates(pod.tolerations, CORDON):
             return SUCCESS
         return unresolvable("node(s) were unschedulable")
+
+    def node_hint(self, pod: PodInfo, old: NodeInfo | None, new: NodeInfo) -> bool:
+        return is_newly_accepted(self.filter, pod, old, new)
 
 
 class NodeName:
@@ -90,7 +100,7 @@ class TaintToleration:
     """Filters nodes by taints that the pod does not tolerate. PreferNoSchedule taints only lower the score."""
 
     name = "TaintToleration"
-    events = ("Node/Add", "Node/Update")
+    events = ("Node/Add", "Node/Update", "Node/UpdateTaint")
 
     def sign(self, pod: PodInfo) -> Hashable:
         return tuple([tuple(toleration.items()) for toleration in pod.tolerations])
@@ -103,6 +113,9 @@ class TaintToleration:
             if taint.get("effect") in HARD_EFFECTS and not tolerates(pod.tolerations, taint):
                 return unresolvable("node(s) had untolerated taint(s)")
         return SUCCESS
+
+    def node_hint(self, pod: PodInfo, old: NodeInfo | None, new: NodeInfo) -> bool:
+        return is_newly_accepted(self.filter, pod, old, new)
 
     def filter_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[Status]:
         return [self.filter(state, pod, node) if node.taints else SUCCESS for node in nodes]
@@ -134,6 +147,9 @@ class NodePorts:
         if pod.host_ports and any(have_conflict(pod.host_ports, other.host_ports) for other in node.pods.values()):
             return unschedulable("node(s) didn't have free ports for the requested pod ports")
         return SUCCESS
+
+    def pod_hint(self, pod: PodInfo, deleted: PodInfo, new: None) -> bool:
+        return have_conflict(pod.host_ports, deleted.host_ports)
 
 
 class NodeDeclaredFeatures:

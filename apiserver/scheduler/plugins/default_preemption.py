@@ -130,7 +130,7 @@ class DefaultPreemption:
             lower = [other for other in nominated.pods.values() if other.priority < pod.priority]
             if any(_is_terminating_victim(other) for other in lower):
                 message = "preemption: not eligible due to a terminating pod on the nominated node."
-                return Nomination(nominated.name, reason=message)
+                return Nomination(reason=message)
         unresolvable_count = sum(
             count for status, count in rejections.counts.items() if status.code is Code.UNRESOLVABLE
         )
@@ -141,7 +141,7 @@ class DefaultPreemption:
                 return nominate_best(candidates)
         else:
             counts[NO_VICTIMS] = len(rejections) - unresolvable_count
-        return Nomination(reason=f"preemption: {fit_message(len(rejections), counts)}")
+        return Nomination("", reason=f"preemption: {fit_message(len(rejections), counts)}")
 
     def _candidates(self, pod: PodInfo, rejections: NodeToStatus, counts: Counter[Status]) -> list[Candidate]:
         """Finds candidates on up to 10 % of the nodes, or 100 nodes if that is more, as upstream.

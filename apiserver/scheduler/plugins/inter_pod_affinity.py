@@ -186,6 +186,27 @@ class InterPodAffinity(ClusterPlugin):
     def sign(self, pod: PodInfo) -> Hashable:
         return pod.terms, self._relabeled
 
+    def node_hint(self, pod: PodInfo, old: NodeInfo | None, new: NodeInfo) -> bool:
+        return old is None or old.labels != new.labels
+
+    def pod_hint(self, pod: PodInfo, old: PodInfo | None, new: PodInfo | None) -> bool:
+        """Returns whether the other pod is new and attracts the pod, has other labels, or is gone and has repelled the pod."""
+        if old is None:
+            return self._selects(pod, new, is_anti=False)
+        if new is not None:
+            return old.labels != new.labels
+        if self._selects(pod, old, is_anti=True) or self._selects(old, pod, is_anti=True):
+            return True
+        # When the last pod that matches its affinity is gone, a pod that matches that affinity itself may run anywhere.
+        return self._selects(pod, old, is_anti=False)
+
+    def _selects(self, pod: PodInfo, other: PodInfo | None, *, is_anti: bool) -> bool:
+        """Returns whether a required term of the pod's affinity, or of its anti-affinity, selects the other pod."""
+        if other is None:
+            return False
+        terms = [term for term in pod.terms if not term.weight and term.is_anti == is_anti]
+        return any(term.matches(other.key.namespace, other.labels, self._namespaces) for term in terms)
+
     def create_results(self, pod: PodInfo, cache: Cache) -> AffinityCounts | None:
         if not cache.topology_keys:  # no pod has ever had a term
             return None

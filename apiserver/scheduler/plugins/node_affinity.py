@@ -16,6 +16,7 @@ from apiserver.scheduler.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.framework import SUCCESS, CycleState, Status, normalize_to_max, unresolvable
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.plugin_results import Reads
+from apiserver.scheduler.plugins.basic import is_newly_accepted
 from apiserver.scheduler.pod_info import PodInfo
 
 MISMATCH = unresolvable("node(s) didn't match Pod's node affinity/selector")
@@ -58,6 +59,9 @@ class NodeAffinity:
         if not self._matches(state, pod, node):
             return MISMATCH
         return SUCCESS
+
+    def node_hint(self, pod: PodInfo, old: NodeInfo | None, new: NodeInfo) -> bool:
+        return is_newly_accepted(self.filter, pod, old, new)
 
     def filter_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[Status]:
         if self._added or REQUIRED in _node_affinity(pod):

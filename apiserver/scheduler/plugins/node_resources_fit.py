@@ -71,7 +71,7 @@ class NodeResourcesFit:
     """The NodeResourcesFit plugin."""
 
     name = "NodeResourcesFit"
-    events = ("Node/Add", "Node/Update", "Pod/Update", "Pod/Delete")
+    events = ("Node/Add", "Node/Update", "Pod/ScaleDown", "Pod/Delete")
 
     def __init__(
         self,
@@ -126,6 +126,14 @@ class NodeResourcesFit:
                     has_enough = False
             statuses.append(SUCCESS if has_enough else self.filter(state, pod, node))
         return statuses
+
+    def node_hint(self, pod: PodInfo, old: NodeInfo | None, new: NodeInfo) -> bool:
+        """Returns whether the node is new or has grown, and the pod would fit on it if it were empty."""
+        if old is not None:
+            names = ["pods", *(name for name, amount in pod.requests.items() if amount)]
+            if all(new.allocatable.get(name, 0) <= old.allocatable.get(name, 0) for name in names):
+                return False
+        return self.filter({}, pod, NodeInfo(new.node)).ok
 
     def _is_ignored(self, name: str) -> bool:
         """Returns whether the arguments exclude the resource. Only extended resources can be excluded."""

@@ -324,6 +324,13 @@ class PodTopologySpread(ClusterPlugin):
             DEFAULTS if self._is_system else [_parse(constraint, {})._replace(selector=None) for constraint in given]
         )
 
+    def pod_hint(self, pod: PodInfo, old: PodInfo | None, new: PodInfo | None) -> bool:
+        """Returns whether a pod of the same namespace has come, has gone, or has other labels."""
+        other = old or new
+        if other is None or other.key.namespace != pod.key.namespace:
+            return False
+        return old is None or new is None or old.labels != new.labels
+
     def use(self, informers: InformerFactory) -> None:
         services = informers.informer("services")
         self._list_services = services.list

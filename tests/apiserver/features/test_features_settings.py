@@ -38,6 +38,15 @@ def test_the_code_asks_for_each_gate_with_rules_and_for_no_gate_without_an_effec
     assert asked <= {name for name, gate in GATES.items() if gate.can_be_disabled} | CHANGES.keys()
 
 
+def test_each_gate_of_the_scheduler_that_is_on_by_default_is_read_or_documented_as_having_no_effect():
+    page = (Path(__file__).parents[3] / "docs" / "scheduler.md").read_text()
+    without_effect = page.partition("These feature gates have no effect")[2]
+    for name, gate in GATES.items():
+        is_on = any(gate.state_in(version).is_on_by_default for version in RELEASES)
+        if is_on and re.search("Scheduler|Nominated|Batching|Preemption|Scoring", name):
+            assert gate.rules or f"`{name}`" in without_effect, name
+
+
 @pytest.mark.parametrize(
     ("version", "setting", "message"),
     [

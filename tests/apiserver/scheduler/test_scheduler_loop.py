@@ -344,3 +344,46 @@ async def test_a_preemption_that_fails_is_retried(api, client, run, eventually, 
     await client.create("pods", pod_with_cpu("high", cpu="800m", priorityClassName="high"))
     await eventually(lambda: api.one("pods", "low")["metadata"].get("deletionTimestamp"), step_s=0.2)
     assert clock.monotonic_s() - began_s < 10
+
+
+async def test_equal_pods_get_the_room_before_a_pod_of_lower_priority(api, client, run, eventually):
+    await add_node(client, "a", cpu="2")
+    await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 1000})
+    await client.create("pods", pod_with_cpu("big", cpu="2", priorityClassName="high", nodeName="a"))
+    run()
+    for name in ("high-1", "high-2"):
+        await client.create("pods", pod_with_cpu(name, cpu="1", priorityClassName="high"))
+    await client.create("pods", pod_with_cpu("low", cpu="1"))
+    await eventually(lambda: unscheduled_because(api, "low"), step_s=0)
+    await client.delete("pods", "big", "default", grace_period_s=0)
+    await eventually(lambda: node_of(api, "high-2") or node_of(api, "low"), step_s=0)
+    assert [node_of(api, name) for name in ("high-1", "high-2", "low")] == ["a", "a", ""]
+
+
+async def test_each_of_equal_pods_preempts_when_preemption_becomes_possible(api, client, run, eventually):
+    await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 1000})
+    await add_node(client, "a", cpu="2")
+    await client.patch("nodes", "a", {"spec": {"unschedulable": True}})
+    run()
+    for number in (1, 2):
+        await client.create("pods", pod_with_cpu(f"low-{number}", cpu="1", nodeName="a"))
+        await client.create("pods", pod_with_cpu(f"high-{number}", cpu="1", priorityClassName="high"))
+    await eventually(lambda: unscheduled_because(api, "high-2"), step_s=0)
+    await client.patch("nodes", "a", {"spec": {"unschedulable": None}})
+    await eventually(
+        lambda: all(api.one("pods", f"high-{n}")["status"].get("nominatedNodeName") for n in (1, 2)), step_s=0
+    )
+
+
+async def test_a_slow_report_does_not_mark_a_bound_pod_as_unschedulable(api, client, run, eventually, settle):
+    may_write = asyncio.Event()
+    api.overtake("PATCH /api/v1/namespaces/default/pods/p/status", may_write.wait)
+    run()
+    await client.create("pods", pod_with_cpu("p"))
+    await settle()
+    await add_node(client, "a")
+    await settle()
+    may_write.set()
+    await eventually(lambda: node_of(api, "p"), step_s=0)
+    await settle()
+    assert find_condition(api.one("pods", "p"), "PodScheduled")["status"] == "True"

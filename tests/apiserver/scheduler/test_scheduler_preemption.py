@@ -70,7 +70,7 @@ HIGH = ranked_pod("high", priority=100)
             {"n": [ranked_pod("a", "2", start="2026-01-01")], "m": [ranked_pod("b", "2", start="2026-01-02")]},
             ("m", ["b"]),
         ),
-        ({"n": [ranked_pod("a", "2", 100)]}, (None, [])),
+        ({"n": [ranked_pod("a", "2", 100)]}, ("", [])),
     ],
     ids=[
         "lower priority first",
@@ -147,5 +147,5 @@ def test_pods_do_not_count_on_resources_freed_for_others():
             cache.nominate(important, "n")
             for victim in decision.nomination.victims:
                 cache.remove_pod(victim.key)
-    assert found == [("n", ["b"]), ("n", ["a"]), (None, [])]
+    assert found == [("n", ["b"]), ("n", ["a"]), ("", [])]
     assert decider.schedule_pod(ranked_pod("x", priority=100)).node_name == "n"

@@ -24,9 +24,9 @@ def key(name: str) -> PodKey:
     return PodKey("d", name, name)
 
 
-def make_queue(clock: ManualClock) -> SchedulingQueue:
+def make_queue(clock: ManualClock, **options: bool) -> SchedulingQueue:
     return SchedulingQueue(
-        clock, lambda info, added_s: (-info.priority, added_s), lambda info: () if info.gates else None
+        clock, lambda info, added_s: (-info.priority, added_s), lambda info: () if info.gates else None, **options
     )
 
 
@@ -49,7 +49,7 @@ def test_pods_are_popped_by_priority_and_then_by_age():
 
 def test_an_event_that_can_help_readies_a_pod_after_its_backoff():
     clock = ManualClock()
-    queue = make_queue(clock)
+    queue = make_queue(clock, pops_from_backoff=False)
     queue.add(queued_pod("a"))
     queued = queue.pop()
     queue.add_unschedulable(queued, ("Node/Add",))
@@ -63,6 +63,28 @@ def test_an_event_that_can_help_readies_a_pod_after_its_backoff():
     queue.add_unschedulable(queued, ("Node/Add",))
     queue.on_event("Node/Add")
     assert queue.next_due_s() == 2.0, "the backoff did not double"
+
+
+def test_a_rejected_pod_skips_its_backoff_only_while_no_pod_is_active():
+    queue = make_queue(ManualClock())
+    for name, priority in (("low", 1), ("high", 2), ("broken", 3)):
+        queue.add(queued_pod(name, priority=priority))
+        queue.add_unschedulable(queue.pop(), ("*",) if name == "broken" else ("Node/Add",))
+    queue.add(queued_pod("new"))
+    queue.on_event("Node/Add")
+    assert pop_all(queue) == ["new", "high", "low"]
+
+
+def test_a_preemptor_is_not_retried_while_its_victims_are_being_deleted():
+    queue = make_queue(ManualClock())
+    queue.add(queued_pod("a"))
+    queued = queue.pop()
+    queue.start_preemption(key("a"))
+    queue.add_unschedulable(queued, ("Pod/Delete",))
+    queue.on_event("Pod/Delete")
+    assert queue.pop() is None
+    queue.end_preemption(key("a"), has_failed=False)
+    assert queue.pop() is queued
 
 
 def test_the_backoff_doubles_up_to_ten_seconds():

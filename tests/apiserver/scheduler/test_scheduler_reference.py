@@ -148,7 +148,7 @@ class Comparison:
     def check_victims(self, pod: Object, nomination: Nomination) -> None:
         """Compares the victims of preemption, and removes them at once."""
         possible = preempt(pod, list(self.nodes.values()), self.pods)
-        if nomination.node_name is None:
+        if not nomination.node_name:
             assert not possible
             return
         names = [victim.key.name for victim in nomination.victims]

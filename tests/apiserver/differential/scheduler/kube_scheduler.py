@@ -17,14 +17,6 @@ from benchmarks.control_planes import find_binary
 
 LINE_TIMEOUT_S = 120.0
 """How long to wait for an expected line. It is reached only if kube-scheduler has not done what the recorder expects."""
-_FLAGS = [
-    "--secure-port=0",
-    "--vmodule=schedule_one=10,default_preemption=5,preemption=5,eventhandlers=4,binder=4",
-    # These gates change only when things happen. Without them, a pod is not retried before its backoff has passed, and the
-    # victims are deleted before the pod's condition is written.
-    "--feature-gates=SchedulerPopFromBackoffQ=false,SchedulerAsyncPreemption=false",
-]
-_NO_RETRY_S = 3600
 _LINE = re.compile(r'\] "([^"]*)"(.*)')
 _VALUE = re.compile(r' (\w+)=(?:"((?:[^"\\]|\\.)*)"|(\S*))')
 
@@ -64,20 +56,19 @@ class Log:
 
 
 @asynccontextmanager
-async def kube_scheduler(kubeconfig: Path, configuration: Object) -> AsyncIterator[Log]:
-    """Runs a kube-scheduler that tries each pod once. It lists all objects before it schedules the first pod."""
+async def kube_scheduler(kubeconfig: Path, configuration: Object, flags: list[str]) -> AsyncIterator[Log]:
+    """Runs a kube-scheduler. It lists all objects before it schedules the first pod."""
     path = kubeconfig.with_name("scheduler.json")
     settings = {
         "clientConnection": {"kubeconfig": str(kubeconfig), "qps": 3000, "burst": 5000},
         "leaderElection": {"leaderElect": False},
-        "podInitialBackoffSeconds": _NO_RETRY_S,
-        "podMaxBackoffSeconds": _NO_RETRY_S,
     }
     path.write_text(json.dumps(configuration | settings))
     process = await asyncio.create_subprocess_exec(
         find_binary("kube-scheduler"),
         f"--config={path}",
-        *_FLAGS,
+        "--secure-port=0",
+        *flags,
         stderr=asyncio.subprocess.PIPE,
         env=os.environ | {"GOMAXPROCS": "1", "GOGC": "400"},  # it gets one pod at a time
         limit=2**20,

@@ -40,6 +40,13 @@ _API_FLAGS = (
     "--enable-priority-and-fairness=false",
     "--advertise-address=192.0.2.1",
 )
+_SCHEDULER_FLAGS = [
+    "--vmodule=schedule_one=10,default_preemption=5,preemption=5,eventhandlers=4,binder=4",
+    # Without these gates, a pod is not retried before its backoff has passed, and the victims are deleted before the pod's
+    # condition is written. ../scheduler_queue compares the schedulers with the default gates.
+    "--feature-gates=SchedulerPopFromBackoffQ=false,SchedulerAsyncPreemption=false",
+]
+_NO_RETRY = {"podInitialBackoffSeconds": 3600, "podMaxBackoffSeconds": 3600}
 _BOUND = "Successfully bound pod to node"
 _BINDING_VOLUMES = "BindPodVolumes"
 _FAILED = "Updating pod condition and nominated node name"
@@ -109,7 +116,7 @@ class Recorder:
     async def play(self, kubeconfig: Path) -> tuple[list[Object], list[list[Any]]]:
         """Returns the objects at the start, and the events."""
         objects = [await self._create(obj) for obj in self._scenario.objects]
-        async with kube_scheduler(kubeconfig, self._scenario.configuration) as self._log:
+        async with kube_scheduler(kubeconfig, self._scenario.configuration | _NO_RETRY, _SCHEDULER_FLAGS) as self._log:
             await self._log.read_until("Add event for scheduled pod", pod=_key(_BARRIER))
             for step in self._scenario.steps:
                 if step["kind"] == "Node":

@@ -15,6 +15,7 @@ from apiserver.features import find_features, using_features
 from apiserver.scheduler import CycleState, PodInfo, parse_config
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.cycle import SchedulingCycle
+from apiserver.scheduler.pod_info import nomination_of
 from apiserver.scheduler.profile_builder import build_profiles
 from apiserver.scheduler.simulated_claims import fill_informers
 from tests.apiserver.differential.scheduler.decisions import Decision, compare
@@ -90,7 +91,7 @@ def _decide(cycle: SchedulingCycle, pod: PodInfo) -> tuple[Decision, CycleState]
             candidates[candidate.node_name] = sorted(victim.name for victim in candidate.victims)
         decision = Decision(
             message=result.reason,
-            nominated=nomination.node_name or "",
+            nominated=nomination_of(pod.pod) if nomination.node_name is None else nomination.node_name,
             victims=sorted(victim.name for victim in nomination.victims),
             candidates=candidates,
         )

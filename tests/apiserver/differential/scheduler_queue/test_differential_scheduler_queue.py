@@ -1,0 +1,44 @@
+"""Our scheduler plays the scenarios that were recorded from kube-scheduler 1.34.3, and the comparison finds planted bugs."""
+
+from __future__ import annotations
+
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from apiserver.scheduler import event_handlers, scheduler
+from apiserver.scheduler.profile import SchedulingProfile
+from tests.apiserver.differential import recordings
+from tests.apiserver.differential.scheduler_queue.player import replay
+from tests.repetitions import integration_after
+
+SCENARIOS = 30
+
+
+@cache
+def load() -> list[Any]:
+    return list(recordings.load(Path(__file__).parent / "testdata" / "sample.jsonl.xz"))
+
+
+@pytest.mark.parametrize("number", integration_after(8, list(range(SCENARIOS))))
+def test_each_step_ends_as_on_kube_scheduler(number: int):
+    differences = replay(load()[number])
+    assert not differences, "\n".join(differences)
+
+
+@pytest.mark.integration
+@pytest.mark.pure  # compiled code does not see the planted functions
+@pytest.mark.parametrize(
+    ("owner", "name", "wrong_value"),
+    [
+        (scheduler, "is_enabled", lambda gate: False),
+        (event_handlers, "nomination_of", lambda pod: ""),
+        (SchedulingProfile, "may_help", lambda *arguments: True),
+    ],
+    ids=["a backoff is never skipped", "nominations of clients are ignored", "no queueing hints"],
+)
+def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, owner: object, name: str, wrong_value: object):
+    monkeypatch.setattr(owner, name, wrong_value)
+    assert any(replay(recording) for recording in load())

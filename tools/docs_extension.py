@@ -26,6 +26,7 @@ INTERNAL = (
     "apiserver.cluster.snapshots.ClusterSnapshot.store",
     "apiserver.controllers.controller.ControllerContext.resumption",
     "apiserver.controllers.manager.ControllerManager.resume",
+    "apiserver.scheduler.node_info.NodeInfo.usage",
     "apiserver.scheduler.scheduler.Scheduler.is_watching",
     "apiserver.testing.aio.AsyncLocalCluster.account_token_s",
     "apiserver.testing.aio.AsyncLocalCluster.admit_process",

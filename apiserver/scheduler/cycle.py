@@ -531,7 +531,7 @@ class SchedulingCycle:
 
         Returns the nomination, and the plugins' reasons if no node was nominated.
         """
-        reasons = []
+        reasons: list[str] = []
         kept_or_cleared = Nomination()
         for name, method in self._profile.points["post_filter"]:
             nomination = call_plugin(name, method, state, pod, rejections) or Nomination()

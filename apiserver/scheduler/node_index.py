@@ -59,7 +59,7 @@ class NodeIndex:
         self.images: dict[str, dict[int, NodeSet]] = {}
         self.by_resources: dict[Hashable, NodeSet] = {}
         self.topology_version = 0
-        self._nodes: dict[int, NodeInfo] = {}  # by slot
+        self._nodes: list[NodeInfo] = []  # by slot; a free slot still has its last node
         self._free_slots: list[int] = []
         self._zone_order: list[int] = []
 
@@ -67,10 +67,13 @@ class NodeIndex:
         return self._nodes[slot]
 
     def nodes_at(self, slots: list[int]) -> list[NodeInfo]:
-        return list(map(self._nodes.__getitem__, slots))
+        nodes = self._nodes
+        return [nodes[slot] for slot in slots]
 
     def nodes_of(self, nodes: NodeSet) -> list[NodeInfo]:
         """Returns the nodes of a set, in the order of their slots."""
+        if nodes.bit_count() == len(self._nodes):
+            return self._nodes.copy()
         return self.nodes_at(slots_of(nodes))
 
     def set_of(self, name: str) -> NodeSet:
@@ -85,8 +88,8 @@ class NodeIndex:
         """
         if not self._zone_order:
             zones: dict[Hashable, list[int]] = {}
-            for slot, node in self._nodes.items():
-                zones.setdefault(tuple(topology_labels(node.labels).items()), []).append(slot)
+            for slot in self.slots.values():
+                zones.setdefault(tuple(topology_labels(self._nodes[slot].labels).items()), []).append(slot)
             for row in zip_longest(*zones.values()):
                 self._zone_order += [slot for slot in row if slot is not None]
         return self._zone_order
@@ -95,9 +98,13 @@ class NodeIndex:
 
     def add(self, node: NodeInfo) -> int:
         """Adds a node, and returns its slot."""
-        slot = self._free_slots.pop() if self._free_slots else len(self._nodes)
+        if self._free_slots:
+            slot = self._free_slots.pop()
+            self._nodes[slot] = node
+        else:
+            slot = len(self._nodes)
+            self._nodes.append(node)
         self.slots[node.name] = slot
-        self._nodes[slot] = node
         bit = 1 << slot
         self.all |= bit
         self._add_labels(node, bit)
@@ -108,7 +115,7 @@ class NodeIndex:
     def remove(self, name: str) -> int:
         """Removes a node, and returns the slot that it had."""
         slot = self.slots.pop(name)
-        node = self._nodes.pop(slot)
+        node = self._nodes[slot]
         self._free_slots.append(slot)
         bit = 1 << slot
         self.all ^= bit

@@ -21,6 +21,8 @@ FEW_NODES = 16
 """Up to this size, the slots of a set are found bit by bit. For larger sets, it is cheaper to convert all bits at once."""
 
 _DIGITS_TO_FLAGS = bytes.maketrans(b"01", b"\0\1")
+_SCORES_TO_DIGITS = {bit: (b"0" * bit + b"1" * bit) * (128 // bit) for bit in (1, 2, 4, 8, 16, 32, 64)}
+"""For each bit of a score, the table that translates a score to the digit "1" if it has that bit, and otherwise to "0"."""
 
 
 def slots_of(nodes: NodeSet) -> list[int]:
@@ -59,6 +61,24 @@ def split(nodes: NodeSet, size: int) -> list[NodeSet]:
         return [nodes]
     window = (1 << size) - 1
     return [nodes & (window << start) for start in range(0, nodes.bit_length(), size)]
+
+
+def partition_by_score(nodes: NodeSet, scores: list[int]) -> dict[int, NodeSet]:
+    """Returns the nodes by their score, from 0 to 127. `scores` has the order of `slots_of(nodes)`.
+
+    Adding one node to a set copies the set. It is cheaper to convert each of the seven bits of all scores at once to a set.
+    """
+    if len(scores) == nodes.bit_length():  # no slot is left out
+        by_slot = bytearray(scores)
+    else:
+        by_slot = bytearray(nodes.bit_length())
+        for slot, score in zip(slots_of(nodes), scores, strict=True):
+            by_slot[slot] = score
+    by_slot.reverse()  # a binary number begins with its highest bit
+    partition = {0: nodes}
+    for bit, to_digits in _SCORES_TO_DIGITS.items():
+        partition = add_up(partition, {bit: int(by_slot.translate(to_digits), 2)})
+    return partition
 
 
 def union(sets: Iterable[NodeSet]) -> NodeSet:

@@ -23,7 +23,7 @@ from typing import Any, TypeVar
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.framework import SUCCESS, CycleState, Status, Tracker
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_sets import NodeSet, add_nodes, restrict, slots_of
+from apiserver.scheduler.node_sets import NodeSet, add_nodes, partition_by_score, restrict, slots_of
 from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, check_score, rejection_of
 from apiserver.scheduler.pod_info import PodInfo
 
@@ -41,6 +41,8 @@ MAX_PARTITION_ENTRIES = 30_000
 That is enough for MAX_SIGNATURES with every score from 0 to 100. It limits a plugin whose raw score differs on each node:
 with 5,000 nodes, one such signature has 5,000 entries and 2 MB, so the limit is 12 MB.
 """
+MANY_SCORES = 1000
+"""Above this number of nodes, `partition_by_score` is faster than adding each node to the set of its score."""
 
 
 def remember(known: OrderedDict[Hashable, T], key: Hashable, value: T) -> None:
@@ -62,9 +64,10 @@ class Reads(Enum):
 
 
 class NodeValues:
-    """Caches one value for each node, as a partition, until the node changes."""
+    """Caches one value for each node, as a partition, until the node changes. `holds_scores` promises values from 0 to 100."""
 
-    def __init__(self, cache: Cache, reads: Reads) -> None:
+    def __init__(self, cache: Cache, reads: Reads, *, holds_scores: bool = False) -> None:
+        self._holds_scores = holds_scores
         self._index = cache.index
         self._reads = reads
         self._log = cache.node_changes if reads is Reads.NODE else cache.changes
@@ -106,10 +109,9 @@ class NodeValues:
         if self._reads is Reads.RESOURCES and 2 * len(index.by_resources) < missing.bit_count():
             # One node stands for all nodes with the same resources. That is worth it if it saves half of the nodes.
             groups = [common for members in index.by_resources.values() if (common := members & missing)]
-            slots = [group.bit_length() - 1 for group in groups]
+            values = compute(index.nodes_at([group.bit_length() - 1 for group in groups]))
         else:
-            slots = slots_of(missing)
-        values = compute(index.nodes_at(slots))
+            values = compute(index.nodes_of(missing))
 
         # The cache changes only at the end, because the plugin may fail, and a value may not be hashable.
         partition = restrict(self._partition, self._valid)
@@ -118,8 +120,11 @@ class NodeValues:
         elif groups:
             for value, group in zip(values, groups, strict=True):
                 partition[value] = partition.get(value, 0) | group
+        elif self._holds_scores and len(values) > MANY_SCORES:
+            for score, members in partition_by_score(missing, values).items():
+                add_nodes(partition, score, members)
         else:
-            for value, slot in zip(values, slots, strict=True):
+            for value, slot in zip(values, slots_of(missing), strict=True):
                 partition[value] = partition.get(value, 0) | 1 << slot
         self._partition = partition
         self._valid |= missing
@@ -190,7 +195,7 @@ class SignedResults(PluginResults):
         self._state: CycleState = {}
         reads = call_plugin(self._name, plugin.reads, pod) if is_built_in else Reads.PODS
         self._statuses = NodeValues(cache, reads)
-        self._scores = NodeValues(cache, reads)
+        self._scores = NodeValues(cache, reads, holds_scores=reads is Reads.RESOURCES)
 
     @property
     def entries(self) -> int:

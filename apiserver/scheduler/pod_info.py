@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import controller_of, is_finished
 from apiserver.objects.meta import label_selector_of
-from apiserver.objects.placement import host_ports, pvc_name_of, reserved_requests
+from apiserver.objects.placement import Resources, host_ports, pvc_name_of, reserved_requests, resource_list_of
 from apiserver.scheduler.affinity_terms import AffinityTerm, affinity_terms
 
 
@@ -50,6 +50,16 @@ def _default_requests(spec: dict[str, Any], requests: Mapping[str, int]) -> dict
     if not (spec.get("resources") or {}).get("requests"):
         return NON_ZERO_REQUESTS
     return {name: amount for name, amount in NON_ZERO_REQUESTS.items() if name not in requests}
+
+
+def _scored_requests(pod: dict[str, Any], spec: dict[str, Any], requests: Resources) -> Resources:
+    """Returns the requests for scoring. They are the object `requests` itself unless a default applies."""
+    if pod["metadata"].get("generation", 1) == 1:  # otherwise the pod may be resized, and its status has requests too
+        containers = [*(spec.get("containers") or ()), *(spec.get("initContainers") or ())]
+        if all(resource_list_of(container, "requests").keys() >= NON_ZERO_REQUESTS.keys() for container in containers):
+            return requests
+    scored = reserved_requests(pod, _default_requests(spec, requests))
+    return requests if scored == requests else scored
 
 
 def _selected_labels(spec: dict[str, Any], terms: tuple[AffinityTerm, ...]) -> tuple[str, ...]:
@@ -111,8 +121,7 @@ class PodInfo:
             self.priority: int = spec.get("priority") or 0
             self.scheduler_name: str = scheduler_of(pod)
             self.requests = reserved_requests(pod)
-            scored = reserved_requests(pod, _default_requests(spec, self.requests))
-            self.scored = self.requests if scored == self.requests else scored
+            self.scored = _scored_requests(pod, spec, self.requests)
             self.tolerations: list[dict[str, Any]] = spec.get("tolerations") or []
             self.host_ports = host_ports(spec)
             self.claims = _claims(self.key.name, spec)

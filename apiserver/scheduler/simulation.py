@@ -16,7 +16,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
-from apiserver.objects.placement import default_requests
+from apiserver.objects.placement import default_requests, resource_list_of
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.config import SchedulerConfig
 from apiserver.scheduler.cycle import SchedulingCycle
@@ -214,7 +214,11 @@ def _with_defaults(pod: Object, number: int) -> Object:
     """Applies the server's defaults: namespace, UID, name, and the requests of containers with limits."""
     metadata = {"namespace": "default", "uid": f"pod-{number}", **pod["metadata"]}
     metadata.setdefault("name", metadata.get("generateName", "pod-") + str(number))
-    defaulted = deepcopy({**pod, "metadata": metadata, "spec": pod.get("spec") or {}})
-    for container in [*(defaulted["spec"].get("initContainers") or ()), *(defaulted["spec"].get("containers") or ())]:
-        default_requests(container)
-    return defaulted
+    spec = dict(pod.get("spec") or {})
+    for field in ("initContainers", "containers"):
+        # Copying a pod takes as long as parsing it, so only containers that may get a default are copied.
+        if any(resource_list_of(container, "limits") for container in spec.get(field) or ()):
+            spec[field] = deepcopy(spec[field])
+            for container in spec[field]:
+                default_requests(container)
+    return {**pod, "metadata": metadata, "spec": spec}

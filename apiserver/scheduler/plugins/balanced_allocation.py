@@ -12,15 +12,19 @@ Upstream: pkg/scheduler/framework/plugins/noderesources/balanced_allocation.go.
 from __future__ import annotations
 
 from collections.abc import Hashable, Mapping, Sequence
-from math import sqrt
+from math import floor
 from typing import Any
 
 from apiserver.features import is_enabled
-from apiserver.scheduler.framework import MAX_NODE_SCORE, CycleState
+from apiserver.scheduler.framework import CycleState
 from apiserver.scheduler.node_info import NodeInfo
+from apiserver.scheduler.node_usage import balance
 from apiserver.scheduler.plugin_results import Reads
 from apiserver.scheduler.plugins.node_resources_fit import ALWAYS_SCORED, SCORED_RESOURCES
 from apiserver.scheduler.pod_info import PodInfo
+
+UNCHANGED_TWICE = 150
+"""Twice the score of a pod that leaves the balance unchanged. The change of the balance, from -50 to 50, is added to it."""
 
 
 class NodeResourcesBalancedAllocation:
@@ -28,7 +32,7 @@ class NodeResourcesBalancedAllocation:
     events = ()
 
     def __init__(self, resources: Sequence[Mapping[str, Any]] = ()) -> None:
-        self._resources = [resource.get("name", "") for resource in resources] or SCORED_RESOURCES
+        self._resources = tuple(resource.get("name", "") for resource in resources) or SCORED_RESOURCES
         self._scores_change = is_enabled("BalanceChangeScored")
 
     def sign(self, pod: PodInfo) -> Hashable:
@@ -38,41 +42,39 @@ class NodeResourcesBalancedAllocation:
         return Reads.RESOURCES
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
-        return self.score_nodes(state, pod, [node])[0]
+        if not any(map(pod.requests.get, self._resources)):
+            return 0
+        # The utilization of each resource that the node has, from 0 to 1.
+        with_pod = []
+        without_pod = []
+        for name in self._resources:
+            amount = pod.requests.get(name, 0)
+            capacity = node.allocatable.get(name, 0)
+            if capacity and (amount or name in ALWAYS_SCORED):
+                requested = node.requested.get(name, 0)
+                with_pod.append(min((requested + amount) / capacity, 1.0))
+                without_pod.append(min(requested / capacity, 1.0))
+        if self._scores_change:
+            return (UNCHANGED_TWICE + balance(with_pod) - balance(without_pod)) // 2
+        return balance(with_pod)
 
     def score_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[int]:
+        """Returns the same as `score` for each node. The usual case, CPU and memory, needs no calls."""
         if not any(map(pod.requests.get, self._resources)):
             return [0] * len(nodes)
-        requests = []
-        for name in self._resources:
-            if name in ALWAYS_SCORED or pod.requests.get(name):
-                requests.append((name, pod.requests.get(name, 0)))
+        if self._resources != SCORED_RESOURCES:
+            return [self.score(state, pod, node) for node in nodes]
 
+        cpu, memory = float(pod.requests.get("cpu", 0)), float(pod.requests.get("memory", 0))
+        scores_change = self._scores_change
         scores = []
         for node in nodes:
-            # The utilization of each resource that the node has, from 0 to 1.
-            with_pod = []
-            without_pod = []
-            for name, amount in requests:
-                capacity = node.allocatable.get(name, 0)
-                if capacity:
-                    requested = node.requested.get(name, 0)
-                    with_pod.append((requested + amount) / capacity if requested + amount < capacity else 1.0)
-                    without_pod.append(requested / capacity if requested < capacity else 1.0)
-            score = _balance(with_pod)
-            if self._scores_change:
-                score = MAX_NODE_SCORE // 2 + (MAX_NODE_SCORE // 2 + score - _balance(without_pod)) // 2
-            scores.append(score)
+            usage = node.usage
+            if cpu < usage.free_cpu and memory < usage.free_memory:
+                # This is `balance`. Arithmetic on two floats, and `floor`, are faster than mixed arithmetic and `int`.
+                gap = (usage.requested_cpu + cpu) / usage.cpu - (usage.requested_memory + memory) / usage.memory
+                score = floor((1.0 - abs(gap) * 0.5) * 100.0)
+                scores.append((UNCHANGED_TWICE + score - usage.balance) // 2 if scores_change else score)
+            else:
+                scores.append(self.score(state, pod, node))
         return scores
-
-
-def _balance(shares: list[float]) -> int:
-    """Returns 100 if all resources have the same utilization, and 50 for a full and an idle resource."""
-    if len(shares) == 2:  # the standard deviation of two numbers is half their difference
-        deviation = abs(shares[0] - shares[1]) / 2
-    elif len(shares) > 2:
-        mean = sum(shares) / len(shares)
-        deviation = sqrt(sum([(share - mean) ** 2 for share in shares]) / len(shares))
-    else:
-        deviation = 0.0
-    return int((1 - deviation) * MAX_NODE_SCORE)

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 from itertools import pairwise
+from math import ceil, floor
 from typing import Any
 
 from apiserver.objects.placement import Resources, is_native, pod_requests
@@ -116,15 +117,16 @@ class NodeResourcesFit:
 
     def filter_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[Status]:
         """Accepts the nodes that have enough of every resource, and leaves the others to `filter`."""
-        requests = list(pod.requests.items())
-        statuses = []
-        for node in nodes:
-            allocatable = node.allocatable
-            has_enough = len(node.pods) < allocatable.get("pods", 0)
-            for name, amount in requests:
-                if amount > allocatable.get(name, 0) - node.requested.get(name, 0):
-                    has_enough = False
-            statuses.append(SUCCESS if has_enough else self.filter(state, pod, node))
+        cpu, memory = float(pod.requests.get("cpu", 0)), float(pod.requests.get("memory", 0))
+        statuses = [
+            SUCCESS if cpu < node.usage.free_cpu and memory < node.usage.free_memory else self.filter(state, pod, node)
+            for node in nodes
+        ]
+        for name, amount in pod.requests.items():
+            if name not in SCORED_RESOURCES:
+                for number, node in enumerate(nodes):
+                    if amount > node.allocatable.get(name, 0) - node.requested.get(name, 0):
+                        statuses[number] = self.filter(state, pod, node)
         return statuses
 
     def node_hint(self, pod: PodInfo, old: NodeInfo | None, new: NodeInfo) -> bool:
@@ -144,31 +146,42 @@ class NodeResourcesFit:
         return name in self._devices.resources and not node.allocatable.get(name)
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
-        return self.score_nodes(state, pod, [node])[0]
+        return self._score(_scored_requests(pod), node)
+
+    def _score(self, requests: Resources, node: NodeInfo) -> int:
+        total = weights = 0
+        for name, weight in self._weights:
+            capacity = node.allocatable.get(name, 0)
+            if capacity and (name in ALWAYS_SCORED or requests.get(name)):
+                score = self._scorer(node.scored.get(name, 0) + requests.get(name, 0), capacity)
+                if score or not self._has_shape:  # upstream's buildRequestedToCapacityRatioScorerFunction skips zeros
+                    total += score * weight
+                    weights += weight
+        if not weights:
+            return 0
+        if self._has_shape:  # only RequestedToCapacityRatio rounds
+            return (2 * total + weights) // (2 * weights)
+        return total // weights
 
     def score_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[int]:
+        """Returns the same as `score` for each node. The usual case, CPU and memory with equal weights, needs no calls."""
         requests = _scored_requests(pod)
-        resources = []
-        for name, weight in self._weights:
-            if name in ALWAYS_SCORED or requests.get(name):
-                resources.append((name, weight, requests.get(name, 0)))
-        scorer = self._scorer
-        has_shape = self._has_shape
+        if self._has_shape or self._weights != [("cpu", 1), ("memory", 1)]:
+            return [self._score(requests, node) for node in nodes]
 
+        cpu_100, memory_100 = 100.0 * requests.get("cpu", 0), 100.0 * requests.get("memory", 0)
+        prefers_empty_nodes = self._scorer is _least_allocated
         scores = []
         for node in nodes:
-            total = weights = 0
-            for name, weight, amount in resources:
-                capacity = node.allocatable.get(name, 0)
-                if capacity:
-                    score = scorer(node.scored.get(name, 0) + amount, capacity)
-                    if score or not has_shape:  # upstream's buildRequestedToCapacityRatioScorerFunction skips zeros
-                        total += score * weight
-                        weights += weight
-            if not weights:
-                scores.append(0)
-            elif has_shape:  # only RequestedToCapacityRatio rounds
-                scores.append((2 * total + weights) // (2 * weights))
+            usage = node.usage
+            cpu_left = usage.unscored_cpu_100 - cpu_100
+            memory_left = usage.unscored_memory_100 - memory_100
+            if cpu_left <= 0.0 or memory_left <= 0.0:
+                scores.append(self._score(requests, node))
+            elif prefers_empty_nodes:
+                scores.append((floor(cpu_left / usage.cpu) + floor(memory_left / usage.memory)) // 2)
             else:
-                scores.append(total // weights)
+                cpu_score = MAX_NODE_SCORE - ceil(cpu_left / usage.cpu)
+                memory_score = MAX_NODE_SCORE - ceil(memory_left / usage.memory)
+                scores.append((cpu_score + memory_score) // 2)
         return scores

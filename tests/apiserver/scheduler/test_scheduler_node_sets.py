@@ -6,7 +6,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from apiserver.scheduler.node_sets import NodeSet, add_nodes, add_up, find_best, nth_slot, slots_of, split, union
+from apiserver.scheduler.node_sets import (
+    NodeSet,
+    add_nodes,
+    add_up,
+    find_best,
+    nth_slot,
+    partition_by_score,
+    slots_of,
+    split,
+    union,
+)
 from apiserver.scheduler.plugin_results import PluginResults, ResultCache
 
 
@@ -37,6 +47,14 @@ def test_the_best_nodes_have_the_highest_sum(scores: list[tuple[int, ...]]):
     assert add_up(add_up(partitions[0], partitions[1]), partitions[2]) == partition_of(sums)
     slots = list(range(1, len(scores)))  # the node in slot 0 has scores too, but is not a candidate
     assert slots_of(find_best(set_of(slots), partitions)) == [slot for slot in slots if sums[slot] == max(sums[1:])]
+
+
+@given(st.lists(st.none() | st.integers(0, 100), min_size=1, max_size=20))
+def test_nodes_are_partitioned_by_score(scores: list[int | None]):
+    scores.append(100)
+    slots = [slot for slot, score in enumerate(scores) if score is not None]
+    expected = {score: nodes for score, nodes in partition_of(tuple(scores)).items() if score is not None}
+    assert partition_by_score(set_of(slots), [scores[slot] for slot in slots]) == expected
 
 
 @pytest.mark.pure  # compiled code checks the type of the pod

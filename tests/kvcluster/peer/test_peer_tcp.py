@@ -231,6 +231,24 @@ async def test_a_snapshot_above_the_largest_message_is_sent_as_fast_as_it_is_con
     assert two.transport.received_snapshots == {1: 1}
 
 
+async def test_a_new_transfer_cancels_the_unfinished_one(net: Net):
+    one, two, old = await begin_transfer(net, [b"o" * (6 << 20)])
+    arrived = asyncio.Semaphore(0)
+    two.transport.chunk_arrived = arrived.release
+    data = b"n" * (6 << 20)
+    one.transport.send([Message(MessageType.SNAP, 2, 1, 1, snapshot=Snapshot(10, 1, ConfState((1, 2)), data))])
+    new = (await two.inbox.get()).snapshot.data
+    assert old.is_discarded
+
+    # Chunks do not name their snapshot, so the rest of the old one would arrive as a part of the new one.
+    for chunk in new.take_chunks():
+        if chunk is None:
+            await arrived.acquire()
+        else:
+            assert set(chunk) == set(b"n")
+    assert two.transport.received_snapshots == {1: 1}
+
+
 async def test_a_transfer_ends_on_both_sides_if_the_snapshot_is_not_consumed(net: Net):
     net.limits = net.limits._replace(snapshot_stall_s=0.2)
     one, two, incoming = await begin_transfer(net, [bytes(6 << 20)])

@@ -320,6 +320,16 @@ class AuthStore:
         if not self.is_current(auth_info):
             raise AuthOldRevisionError
 
+    def exempt_admin(self, auth_info: AuthInfo) -> AuthInfo:
+        """Returns the identity with which the keys of a lease are checked: for an administrator, one that is never outdated.
+
+        etcd does not check these keys for a user with the role root. So changes of other users and roles, which outdate the
+        auth revision of a request, do not make the lease requests of such a user fail.
+        """
+        if self._is_root(auth_info.user) and self.is_current(auth_info):
+            return AuthInfo(auth_info.user, SYSTEM.revision)
+        return auth_info
+
     def has_role(self, name: str, role: str) -> bool:
         user = self._users.get(name)
         return user is not None and role in user.roles

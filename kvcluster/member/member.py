@@ -282,6 +282,9 @@ class Member:
             parsed: The decoded message, if available.
             auth_info: The user, if authentication is enabled.
         """
+        if auth_info is not None and op == ops.LEASE_REVOKE:
+            # Here, and not when the entry is applied: members of all releases must decide alike on an entry, also in a replay.
+            auth_info = self.auth.exempt_admin(auth_info)
         rejection: EtcdError | None = None
         if self._stopped is not None:
             rejection = self._stopped

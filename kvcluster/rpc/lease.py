@@ -117,7 +117,7 @@ class LeaseService:
         """Raises an error unless the user of the call may read all keys of these leases."""
         auth = self._authorizer.auth
         if auth.is_enabled:
-            auth_info = self._authorizer.get_auth_info(call)
+            auth_info = auth.exempt_admin(self._authorizer.get_auth_info(call))
             for lease in leases:
                 check_keys(auth.check_range, auth_info, lease.keys)
 
@@ -179,7 +179,7 @@ class KeepAliveStream:
         self._renewals.append(renewal)
         if self._authorizer.auth.is_enabled:
             try:
-                auth_info = self._authorizer.get_auth_info(self._call)
+                auth_info = self._authorizer.auth.exempt_admin(self._authorizer.get_auth_info(self._call))
                 self._authorizer.auth.check_authenticated(auth_info)
                 check_lease_keys(self._member.applier.state, auth_info, request.ID)
             except EtcdError as error:

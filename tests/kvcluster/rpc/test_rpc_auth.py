@@ -308,6 +308,67 @@ def test_jwt_of_an_administrator_is_invalid_after_a_password_change(key_files: d
     assert call(bench, "UserList", pb.AuthUserListRequest(), log_in(bench, "root", "new")).users
 
 
+def attach_key_to_lease(bench: Bench, token: str) -> None:
+    """Grants lease 7, with a key that alice may read and write."""
+    call(bench, "Lease/LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=60), token)
+    call(bench, "KV/Put", pb.PutRequest(key=b"a1", lease=7), token)
+
+
+@pytest.mark.parametrize(
+    ("change", "is_accepted"),
+    [
+        (("RoleAdd", pb.AuthRoleAddRequest(name="other")), True),
+        (("UserChangePassword", pb.AuthUserChangePasswordRequest(name="alice", password="new")), True),
+        (("UserChangePassword", pb.AuthUserChangePasswordRequest(name="root", password="new")), False),
+    ],
+)
+def test_lease_requests_of_root_accept_a_jwt_from_before_a_change_that_concerns_others(
+    key_files: dict[str, str], change: tuple[str, Any], is_accepted: bool
+) -> None:
+    bench = Bench(auth=AuthOptions(token=f"jwt,sign-method=ES256,priv-key={key_files['private']}", bcrypt_cost=4))
+    enable_auth(bench)
+    root = log_in(bench, "root", "r")
+    attach_key_to_lease(bench, root)
+    call(bench, *change, root)
+
+    renewals = bench.stream("/etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, {"token": root})
+    assert bool(renewals.send(pb.LeaseKeepAliveRequest(ID=7))) is is_accepted
+    for name, request in [
+        ("Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=7, keys=True)),
+        ("Lease/LeaseLeases", pb.LeaseLeasesRequest()),
+        ("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=7)),
+    ]:
+        assert isinstance(call(bench, name, request, root), tuple) is not is_accepted, name
+
+
+@pytest.mark.parametrize(
+    ("user", "op", "change", "error"),
+    [
+        ("admin", ops.ROLE_ADD, pb.AuthRoleAddRequest(name="other"), type(None)),
+        ("admin", ops.USER_DELETE, pb.AuthUserDeleteRequest(name="alice"), type(None)),
+        ("admin", ops.USER_REVOKE_ROLE, pb.AuthUserRevokeRoleRequest(name="admin", role="root"), PermissionDeniedError),
+        ("admin", ops.USER_DELETE, pb.AuthUserDeleteRequest(name="admin"), PermissionDeniedError),
+        ("alice", ops.ROLE_ADD, pb.AuthRoleAddRequest(name="other"), AuthOldRevisionError),
+    ],
+)
+def test_revocation_of_a_lease_right_behind_an_auth_change(
+    bench: Bench, user: str, op: int, change: Any, error: type
+) -> None:
+    root = log_in(bench, "root", "r")
+    call(bench, "UserAdd", pb.AuthUserAddRequest(name="admin", password="p"), root)
+    call(bench, "UserGrantRole", pb.AuthUserGrantRoleRequest(user="admin", role="root"), root)
+    attach_key_to_lease(bench, root)
+    revision = bench.member.auth.revision
+    results: list[Applied] = []
+
+    bench.member.propose(op, change.SerializeToString(), results.append, None, AuthInfo("root", revision))
+    revocation = pb.LeaseRevokeRequest(ID=7).SerializeToString()
+    bench.member.propose(ops.LEASE_REVOKE, revocation, results.append, None, AuthInfo(user, revision))
+    bench.turn()
+
+    assert [type(result.error) for result in results] == [type(None), error]
+
+
 def test_jwt_public_key_can_be_in_a_certificate(key_files: dict[str, str], tmp_path: Path) -> None:
     key = serialization.load_pem_private_key(Path(key_files["private"]).read_bytes(), None)
     name, now = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "tokens")]), datetime.datetime.now(datetime.UTC)

@@ -42,6 +42,7 @@ from kvcluster.apply import (
 )
 from kvcluster.member import membership
 from kvcluster.member.config import MemberConfig, MemberRecord, member_id
+from kvcluster.member.disk_room import DiskUsage
 from kvcluster.member.incoming_snapshot import IncomingSnapshot
 from kvcluster.member.keyspace import Keyspace, read_keyspace, replace_keyspace
 from kvcluster.member.member import Member

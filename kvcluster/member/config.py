@@ -66,6 +66,8 @@ class MemberConfig:
     read_retry_ticks: int = 5
     # etcd's --max-request-bytes; larger requests are rejected.
     max_request_bytes: int = 1536 * 1024
+    # The data in one append to a follower (etcd's maxSizePerMsg). Further entries go into the next append.
+    max_append_bytes: int = 1 << 20
     # Limit on pending requests; further ones are rejected with "too many requests". It only bounds the memory, so it is
     # far above the number of callers in ordinary use.
     max_pending_requests: int = 100_000
@@ -110,7 +112,7 @@ class MemberConfig:
         for name in ("request_timeout_ticks", "max_request_bytes", "max_pending_requests", "snapshot_entries",
                      "max_catch_up_bytes", "max_log_bytes", "snapshot_step_records", "snapshot_hold_ticks",
                      "read_retry_ticks", "lease_check_ticks", "max_expired_leases", "max_lease_revokes",
-                     "max_silent_ticks", "step_records", "turn_cost"):  # fmt: skip
+                     "max_silent_ticks", "max_append_bytes", "step_records", "turn_cost"):  # fmt: skip
             if getattr(self, name) < 1:
                 raise ValueError(f"{name} must be at least 1")
         if self.max_log_bytes < 2 * self.max_catch_up_bytes:

@@ -11,7 +11,7 @@ from kvcluster.apply import Membership
 from kvcluster.errors import BadLeaderTransfereeError, EtcdError, LeaderTransferTimeoutError, NotLeaderError
 from kvcluster.member.config import MemberConfig
 from kvcluster.member.membership import READY_FRACTION
-from kvcluster.raft import NO_MEMBER, ProgressStatus, RawNode
+from kvcluster.raft import NO_MEMBER, ProgressState, ProgressStatus, RawNode
 
 Done = Callable[[EtcdError | None], object]
 
@@ -84,12 +84,12 @@ class Leadership:
         """Returns, for each follower that was sent a snapshot in this term, the index after which it needs the log.
 
         The follower still counts after it has acknowledged the snapshot: it must yet fetch what was written meanwhile,
-        and what made it fall behind may last.
+        and what made it fall behind may last. A follower that has no room for the log does not count.
         """
         return [
             max(progress.match, progress.sent_snapshot)
             for progress in self._present_members()
-            if progress.sent_snapshot
+            if progress.sent_snapshot and (progress.room_bytes is None or progress.state is ProgressState.SNAPSHOT)
         ]
 
     def _present_members(self) -> list[ProgressStatus]:

@@ -64,7 +64,7 @@ class LogCompactor:
 
     __slots__ = ("applied_index", "log_bytes", "created_index", "_config", "_storage", "_state", "_spans", "_encoder",
                  "_encoder_index", "_encoder_members", "_leadership", "_snapshot_bytes", "_is_retaining",
-                 "_snapshot_index", "_snapshot_tick", "_idle_until_tick", "is_write_paused")  # fmt: skip
+                 "snapshot_index", "_snapshot_tick", "_idle_until_tick", "_is_requested", "is_write_paused")  # fmt: skip
 
     def __init__(
         self, config: MemberConfig, storage: LogStorage, state: State, snapshot: Snapshot, leadership: Leadership
@@ -87,7 +87,9 @@ class LogCompactor:
         self._encoder: StateEncoder | None = None
         self._encoder_index = 0
         self._encoder_members: ConfState | None = None
-        self._snapshot_index = snapshot.index  # the newest snapshot in the storage; 0: none
+        self.snapshot_index = snapshot.index
+        """Index of the snapshot that the storage holds for followers, or 0. Read only."""
+        self._is_requested = False
         self._snapshot_tick = 0
         self._idle_until_tick = 0  # an applied entry or a snapshot request ends the idle period early
 
@@ -127,9 +129,14 @@ class LogCompactor:
             self._idle_until_tick = 0 if has_more else now_tick + 1
         elif not has_more:
             self._idle_until_tick = (
-                self._snapshot_tick + self._config.snapshot_hold_ticks if self._snapshot_index else _NEVER_TICK
+                self._snapshot_tick + self._config.snapshot_hold_ticks if self.snapshot_index else _NEVER_TICK
             )
         return has_more
+
+    def request_snapshot(self) -> None:
+        """Makes the next steps create a snapshot of the applied state, unless the storage holds that one already."""
+        self._is_requested = self._encoder is None
+        self._idle_until_tick = 0
 
     def snapshot_now(self) -> None:
         """Takes a snapshot of the applied state at once, and drops the log before it. Does nothing during a large write."""
@@ -137,10 +144,10 @@ class LogCompactor:
         self._idle_until_tick = 0
         if self._is_being_replaced or self.is_write_paused:
             return
-        if self.applied_index > self._snapshot_index:
+        if self.applied_index > self.snapshot_index:
             snapshot = self._storage.create_snapshot(self.applied_index, encode_state(self._state))
             self._snapshot_bytes = snapshot.size_bytes
-            self._snapshot_index = self.created_index = self.applied_index
+            self.snapshot_index = self.created_index = self.applied_index
         while self._prune(1):
             pass
 
@@ -154,11 +161,12 @@ class LogCompactor:
         return self._storage.first_index() > self.applied_index + 1
 
     def _start_or_release_snapshot(self, now_tick: int) -> None:
-        if self._storage.wants_snapshot:
-            if self.applied_index > self._snapshot_index and not self.is_write_paused:
+        is_requested, self._is_requested = self._is_requested, False
+        if is_requested or self._storage.wants_snapshot:
+            if self.applied_index > self.snapshot_index and not self.is_write_paused:
                 self._begin()
         elif (
-            self._snapshot_index
+            self.snapshot_index
             and now_tick - self._snapshot_tick >= self._config.snapshot_hold_ticks
             and not self._leadership.is_snapshot_awaited()
         ):
@@ -173,7 +181,7 @@ class LogCompactor:
         if encoder.step(self._config.snapshot_step_records):
             return True
         self._snapshot_tick = now_tick
-        index = self._snapshot_index = self.created_index = self._encoder_index
+        index = self.snapshot_index = self.created_index = self._encoder_index
         image = encoder.image()
         self._abort_snapshot()
         self._snapshot_bytes = self._storage.create_snapshot(index, image, self._encoder_members).size_bytes
@@ -186,7 +194,7 @@ class LogCompactor:
             self._encoder_index = 0
 
     def _release_snapshot(self) -> None:
-        self._snapshot_index = 0
+        self.snapshot_index = 0
         self._storage.release_snapshot()
 
     def _prune(self, stride: int = PRUNE_ENTRIES) -> bool:
@@ -231,7 +239,7 @@ class LogCompactor:
         # A follower whose next entry is dropped already gains nothing from the later ones.
         positions = [index for index in self._leadership.catch_up_positions() if index + 1 >= first]
         self._is_retaining = bool(positions)
-        return min([self._encoder_index or self._snapshot_index or self.applied_index, *positions])
+        return min([self._encoder_index or self.snapshot_index or self.applied_index, *positions])
 
     def _trim_spans(self, index: int) -> None:
         """Updates the entry groups after entries up to `index` were dropped. A partly dropped group's size is prorated."""

@@ -58,7 +58,9 @@ from kvcluster.lease import Lessor
 from kvcluster.member.apply_loop import ApplyLoop, PendingRevocations
 from kvcluster.member.config import MemberConfig, MemberRecord
 from kvcluster.member.disk_queue import DiskQueue, HeldWrite
+from kvcluster.member.disk_room import DiskRoom
 from kvcluster.member.header import HeaderCache
+from kvcluster.member.incoming_snapshot import IncomingSnapshot
 from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.member.leadership import Leadership
 from kvcluster.member.lease_revoker import LeaseRevoker
@@ -68,9 +70,11 @@ from kvcluster.member.proposals import Done, Proposals, check_proposals
 from kvcluster.member.reads import Done as ReadDone
 from kvcluster.member.reads import Reads
 from kvcluster.member.snapshot import load_state
+from kvcluster.member.snapshot_offers import SnapshotOffers
 from kvcluster.member.snapshot_receiver import SnapshotReceiver
 from kvcluster.mvcc import Store
 from kvcluster.raft import (
+    COMMIT_ONLY,
     NO_MEMBER,
     Config,
     ConfState,
@@ -148,7 +152,7 @@ class Member:
         """Handler for exceptions of `done` callbacks and deferred calls, and for an unreadable leader snapshot."""
         self.has_disk_space = True
         """Set by the driver. If False, new client writes must be rejected."""
-        self.disk_problem = ""
+        self.write_problem = ""
         """Set by the driver. The reason why the log cannot be written at present; "" if writing works."""
         self.defragment: Callable[[Callable[[EtcdError | OSError | None], object]], object] = lambda done: done(None)
         """Set by the driver. Frees the disk space of compacted data, and calls done(None) or done(error)."""
@@ -170,11 +174,13 @@ class Member:
                 storage=storage,
                 election_ticks=config.election_ticks,
                 heartbeat_ticks=config.heartbeat_ticks,
+                max_message_size_bytes=config.max_append_bytes,
                 seed=config.seed + config.incarnation,
             )
         )
         self._proposals = Proposals(config.id, config.incarnation)
         self.disk_queue = DiskQueue(self._proposals)
+        self.disk_room = DiskRoom(self.applier.state, config.election_ticks)
         self._apply_loop = ApplyLoop(self.applier, self._proposals, config.turn_cost)
         self.is_write_paused = False
         """Whether a large write is applied in part. `background` continues it. Read only."""
@@ -188,6 +194,7 @@ class Member:
         self.leadership = Leadership(config, self._node, self.membership, self._respond)
         """Leadership transfer, and the followers' progress while this member leads."""
         self.log = LogCompactor(config, storage, self.applier.state, snapshot, self.leadership)
+        self._snapshot_offers = SnapshotOffers(config, self._node, self.log, self.applier.state)
         self.leader_requests = LeaderRequests(
             config, self.lessor, self.leadership.is_in_sync, self._respond, self._when_applied, self.read_barrier
         )
@@ -233,6 +240,18 @@ class Member:
         """Whether the cluster has this member's name and client URLs."""
         record = self.config.record
         return self.applier.state.attributes.get(self.id) == (record.name, record.client_urls)
+
+    @property
+    def disk_problem(self) -> str:
+        """Why this member cannot write its log, or follow its leader, for reasons of its disk; "" if it can."""
+        return self.write_problem or self.room_problem
+
+    @property
+    def room_problem(self) -> str:
+        """Why this member drops what its leader sends; "" if it has room."""
+        if self.applied_index < self.commit_index:  # a snapshot or a delete that is not applied yet may make room
+            return ""
+        return self.disk_room.problem
 
     @property
     def pending_count(self) -> int:
@@ -414,6 +433,7 @@ class Member:
             self._respond(read_done, RequestTimeoutError())
         self.leader_requests.tick(self.now_tick, self._timeout_tick)
         self._snapshot_receiver.tick(self.applied_index)
+        self._snapshot_offers.tick(self.now_tick)
         self._is_tiering_due = not self._replay_end  # during the replay, it would delay the first response
         self.leadership.complete_transfers(self.now_tick)
         self.leader_requests.flush(self.leader)
@@ -443,7 +463,7 @@ class Member:
         elif message.snapshot is not None:
             # Raft gets the message only when `background` has decoded the snapshot. In one piece, that would stall the
             # member. An outdated snapshot is never loaded, so it goes to Raft at once.
-            if not self._snapshot_receiver.on_message(message, self.commit_index):
+            if self._admit_snapshot(message) and not self._snapshot_receiver.on_message(message, self.commit_index):
                 self._step(message)
         elif message.type is MessageType.PROP:
             # Checked before Raft appends them: a committed entry that cannot be applied would stop every member.
@@ -454,7 +474,36 @@ class Member:
             forwarded.update(decoded)
             self._step(message)
         elif not self._snapshot_receiver.is_early(message):
-            self._step(message)
+            if self.disk_room.usage is None:
+                self._step(message)
+            else:
+                self._step_within_room(message)
+
+    def _step_within_room(self, message: Message) -> None:
+        """Passes a message to Raft, without entries for which the disk has no room (disk_room.py)."""
+        room, node = self.disk_room, self._node
+        if message.type is MessageType.HEARTBEAT:
+            node.report_room(room.max_snapshot_bytes if self.room_problem and message.term == self.term else None)
+        elif message.type is MessageType.APP and message.entries:
+            # The rest of the message is valid in any case, and needs no response.
+            without_entries = message._replace(entries=(), context=COMMIT_ONLY)
+            entries = node.find_new_entries(message)
+            if entries and message.term > self.term:
+                self._step(without_entries)  # the new term comes first, because it resets the room
+            if entries and not room.admit_entries(message, entries, node.last_index, self.now_tick):
+                message = without_entries
+        self._step(message)
+
+    def _admit_snapshot(self, message: Message) -> bool:
+        """Returns whether the disk has room for the snapshot of a message. If not, the snapshot is discarded."""
+        snapshot = message.snapshot
+        assert snapshot is not None
+        is_outdated = snapshot.index <= self.commit_index  # then it is never written
+        if is_outdated or self.disk_room.admit_snapshot(snapshot.size_bytes):
+            return True
+        if isinstance(snapshot.data, IncomingSnapshot):
+            snapshot.data.discard()
+        return False
 
     def _step(self, message: Message) -> None:
         try:
@@ -546,6 +595,7 @@ class Member:
             self._snapshot_receiver.load(self.applier.state, ready.snapshot)
             self.applied_index, self.applied_term = ready.snapshot.index, ready.snapshot.term
             self.log.on_restored(ready.snapshot)
+            self.disk_room.on_applied(self.applied_index)
             self._notify_membership()
         for state in ready.read_states:
             self._reads.on_response(state.context, state.index)
@@ -604,7 +654,8 @@ class Member:
         except CorruptSnapshotError as error:  # this member stays behind until it gets another snapshot
             self.on_bug(error)
             received = None
-        if received is not None:
+        # The room is checked again, because a snapshot that Raft has accepted cannot be dropped any more.
+        if received is not None and self._admit_snapshot(received):
             self._step(received)
         # The last step gives Raft a message, which needs another turn too.
         is_reading = received is not None or (may_read and self._snapshot_receiver.has_work)
@@ -659,7 +710,10 @@ class Member:
     def _mirror_raft(self) -> None:
         """Copies leader and term from raft, because every request reads them. Called after everything that may change them."""
         self.leader = self._node.leader
-        self.term = self._header.term = self._node.term
+        term = self._node.term
+        if term != self.term:
+            self.term = self._header.term = term
+            self.disk_room.on_new_term()
         # Only the loss of leadership cannot wait for `advance`: a former leader must not renew or revoke leases.
         if self.lessor.is_primary:
             self._observe_leadership()
@@ -745,6 +799,7 @@ class Member:
                 self._replay_end = 0
                 self.auth.tokens.clear()  # tokens created by replayed entries may have expired long ago
         self.log.on_applied(self.applied_index, count, size_bytes)
+        self.disk_room.on_applied(self.applied_index)
         return dones, responses
 
     def check_invariants(self) -> None:

@@ -44,6 +44,7 @@ from kvcluster.raft.rawnode import ProgressStatus, RawNode, Ready, Status
 from kvcluster.raft.sanity import check_message
 from kvcluster.raft.storage import LogStorage, MemoryStorage
 from kvcluster.raft.types import (
+    COMMIT_ONLY,
     NO_MEMBER,
     ConfState,
     Entry,
@@ -63,6 +64,7 @@ from kvcluster.raft.types import (
 )
 
 __all__ = [
+    "COMMIT_ONLY",
     "NO_MEMBER",
     "ConfState",
     "Config",

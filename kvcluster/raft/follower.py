@@ -83,7 +83,10 @@ def handle_heartbeat(raft: Raft, m: Message) -> None:
     """Advances the commit index and acknowledges. step.py has checked that the index is within this log."""
     become_follower(raft, m.sender)
     raft.log.commit_to(m.commit)
-    raft.send(HEARTBEAT_RESP, m.sender, context=m.context)
+    if raft.room_bytes is None:
+        raft.send(HEARTBEAT_RESP, m.sender, context=m.context)
+    else:
+        raft.send(HEARTBEAT_RESP, m.sender, context=m.context, reject=True, reject_hint=raft.room_bytes)
 
 
 def handle_snapshot(raft: Raft, m: Message) -> None:

@@ -68,6 +68,7 @@ def step_leader(raft: Raft, m: Message) -> None:
     elif type is HEARTBEAT_RESP:
         progress = raft.tracker.progress.get(m.sender)
         if progress is not None:
+            progress.room_bytes = m.reject_hint if m.reject else None
             replication.on_heartbeat_response(raft, m.sender, progress)
             reads.confirm_reads(raft, m)
     elif type is PROP:

@@ -44,6 +44,7 @@ class Progress:
         "snapshot_ticks",
         "awaits_snapshot",
         "sent_snapshot",
+        "room_bytes",
         "recent_active",
         "silent_ticks",
         "probe_sent",
@@ -59,6 +60,7 @@ class Progress:
         self.snapshot_ticks = 0  # SNAPSHOT: ticks since the snapshot was sent
         self.awaits_snapshot = False  # whether it needs a snapshot that the storage did not have yet
         self.sent_snapshot = 0  # the index of the last snapshot that was sent in this term; it outlasts SNAPSHOT
+        self.room_bytes: int | None = None  # while the member lacks disk space: the largest snapshot that it accepts
         # Whether the member has responded since the last quorum check. Each check clears it, so False does not mean
         # that the member is gone. `silent_ticks` shows that.
         self.recent_active = False
@@ -117,6 +119,7 @@ class Progress:
         if index <= self.match:
             return False
         self.match = index
+        self.room_bytes = None
         self.next = max(self.next, index + 1)
         self.probe_sent = False
         return True

@@ -140,6 +140,7 @@ class Raft:
         "heartbeat_elapsed",
         "election_timeout_ticks",
         "prng",
+        "room_bytes",
     )
 
     def __init__(self, config: Config) -> None:
@@ -155,6 +156,7 @@ class Raft:
         self.tracker = Tracker(conf_state, config.max_inflight_messages)
         self.outbox: list[Message] = []
         self.read_states: list[ReadState] = []
+        self.room_bytes: int | None = None  # see RawNode.report_room
         self.prng = Prng(config.seed * 0x10001 + config.id)
         self.become_follower(self.term, NO_MEMBER)
 

@@ -105,6 +105,7 @@ class ProgressStatus(NamedTuple):
         awaits_snapshot: Whether it needs a snapshot that has not been sent yet.
         sent_snapshot: The index of the last snapshot that was sent to it in this term, or 0. Keep the entries after
             this index and `match`, or the member will need another snapshot.
+        room_bytes: The size that it has reported with `RawNode.report_room`, or None.
     """
 
     match: int
@@ -115,6 +116,7 @@ class ProgressStatus(NamedTuple):
     silent_ticks: int = 0
     awaits_snapshot: bool = False
     sent_snapshot: int = 0
+    room_bytes: int | None = None
 
 
 class Status(NamedTuple):
@@ -296,6 +298,29 @@ class RawNode:
         if self._raft.role is LEADER:
             leader_role.report_snapshot(self._raft, id, ok)
 
+    def report_room(self, room_bytes: int | None) -> None:
+        """Reports that this member drops the leader's entries or snapshots for lack of disk space, or no longer does so.
+
+        Responses to heartbeats tell the leader, which then sends no committed entries, and a snapshot only when its caller
+        uses `send_snapshot`.
+
+        Args:
+            room_bytes: The size of the largest snapshot that this member accepts, or None if it has room again.
+        """
+        self._raft.room_bytes = room_bytes
+
+    def send_snapshot(self, id: int) -> None:
+        """Sends the storage's snapshot to a member that lacks disk space, if the snapshot fits and is newer than its log.
+
+        Args:
+            id: A member whose progress has `room_bytes`.
+
+        Raises:
+            SnapshotUnavailable: The storage has no snapshot.
+        """
+        if self._raft.role is LEADER:
+            replication.send_snapshot(self._raft, id)
+
     # Outputs.
 
     def has_ready(self) -> bool:
@@ -424,6 +449,19 @@ class RawNode:
         """The last committed index that was returned in a Ready that has been advanced."""
         return self._raft.log.applied
 
+    @property
+    def last_index(self) -> int:
+        """The index of the last entry, which may not be persisted yet."""
+        return self._raft.log.last_index()
+
+    def find_new_entries(self, append: Message) -> Sequence[Entry]:
+        """Returns the entries that `step` would add to the log for a message of the type APP. Changes nothing."""
+        log = self._raft.log
+        is_outdated = append.term < self._raft.term or append.index < log.committed
+        if is_outdated or not log.match_term(append.index, append.log_term):
+            return ()
+        return append.entries[log.find_conflict(append.entries) :]
+
     def committed_after(self, index: int) -> list[Entry]:
         """Returns the committed entries after `index`, which must be at least `applied`. No snapshot may be pending."""
         log = self._raft.log
@@ -436,7 +474,7 @@ class RawNode:
         if raft.role is LEADER:
             for id, p in raft.tracker.progress.items():
                 # The member may have got past the compacted entries with a snapshot of an earlier leader.
-                awaits_snapshot = p.awaits_snapshot and p.next < raft.log.first_index()
+                awaits_snapshot = p.awaits_snapshot and p.next < raft.log.first_index() and p.room_bytes is None
                 progress[id] = ProgressStatus(
                     p.match,
                     p.next,
@@ -446,6 +484,7 @@ class RawNode:
                     p.silent_ticks,
                     awaits_snapshot,
                     p.sent_snapshot,
+                    p.room_bytes,
                 )
         return Status(
             raft.id,

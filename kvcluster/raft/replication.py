@@ -76,6 +76,10 @@ def try_send_append(raft: Raft, id: int, progress: Progress, *, probe: bool = Fa
     if progress.is_paused and not (probe and is_replicating):
         return False
     log = raft.log
+    # A member without room would drop the entries, and waits for `send_snapshot`. But while it has all committed entries,
+    # the next commit may depend on it, and it may then use the space that it has kept.
+    if progress.room_bytes is not None and progress.match < log.committed:
+        return False
     previous = progress.next - 1
     try:
         previous_term = log.term(previous)
@@ -111,6 +115,19 @@ def _try_send_snapshot(raft: Raft, id: int, progress: Progress) -> bool:
     progress.become_snapshot(snapshot.index)
     raft.send(SNAP, id, snapshot=snapshot)
     return True
+
+
+def send_snapshot(raft: Raft, id: int) -> None:
+    """Sends the storage's snapshot to a member that has no room for entries, unless the snapshot is too large as well."""
+    progress = raft.tracker.progress[id]
+    snapshot = raft.log.storage.snapshot()
+    if (
+        progress.room_bytes is not None
+        and snapshot.index > progress.match
+        and snapshot.size_bytes <= progress.room_bytes
+    ):
+        progress.become_snapshot(snapshot.index)
+        raft.send(SNAP, id, snapshot=snapshot)
 
 
 def try_commit(raft: Raft) -> bool:

@@ -13,7 +13,8 @@ Which message uses which field (to, sender and term are always filled; term is 0
     PRE_VOTE, VOTE     candidate → others      index, log_term of the last entry; context TRANSFER: the leader requested it
     *_VOTE_RESP        others → candidate      reject
     HEARTBEAT          leader → others         commit; context: the round of reads it confirms, or b""
-    HEARTBEAT_RESP     others → leader         context as received
+    HEARTBEAT_RESP     others → leader         context as received; reject: the member has no room for what it was sent, and
+                                               reject_hint is the size of the largest snapshot that it accepts
     SNAP               leader → others         snapshot
     READ_INDEX         follower → leader       context: identifies the batch of reads for the sender
     READ_INDEX_RESP    leader → follower       index: safe to read once applied; context

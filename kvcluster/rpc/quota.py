@@ -2,7 +2,7 @@
 
 As in etcd, each member checks the quota before a request enters the log, so requests in flight may exceed the limit
 slightly. Writes through members with a higher limit, or without a limit, activate the alarm once they are applied here.
-The alarm stays active until an administrator disarms it, unless a full disk has raised it (server/disk_space.py). As
+The alarm stays active until an administrator disarms it, unless a full disk has raised it (server/disk_policy.py). As
 in etcd, the cost of a request is the maximum number of bytes that it may add.
 
 Upstream: server/storage/quota.go.
@@ -77,7 +77,8 @@ class Quota:
         """Fails a call for lack of space. Activates the alarm, which stops all writes, only if the user may write."""
 
         def reject() -> None:
-            self._member.raise_no_space()
+            if self._member.has_disk_space:  # the alarm of a full disk needs more checks (server/disk_policy.py)
+                self._member.raise_no_space()
             call.fail(*status_of(NoSpaceError()))
 
         state = self._member.applier.state

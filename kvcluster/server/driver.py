@@ -32,7 +32,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 from kvcluster.errors import EtcdError, LostDataError, StoppedError
-from kvcluster.member import IncomingSnapshot, Member, PeerMessage
+from kvcluster.member import Member, PeerMessage
 from kvcluster.peer import PeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage, Message, MessageType, Ready, payload_size
 from kvcluster.server.event_log import EventLog
@@ -221,11 +221,6 @@ class Driver:
         if self.is_paused:
             self._held.append(message)
         elif self._is_running:
-            snapshot = message.snapshot if isinstance(message, Message) else None
-            if snapshot is not None and self._disk_space is not None and not self._disk_space.admits(snapshot):
-                if isinstance(snapshot.data, IncomingSnapshot):
-                    snapshot.data.discard()
-                return
             try:
                 self.member.receive(message)
             except LostDataError as error:

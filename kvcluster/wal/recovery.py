@@ -1,8 +1,7 @@
 """WAL recovery: reads the files after a restart, and detects missing or corrupt data.
 
-The result is the newest snapshot whose entry is in the log, and the entries. A snapshot file that was written just before a
-crash, and whose entry is not in the log yet, is kept until there is a newer snapshot. A torn tail of the log is removed if it
-was never synced.
+The result is the newest snapshot whose entry is in the log, and the entries. A snapshot from the leader that was written just
+before a crash, and whose entry is not in the log yet, is removed. So is a torn tail of the log, if it was never synced.
 
 Upstream: ReadAll in server/storage/wal/wal.go, and repair.go.
 """
@@ -168,3 +167,8 @@ class Recovery:
                 segment_name(self.segments[0][0]),
                 f"begins after entry {self.backlog.previous_index}, and the snapshot of the earlier entries is missing",
             )
+        # The log is intact, so the member has never acknowledged a newer snapshot. That file would only take the room that
+        # the leader's next attempt needs.
+        for position in [position for position in self.saved if position > self.newest_saved]:
+            self._files.remove(snapshot_name(position))
+            self.saved.remove(position)

@@ -41,8 +41,8 @@ a new file and a sync of the directory.
 """
 EXTENTS_PER_SEGMENT = 64
 """A restart replays a segment in this many batches (backlog.py): 256 KiB, or at most about 10,000 of the smallest puts."""
-MEASURE_BYTES = 64 << 10
-"""The free space is measured each time that the log has grown by this size, which is a small fraction of the reserve."""
+MEASUREMENTS_PER_RESERVE = 16
+"""The free space is measured each time that the log has grown by this fraction of the reserve: 64 KiB."""
 MAX_LOG_BYTES = 256 << 20
 """Size of the segments since the last snapshot at which a new snapshot is due, however large the last one was.
 
@@ -80,6 +80,8 @@ class DiskStorage:
         snapshot_entries: int = 10_000,
         # Size at which a new segment begins.
         segment_bytes: int = SEGMENT_BYTES,
+        # Size of the reserve file.
+        reserve_bytes: int = RESERVE_BYTES,
         # Whether a log was created here before.
         must_exist: bool = False,
     ) -> None:
@@ -88,7 +90,8 @@ class DiskStorage:
         recovery = Recovery(files, names, must_exist=must_exist, extent_bytes=segment_bytes // EXTENTS_PER_SEGMENT)
         self._files = files
         self._snapshot_entries = snapshot_entries
-        self._segment_bytes = segment_bytes
+        self.segment_bytes = segment_bytes
+        self.reserve_bytes = reserve_bytes
         self._unsynced: list[
             HardState | Sequence[Entry] | LogPosition | Snapshot
         ] = []  # a LogPosition marks a truncation
@@ -285,7 +288,7 @@ class DiskStorage:
             if count:
                 self._write(self._unsynced[:count])
                 del self._unsynced[:count]
-        if self._unmeasured_bytes >= MEASURE_BYTES:
+        if self._unmeasured_bytes >= self.reserve_bytes // MEASUREMENTS_PER_RESERVE:
             self.measure_space()
 
     def start_segment(self) -> int:
@@ -304,9 +307,9 @@ class DiskStorage:
             self.free_bytes = self._files.available_bytes()
 
     def try_reserve(self) -> bool:
-        """Reserves RESERVE_BYTES for when the disk is full. Returns False if there is too little space."""
+        """Reserves `reserve_bytes` for when the disk is full. Returns False if there is too little space."""
         try:
-            self._files.write(_RESERVE, [bytes(RESERVE_BYTES)])
+            self._files.write(_RESERVE, [bytes(self.reserve_bytes)])
         except OSError:
             return False
         self.measure_space()
@@ -341,9 +344,10 @@ class DiskStorage:
             if isinstance(change, HardState):
                 hard_state = change
             elif isinstance(change, Snapshot):
-                self._save(change)
-                received = change
                 previous, entries = LogPosition(change.index, change.term), []
+                if previous not in self._saved:  # a retry may have no room for a second copy
+                    self._save(change)
+                received = change
             elif not isinstance(change, LogPosition):
                 entries += change
             elif change.index > previous.index:
@@ -352,7 +356,7 @@ class DiskStorage:
                 previous, entries = change, []
         number, offset = self._segments[-1][0] if self._segments else 0, self._size_bytes
         payload = encode_changes(hard_state, entries)
-        if previous != self._end or not number or offset >= self._segment_bytes or self._is_segment_closed:
+        if previous != self._end or not number or offset >= self.segment_bytes or self._is_segment_closed:
             # Stays set after an error, which may leave an empty file: only the newest segment may have a torn end.
             self._is_segment_closed = True
             if number:
@@ -413,7 +417,7 @@ class DiskStorage:
         # Checked first, because an attempt that fails would take the last space from the log meanwhile.
         missing_bytes = snapshot.size_bytes - self._files.available_bytes()
         if missing_bytes > 0:
-            if self.is_full or missing_bytes > RESERVE_BYTES:
+            if self.is_full or missing_bytes > self.reserve_bytes:
                 raise OSError(errno.ENOSPC, f"no space left for a snapshot: {missing_bytes:,} more bytes are needed")
             self._release_reserve()
         position = LogPosition(snapshot.index, snapshot.term)
@@ -428,10 +432,11 @@ class DiskStorage:
 
     def _is_oldest_segment_covered(self) -> bool:
         """Returns whether the newest snapshot contains all entries of the oldest segment, and the backlog needs none."""
-        oldest = self._segments[:2]  # a copy, because another thread may remove one
-        if len(oldest) < 2:
+        later = self._segments[1:]  # a copy, because another thread may remove one
+        if not later:
             return False
-        last_index = oldest[1][1]
+        # Any later segment may have replaced the end of the oldest one, if that end was never committed.
+        last_index = min([previous_index for _, previous_index in later])
         if self._backlog.extents and last_index > self._backlog.previous_index:
             return False
         return last_index <= self._newest_saved.index

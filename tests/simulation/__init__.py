@@ -11,6 +11,7 @@ The same seed always gives the same run. A seed that finds a bug becomes a test,
 
 simulation                             the main loop
 network, faults, workload, watchers    act on the members
+ballast                                outgrows the smallest disk
 host, disk                             run one member with its disk
 history, checkers, liveness            detect violations
 swarm                                  chooses the options of a seed

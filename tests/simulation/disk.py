@@ -16,11 +16,15 @@ class Disk:
     Attributes:
         sync_steps: The fsync latency, in steps. `repair` resets it to its initial value.
         snapshot_steps: The additional steps that the sync of a received snapshot takes.
+        size_bytes: The capacity, or None for a disk that only the fault `is_full` can fill.
         is_full: Whether writes fail with ENOSPC. An append is then partial.
         is_broken: Whether syncs fail with EIO.
     """
 
-    def __init__(self, random: Random, sync_steps: int = 0, snapshot_steps: int = 0) -> None:
+    def __init__(
+        self, random: Random, sync_steps: int = 0, snapshot_steps: int = 0, size_bytes: int | None = None
+    ) -> None:
+        self.size_bytes = size_bytes
         self.snapshot_steps = snapshot_steps
         self._random = random
         self._usual_sync_steps = sync_steps
@@ -58,7 +62,11 @@ class Disk:
         return sorted(self._files)
 
     def available_bytes(self) -> int:
-        return 0 if self.is_full else 1 << 40
+        if self.is_full:
+            return 0
+        if self.size_bytes is None:
+            return 1 << 40
+        return self.size_bytes - sum(map(len, self._files.values()))
 
     def read(self, name: str, offset: int = 0, size_bytes: int = -1) -> bytes:
         end = None if size_bytes < 0 else offset + size_bytes
@@ -74,7 +82,10 @@ class Disk:
         if self.is_full:
             file += data[: self._random.randrange(len(data))]
             raise _no_space()
-        file += data
+        free_bytes = self.available_bytes()
+        file += data[:free_bytes]
+        if len(data) > free_bytes:
+            raise _no_space()
 
     def sync(self, name: str) -> None:
         if self.is_broken:
@@ -82,9 +93,9 @@ class Disk:
         self._synced_bytes[name] = len(self._files[name])
 
     def write(self, name: str, chunks: Iterable[bytes], header: Callable[[], bytes] = bytes) -> None:
-        if self.is_full:
-            raise _no_space()
         data = b"".join(chunks)
+        if len(data) > self.available_bytes():  # an empty file needs no block, so a full disk takes it
+            raise _no_space()
         self._files[name] = header() + data[len(header()) :]
         self._synced_bytes[name] = len(self._files[name])
         self._overwritten.pop(name, None)
@@ -103,6 +114,8 @@ class Disk:
         self._synced_bytes[name] = size_bytes
 
     def remove(self, name: str) -> None:
+        if name not in self._files:
+            raise FileNotFoundError(errno.ENOENT, "no such file", name)
         del self._files[name], self._synced_bytes[name]
 
 

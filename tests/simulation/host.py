@@ -27,6 +27,7 @@ from kvcluster.member import (
     membership,
 )
 from kvcluster.raft import Entry, Message, MessageType, Ready
+from kvcluster.server.disk_policy import DiskPolicy
 from kvcluster.wal import DiskStorage
 from kvcluster.watch import Subscription
 from tests.simulation.disk import Disk
@@ -37,6 +38,10 @@ ALL_KEYS = b"\0"
 
 SEGMENT_BYTES = 128 << 10
 """Small, so that a run removes segments, and a restart replays most of its log from the disk."""
+RESERVE_BYTES = 64 << 10
+"""A 16th of the real reserve, so that a disk of 1 MiB behaves like a real one of 16 MiB."""
+POLL_STEPS = 20
+"""The interval at which a member looks after its disk: one second, as in kvcluster/server."""
 MAX_TURNS = 10_000
 """The maximum number of Readies and background steps per member and simulation step. More indicate a livelock."""
 
@@ -76,6 +81,8 @@ class SimulatedHost:
         self.decode_steps = 0
         """The steps for which a received snapshot occupies the member's background work."""
         self._decoded_at = 0
+        self.on_snapshot_rejected: Callable[[int, int, int], object] = lambda term, id, index: None
+        """Called with the term, this host's ID and the index of each snapshot for which the disk has no room."""
         self.crash_point: CrashPoint | None = None
         self.sequence: EventSequence | None = None
         self._history = history
@@ -86,6 +93,9 @@ class SimulatedHost:
         self._resubscribe_from: int | None = None
         self._unsynced: Ready | None = None
         self._synced_at = 0
+        self._policy: DiskPolicy | None = None
+        self._reclaim_index = 0
+        """The index that the snapshot of the current reclaim must reach, or 0 if there is no reclaim."""
         self.storage = self._open_log(must_exist=False)
 
     def _open_log(self, *, must_exist: bool = True) -> DiskStorage:
@@ -95,6 +105,7 @@ class SimulatedHost:
             voters,
             snapshot_entries=self.config.snapshot_entries,
             segment_bytes=SEGMENT_BYTES,
+            reserve_bytes=RESERVE_BYTES,
             must_exist=must_exist,
         )
 
@@ -104,6 +115,9 @@ class SimulatedHost:
             self.storage = self._open_log()
             self.config = replace(self.config, incarnation=self.config.incarnation + 1)
             self.member = Member(self.config, self.storage)
+            if self.disk.size_bytes is not None:
+                self._policy = DiskPolicy(self.storage, self.member)
+                self._policy.observe(is_saving=False)
             self.sequence = EventSequence(self._history, f"member {self.id}")
             self._subscribe(2)
 
@@ -119,7 +133,7 @@ class SimulatedHost:
         self.sequence = None
         self._subscription = self._resubscribe_from = None
         self._unsynced = None
-        self._decoded_at = 0
+        self._decoded_at = self._reclaim_index = 0
         self._inbox.clear()
         self.crash_point = None
 
@@ -149,6 +163,12 @@ class SimulatedHost:
             if isinstance(message, Message) and message.snapshot is not None:
                 self._decoded_at = now + self.decode_steps
             self.member.receive(message)
+            if (
+                isinstance(message, Message)
+                and message.snapshot is not None
+                and "snapshot" in self.member.disk_room.problem
+            ):
+                self.on_snapshot_rejected(message.term, self.id, message.snapshot.index)
         try:
             self._process_readies(self.member, now)
         except _Crash:
@@ -175,6 +195,28 @@ class SimulatedHost:
         if now % 3 == 0:  # the log grows while a snapshot is being written
             with suppress(OSError):
                 self.storage.save_snapshot()
+        if self._policy is not None:
+            self._manage_space(self._policy, member, now)
+
+    def _manage_space(self, policy: DiskPolicy, member: Member, now: int) -> None:
+        """Polls and reclaims the disk, like kvcluster/server/disk_space.py."""
+        storage = self.storage
+        is_saving = storage.has_unsaved_snapshot or storage.has_old_files
+        policy.observe(is_saving=is_saving)
+        if self._reclaim_index and member.applied_index >= self._reclaim_index and not is_saving:
+            if storage.saved_index < self._reclaim_index:
+                storage.request_snapshot(self._reclaim_index)
+            self._reclaim_index = 0
+        if not self._reclaim_index and not storage.wants_snapshot and policy.is_reclaim_due(is_saving=is_saving):
+            with suppress(OSError):
+                self._reclaim_index = storage.start_segment()
+            if storage.has_failed:
+                raise _Crash
+        if now % POLL_STEPS == 0 or policy.wants_poll:
+            storage.measure_space()
+            if policy.can_restore_reserve:
+                storage.try_reserve()
+            policy.on_polled(is_saving=is_saving)
 
     def _persist(self, ready: Ready, now: int) -> None:
         """Persists a Ready, and sends a leader's new entries to its followers in parallel (Raft thesis, 10.2.1)."""

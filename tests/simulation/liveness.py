@@ -1,7 +1,7 @@
 """The liveness check: once faults end, and while the load continues, the cluster must become healthy and stay so.
 
 - Every member catches up, and every watch becomes synced (`CatchUp`).
-- No leader sends a member a second snapshot (`SnapshotCount`).
+- No leader sends a member a second snapshot, unless the first one was rejected for lack of space (`SnapshotCount`).
 
 The simulator and the chaos test share it. They measure time in steps and in seconds, and each sets its own deadline.
 """
@@ -14,6 +14,9 @@ from tests.simulation.history import Violation
 
 PROMPT_LAPS = 3
 """The number of laps in a row that must be prompt. A member that lives on snapshots can be current for one moment."""
+
+MAX_REJECTED_SNAPSHOTS = 1
+"""How many snapshots a leader may send to a member without room for them. After the first one, the leader knows the room."""
 
 
 class CatchUp:
@@ -48,6 +51,7 @@ class SnapshotCount:
 
     def __init__(self) -> None:
         self._sent: dict[tuple[int, int], int] = {}
+        self._rejected: dict[tuple[int, int], int] = {}
 
     def __len__(self) -> int:
         return len(self._sent)
@@ -59,3 +63,17 @@ class SnapshotCount:
                 f"member {to:x} is sent a second snapshot in term {term}: at index {self._sent[term, to]}, then at {index}"
             )
         self._sent[term, to] = index
+
+    def forget(self, to: int) -> None:
+        """Forgets the snapshots for a member that has restarted, which is a fault."""
+        self._sent = {key: index for key, index in self._sent.items() if key[1] != to}
+        self._rejected = {key: count for key, count in self._rejected.items() if key[1] != to}
+
+    def observe_rejection(self, term: int, to: int, index: int) -> None:
+        """Records that a member had no room for a snapshot, which then does not count. Raises Violation if that recurs."""
+        if self._sent.get((term, to)) != index:  # it was sent before the faults ended
+            return
+        del self._sent[term, to]
+        count = self._rejected[term, to] = self._rejected.get((term, to), 0) + 1
+        if count > MAX_REJECTED_SNAPSHOTS:
+            raise Violation(f"member {to:x} is sent {count} snapshots in term {term} for which it has no room")

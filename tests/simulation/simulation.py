@@ -11,6 +11,9 @@ the checkers verify the invariants.
 After the last step all faults are healed. While the load continues, the cluster must then pass the liveness check
 (liveness.py) within a limited time. Then the load ends: all calls must complete, and the members must converge to the
 same state.
+
+With `smallest_disk_bytes`, the members have disks of different sizes, and ballast.py makes the store outgrow the smallest one.
+After the faults, the ballast stays for a while, and is then deleted. Only then must the member with that disk catch up.
 """
 
 from __future__ import annotations
@@ -20,11 +23,13 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from random import Random
 
-from kvcluster.member import Member, MemberConfig, MemberRecord, PeerMessage
+from kvcluster import pb
+from kvcluster.member import ENTRY_HEADER_BYTES, Member, MemberConfig, MemberRecord, PeerMessage, ops
 from kvcluster.mvcc import TierLimits
 from kvcluster.raft import Entry, Message, Role
 from kvcluster.steps import STEP_RECORDS, TURN_COST
 from kvcluster.watch import WatcherState
+from tests.simulation.ballast import Ballast
 from tests.simulation.checkers import ElectionSafety, LeaseExpiry, Linearizability, LogMatching, StateEquality
 from tests.simulation.disk import Disk
 from tests.simulation.faults import FaultInjector, FaultOptions, repair
@@ -61,6 +66,11 @@ class SimulationOptions:
     """How long a member decodes a received snapshot."""
     snapshot_sync_steps: int = 0
     """How long a disk writes a received snapshot."""
+    max_append_bytes: int = MemberConfig.max_append_bytes
+    smallest_disk_bytes: int | None = None
+    """The size of one member's disk. The other disks are 6 to 12 times as large. With None, disks have no limit."""
+    ballast_steps: int = 500
+    """How long the ballast stays after the faults. A leader that retries a snapshot every 200 steps does so twice."""
     network: NetworkOptions = field(default_factory=NetworkOptions)
     faults: FaultOptions = field(default_factory=FaultOptions)
     workload: WorkloadOptions = field(default_factory=WorkloadOptions)
@@ -118,6 +128,12 @@ class Simulation:
         self.faults = FaultInjector(self._random_stream("faults"), self.options.faults)
         self._ids = list(range(1, self.options.members + 1))
         self._membership_version = 0
+        self._smallest_disk_id = self._random_stream("smallest disk").choice(self._ids)
+        self._ballast: Ballast | None = None
+        if self.options.smallest_disk_bytes is not None:
+            self._ballast = Ballast(self._random_stream("ballast"), self.options.smallest_disk_bytes)
+        self._last_alarm_index: int | None = None
+        """Once the state fits on all disks, no entry after this index may raise an alarm."""
         records = tuple(build_record(id) for id in self._ids)
         self.hosts = {id: self._build_host(id, records) for id in self._ids}
         self.workload = SimulatedWorkload(
@@ -137,8 +153,12 @@ class Simulation:
     def _build_host(self, id: int, records: tuple[MemberRecord, ...], joins_cluster_id: int = 0) -> SimulatedHost:
         config = build_member_config(id, records, self.seed, self.options, joins_cluster_id)
         sync_steps = self._random_stream(f"disk speed {id}").randint(0, self.options.max_sync_steps)
-        disk = Disk(self._random_stream(f"disk {id}"), sync_steps, self.options.snapshot_sync_steps)
+        size_bytes = self.options.smallest_disk_bytes
+        if size_bytes is not None and id != self._smallest_disk_id:
+            size_bytes *= self._random_stream(f"disk size {id}").randint(6, 12)
+        disk = Disk(self._random_stream(f"disk {id}"), sync_steps, self.options.snapshot_sync_steps, size_bytes)
         host = SimulatedHost(config, disk, self.history, self._send, self._observe_committed)
+        host.on_snapshot_rejected = self._snapshots.observe_rejection
         host.decode_steps = self.options.decode_steps
         return host
 
@@ -152,6 +172,14 @@ class Simulation:
     def _observe_committed(self, id: int, entries: list[Entry]) -> None:
         self.log_matching.observe_committed(id, entries)
         self.lease_expiry.observe_committed(id, entries)
+        if self._last_alarm_index is not None:
+            for entry in entries:
+                if entry.index > self._last_alarm_index and entry.data and entry.data[0] == ops.ALARM:
+                    request = pb.AlarmRequest.FromString(entry.data[ENTRY_HEADER_BYTES:])
+                    if request.action == pb.AlarmRequest.ACTIVATE:
+                        raise Violation(
+                            f"member {request.memberID} raises NOSPACE for a state that the cluster has left"
+                        )
 
     def add_trace_line(self, message: str) -> None:
         """Adds a line to the trace."""
@@ -169,6 +197,8 @@ class Simulation:
         for _ in range(self.options.steps):
             self.step()
         self._heal()
+        if self._ballast is not None:
+            self._remove_ballast(self._ballast)
         catch_up_steps = self._catch_up()
         self._settle()
         return SimulationReport(
@@ -193,6 +223,8 @@ class Simulation:
             broken = self.faults.step(self.now, self)
             if broken is not None:
                 self.add_trace_line(f"fault: {broken}")
+            if self._ballast is not None and (leader := self._find_running_leader()) is not None:
+                self._ballast.step(leader)
         for line in self.workload.step(self.now, call):
             self.add_trace_line(line)
         for watcher in self.watchers:
@@ -258,6 +290,33 @@ class Simulation:
         for host in self.hosts.values():
             host.paused_until = 0
             host.crash_point = None
+
+    def _remove_ballast(self, ballast: Ballast) -> None:
+        """Keeps the ballast for a while, and then deletes it. Raises Violation."""
+        for _ in range(self.options.ballast_steps):
+            self.step(faults=False, call=0.05)
+
+        # A member that has raised NOSPACE may have given up its room, as the leader or for a quorum (decision 0049).
+        host = self.hosts[self._smallest_disk_id]
+        if host.storage.has_disk_alarm:
+            ballast.kept_values = 0
+
+        # In half of the runs, the member with the smallest disk misses the delete, and restarts with an outdated state.
+        is_restarted = self._random_stream("restart").random() < 0.5
+        if is_restarted:
+            host.stop()
+
+        def is_deleted() -> bool:
+            if not ballast.is_deleted and (leader := self._find_running_leader()) is not None:
+                ballast.delete(leader)
+            return ballast.is_deleted
+
+        ballast.is_deleted = False
+        self._run_until(is_deleted, lambda: "the ballast cannot be deleted")
+        if is_restarted:
+            self._last_alarm_index = max(other.storage.last_index() for other in self.hosts.values())
+            self._snapshots.forget(host.id)
+            host.start()
 
     def _catch_up(self) -> int:
         """Runs the full load until the liveness check passes. Returns the number of steps. Raises Violation."""
@@ -340,9 +399,12 @@ class Simulation:
         host = self.hosts[id]
         return host.member if host.is_running(self.now) else None
 
-    def change_members(self, id: int, *, is_learner: bool) -> None:
+    def _find_running_leader(self) -> Member | None:
         leader = self.find_leader()
-        member = None if leader is None else self.find_member(leader)
+        return None if leader is None else self.find_member(leader)
+
+    def change_members(self, id: int, *, is_learner: bool) -> None:
+        member = self._find_running_leader()
         if member is not None:
             change_members(
                 member,
@@ -366,6 +428,7 @@ def build_member_config(
         request_timeout_ticks=30,
         snapshot_entries=options.snapshot_entries,
         catch_up_entries=options.catch_up_entries,
+        max_append_bytes=options.max_append_bytes,
         tier_limits=options.tier_limits,
         step_records=options.step_records,
         turn_cost=options.turn_cost,

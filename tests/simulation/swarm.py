@@ -28,8 +28,23 @@ RESTARTS = SimulationOptions(
 
 
 def draw_options(seed: int, *, members: int = 3, steps: int = SimulationOptions.steps) -> SimulationOptions:
-    """Returns the options of a seed, deterministically. One seed in three has slow links and slow snapshots."""
+    """Returns the options of a seed, deterministically. One seed in three has slow links and slow snapshots.
+
+    One seed in four has disks of different sizes, if the members with large disks are a quorum.
+    """
     options = _draw_faults(seed, members, steps)
+    random = Random(f"{seed} disks")
+    if random.random() < 1 / 4 and members >= 3:
+        # Appends shrink by the same factor as the reserve (host.py). A long log makes members catch up without a snapshot.
+        # The members stay the same, because a change can make every quorum depend on the smallest disk.
+        names = tuple(name for name in options.faults.names if name != "change members")
+        options = replace(
+            options,
+            faults=replace(options.faults, names=names or ("stop",)),
+            smallest_disk_bytes=random.choice([800, 1200]) << 10,
+            max_append_bytes=64 << 10,
+            catch_up_entries=random.choice([options.catch_up_entries, 5000]),
+        )
     if Random(f"{seed} pauses").random() < 0.5:
         options = replace(options, step_records=1, turn_cost=1)
     random = Random(f"{seed} slowness")

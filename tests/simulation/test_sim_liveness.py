@@ -33,6 +33,15 @@ def test_a_cluster_without_writes_does_not_pass():
     assert find_problem(lambda now: 7, newest=lambda now: 7) == "no write succeeds"
 
 
+def test_a_snapshot_without_room_does_not_count_but_must_not_be_repeated():
+    snapshots = SnapshotCount()
+    snapshots.observe(1, 2, index=10)
+    snapshots.observe_rejection(1, 2, index=10)
+    snapshots.observe(1, 2, index=20)
+    with pytest.raises(Violation, match="member 2 is sent 2 snapshots in term 1 for which it has no room"):
+        snapshots.observe_rejection(1, 2, index=20)
+
+
 def test_each_leader_may_send_each_member_one_snapshot():
     snapshots = SnapshotCount()
     for term, to in [(1, 2), (1, 3), (2, 2)]:

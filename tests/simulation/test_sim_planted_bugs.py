@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from kvcluster.lease import Lessor
+from kvcluster.member.disk_room import DiskRoom
 from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.member.leadership import Leadership
 from kvcluster.member.snapshot_receiver import SnapshotReceiver
@@ -15,6 +16,7 @@ from kvcluster.mvcc import ReadView
 from kvcluster.mvcc.cold_index import ColdIndex
 from kvcluster.raft import Role, confchange, rawnode, reads, replication
 from kvcluster.raft.log import RaftLog
+from kvcluster.server.disk_policy import DiskPolicy
 from kvcluster.wal import DiskStorage
 from kvcluster.watch import WatchHub
 from tests.repetitions import integration_after
@@ -148,6 +150,30 @@ def never_resume_watchers(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(WatchHub, "resume", lambda *_: None)
 
 
+def accept_entries_until_the_disk_is_full(patch: pytest.MonkeyPatch) -> None:
+    """A follower with a small disk keeps no room for the snapshot that would free that disk."""
+    patch.setattr(DiskRoom, "admit_entries", lambda *_: True)
+
+
+def hide_the_lack_of_room_from_the_leader(patch: pytest.MonkeyPatch) -> None:
+    """The leader sends one snapshot after another that its follower drops."""
+    patch.setattr(rawnode.RawNode, "report_room", lambda *_: None)
+
+
+def raise_the_alarm_without_catching_up(patch: pytest.MonkeyPatch) -> None:
+    """A member that restarts with an outdated state stops the writes of the cluster."""
+    update_alarm = DiskPolicy._update_alarm
+
+    def raise_at_once(self, is_saving):
+        member = self._member
+        if not (member.has_disk_space or member.is_replaying or member.has_no_space_alarm):
+            self._storage.set_disk_alarm(True)
+            member.raise_no_space()
+        update_alarm(self, is_saving)
+
+    patch.setattr(DiskPolicy, "_update_alarm", raise_at_once)
+
+
 BUGS = {
     # bug: (the first seed that finds it, to save time; the error that the simulator reports)
     read_without_asking_a_quorum: (10, "stale"),
@@ -166,6 +192,9 @@ BUGS = {
     take_a_cleared_flag_for_a_lost_follower: (7, "second snapshot"),
     reject_appends_while_decoding: (44, "second snapshot"),
     never_resume_watchers: (0, "no catch-up of .*watch"),
+    accept_entries_until_the_disk_is_full: (33, "no catch-up of .*member|no write succeeds"),
+    hide_the_lack_of_room_from_the_leader: (5, "for which it has no room"),
+    raise_the_alarm_without_catching_up: (64, "a state that the cluster has left"),
 }
 
 

@@ -142,12 +142,11 @@ def test_bug_endless_loop_of_a_leader_with_too_many_entries(seed: int, monkeypat
         Config,
         max_uncommitted_size_bytes=100,
         max_pending_reads=2,
-        max_message_size_bytes=64,
         max_inflight_messages=2,
         snapshot_timeout_ticks=10,
     )
     monkeypatch.setattr("kvcluster.member.member.Config", small)
-    assert run(seed, steps=1500).acknowledged > 0
+    assert Simulation(seed, replace(draw_options(seed), max_append_bytes=64)).run().acknowledged > 0
 
 
 def test_bug_snapshot_of_a_state_that_is_being_replaced():

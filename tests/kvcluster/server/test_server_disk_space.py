@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -116,23 +116,58 @@ async def test_defragment_says_what_is_missing_if_other_files_have_taken_its_roo
     await server.stop()
 
 
-@pytest.mark.parametrize("is_leader_full", [False, True])
-async def test_a_cluster_spares_and_frees_the_disk_of_one_member(
-    start: StartServer, small_disk: Path, tmp_path: Path, is_leader_full: bool
-):
-    urls = {name: f"http://127.0.0.1:{port}" for name, port in zip("abc", free_ports(3), strict=True)}
+def plan_cluster(start: StartServer, small_disk: Path, large_disk: Path) -> Callable[[str], Awaitable[Server]]:
+    """Returns a function that starts the member "a", "b" or "c". Only "a" has the small disk."""
+    all_urls = [f"http://127.0.0.1:{port}" for port in free_ports(6)]
+    urls = dict(zip("abc", all_urls[:3], strict=True))
+    client_urls = dict(zip("abc", all_urls[3:], strict=True))  # fixed, so that a restart needs no write to publish them
 
-    async def start_member(name: str, disk: Path) -> Server:
+    async def start_member(name: str) -> Server:
         return await start(
             name=name,
-            data_dir=str(disk / name),
+            data_dir=str((small_disk if name == "a" else large_disk) / name),
             unsafe_no_fsync=True,
+            listen_client_urls=(client_urls[name],),
             listen_peer_urls=(urls[name],),
             initial_advertise_peer_urls=(urls[name],),
             initial_cluster=",".join(map("=".join, urls.items())),
         )
 
-    servers = await asyncio.gather(*map(start_member, urls, (small_disk, tmp_path, tmp_path)))
+    return start_member
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_a_follower_with_a_small_disk_catches_up_once_the_store_fits(
+    start: StartServer, small_disk: Path, tmp_path: Path, restarts: bool
+):
+    start_member = plan_cluster(start, small_disk, tmp_path)
+    small, other, _ = await asyncio.gather(*map(start_member, "abc"))
+    await small.stop()
+    await other.driver.until(lambda: other.member.leader not in (0, small.member.id))
+    for number in range(50):
+        await client_of(other).put(b"k%04d" % number, 10 * VALUE)
+    small = await start_member("a")
+    await small.driver.until(lambda: bool(small.member.disk_problem))
+    assert "no space left for the leader's entries" in (await client_of(small).status()).errors[0]
+    if restarts:
+        await small.stop()
+
+    # A third of the disk remains.
+    await client_of(other).compact((await client_of(other).delete(b"k", b"k0037")).revision)
+    if restarts:
+        small = await start_member("a")
+    revision = (await client_of(other).put(b"a", VALUE)).revision
+    await small.driver.until(lambda: small.member.store.revision == revision and small.member.has_disk_space)
+    assert (await client_of(small).status()).errors == []
+    await small.stop()
+
+
+@pytest.mark.parametrize("is_leader_full", [False, True])
+async def test_a_cluster_spares_and_frees_the_disk_of_one_member(
+    start: StartServer, small_disk: Path, tmp_path: Path, is_leader_full: bool
+):
+    start_member = plan_cluster(start, small_disk, tmp_path)
+    servers = await asyncio.gather(*map(start_member, "abc"))
     full, other, _ = servers
     leader = next(server for server in servers if server.member.is_leader)
     async with await connect(leader.client_url) as client:

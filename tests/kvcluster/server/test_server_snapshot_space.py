@@ -53,13 +53,12 @@ def send_snapshot(cluster: Network, follower: Driver, size_mib: int) -> int:
     return snapshot.index
 
 
-async def test_a_snapshot_that_does_not_fit_does_not_block_a_smaller_one(
-    cluster: Network, follower: Driver, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_a_snapshot_that_does_not_fit_does_not_block_a_smaller_one(cluster: Network, follower: Driver) -> None:
     send_snapshot(cluster, follower, 14)
-    assert "dropped the leader's snapshot" in caplog.text
+    assert "no space left for the leader's snapshot" in follower.member.disk_problem
     index = send_snapshot(cluster, follower, 1)
     await follower.until(lambda: follower.member.applied_index == index)
+    assert not follower.member.disk_problem
 
 
 async def test_the_disk_is_not_full_while_one_snapshot_replaces_another(cluster: Network, follower: Driver) -> None:

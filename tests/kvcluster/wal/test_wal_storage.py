@@ -226,7 +226,7 @@ def test_a_missing_file_is_damage(new_files: Any, removed: str) -> None:
     assert data_of(open_log(files))[-1] == b"data"
 
 
-def test_a_snapshot_that_is_newer_than_the_log_is_kept_until_there_is_another(new_files: Any) -> None:
+def test_a_snapshot_that_is_newer_than_the_log_does_not_keep_its_room(new_files: Any) -> None:
     """The power goes off after a snapshot of the leader was written, and before the log refers to it."""
     files = new_files()
     storage = open_log(files)
@@ -236,17 +236,37 @@ def test_a_snapshot_that_is_newer_than_the_log_is_kept_until_there_is_another(ne
     with patch.object(files, "append", side_effect=OSError("power failure")), suppress(OSError):
         storage.sync()
 
-    def snapshots() -> list[int]:
-        return [int(name[:16], 16) for name in files.names() if name.endswith(".snapshot")]
-
+    assert any(name.endswith(".snapshot") for name in files.names())
     storage = open_log(files)
-    assert (snapshots(), data_of(storage)) == ([9], [b"first"])
-    for index, kept in ((5, [5, 9]), (12, [12])):
-        append_and_sync(storage, storage.last_index() + 1, *[b"data"] * 6)
-        storage.create_snapshot(index, b"state")
-        storage.save_snapshot()
+    assert data_of(storage) == [b"first"]
+    assert not any(name.endswith(".snapshot") for name in files.names())
+
+
+def test_a_snapshot_frees_the_segments_of_entries_that_a_new_leader_has_replaced(new_files: Any) -> None:
+    files = new_files()
+    storage = open_log(files)
+    for first_index in (1, 4):
+        storage.append(build_entries(1, first_index, [b"old"] * 3))
         storage.sync()
-        assert snapshots() == kept
+        storage.start_segment()
+    storage.append(build_entries(2, 2, [b"new"]))
+    storage.set_hard_state(HardState(2, 0, 2))
+    storage.sync()
+    storage.create_snapshot(2, b"state")
+    storage.save_snapshot()
+    assert len([name for name in files.names() if name.endswith(".log")]) == 1
+    assert data_of(open_log(files)) == [b"new"]
+
+
+def test_the_retry_of_a_sync_needs_no_room_for_a_second_copy_of_a_received_snapshot(new_files: Any) -> None:
+    files = new_files()
+    storage = open_log(files)
+    storage.apply_snapshot(Snapshot(9, 1, ConfState(VOTERS), bytes(3 << 20)))
+    with patch.object(files, "append", side_effect=OSError("no space")), suppress(OSError):
+        storage.sync()
+    files.free_bytes = 1000
+    storage.sync()
+    assert open_log(files).snapshot().index == 9
 
 
 def test_a_sync_on_a_full_disk_changes_nothing_and_can_be_retried(new_files: Any) -> None:

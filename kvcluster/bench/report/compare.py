@@ -210,6 +210,6 @@ def median_run(runs: Runs) -> Result:
 
 def spread_text(runs: Runs) -> str:
     """Formats the median and the spread of each metric of one side, with a trailing newline."""
-    lines = align([("", _title(name), spread) for name, spread in _spreads(runs).items()])
+    lines = align([("", _title(name), str(spread)) for name, spread in _spreads(runs).items()])
     lines += [f"Doubtful: {doubt}." for doubt in _count_doubts(runs)]
     return "\n".join([f"Median (lowest – highest) of {len(runs)} runs:", *lines]) + "\n"

@@ -12,4 +12,4 @@ storage     the log itself, which Raft reads and a member's driver writes
 from kvcluster.wal.files import DirFiles, Files
 from kvcluster.wal.frames import SECTOR_BYTES
 from kvcluster.wal.snapshot_file import find_snapshot
-from kvcluster.wal.storage import MAX_LOG_BYTES, RESERVE_BYTES, SEGMENT_BYTES, DiskStorage
+from kvcluster.wal.storage import MAX_LOG_BYTES, DiskStorage

@@ -19,6 +19,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol
 
+from kvcluster.bench.pacer import Pacer
 from kvcluster.bench.recorder import PRECISION_BITS, Recorder
 from kvcluster.wire import Outcome
 
@@ -34,11 +35,6 @@ It bounds the memory if the server stalls: ten seconds of 10,000 requests per se
 """
 NOT_SENT = "not sent: the generator has too many requests in flight"
 NO_RESPONSE = "no response before the end of the run"
-MIN_TIMER_S = 0.001
-"""The shortest timer delay. Requests that become due within it are sent together; their latencies include that wait.
-
-It is the resolution of the event loop's timers.
-"""
 
 
 class UnaryConnection(Protocol):
@@ -208,7 +204,6 @@ class OpenLoop(Arrivals):
         self._later = later
         self._max_in_flight = max_in_flight
         self._offset_s = offset_s
-        self._started = 0.0
         self._sent = 0
         self._first_measured = 0
 
@@ -217,19 +212,17 @@ class OpenLoop(Arrivals):
         self._first_measured = self._sent
 
     def start(self) -> None:
-        self._started = self._now() + self._offset_s
-        self._send_due()
+        self._send_due(Pacer(rate=self._rate, start_ns=round(self._now() * 1e9), offset_s=self._offset_s))
 
-    def _send_due(self) -> None:
-        while not self.is_stopped and not self.is_finishing:
-            due = self._started + self._sent / self._rate
-            delay_s = due - self._now()
-            if delay_s > 0:
-                self._later(max(delay_s, MIN_TIMER_S), self._send_due)
+    def _send_due(self, pacer: Pacer) -> None:
+        for due_ns in pacer.take_due(round(self._now() * 1e9)):
+            if self.is_stopped or self.is_finishing:
                 return
-            self._send(due)
+            self._send(due_ns / 1e9)
             if self._sent - self._first_measured == self.limit:
                 self.finish()
+        if not self.is_stopped and not self.is_finishing:
+            self._later(pacer.find_delay_s(round(self._now() * 1e9)), partial(self._send_due, pacer))
 
     def _send(self, due: float) -> None:
         number = self._sent

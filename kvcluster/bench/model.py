@@ -18,7 +18,7 @@ from kvcluster.errors import ConfigError
 
 ProtocolName = Literal["etcd", "kubernetes"]
 Watched = Literal["prefix", "key", "overlapping", "label", "field"]
-Action = Literal["disconnect", "slow", "catch-up", "drop", "relist", "compaction", "leader-change"]
+Action = Literal["disconnect", "slow", "catch-up", "drop", "relist", "compaction", "leader-change", "restart"]
 Sync = Literal["list", "watch-list"]
 Encoding = Literal["json", "protobuf"]
 
@@ -192,7 +192,8 @@ class Incident:
         action: "disconnect" closes the watchers' connections, and "slow" limits them to `read_rate`. "catch-up" ends both,
             and measures how long the watchers need for their backlog. "drop" is a disconnect with an immediate catch-up.
             "relist" is a drop after which the watchers list again, as after a 410. "compaction" discards the history of
-            the whole store, and "leader-change" transfers the leadership.
+            the whole store, and "leader-change" transfers the leadership. "restart" kills the client of
+            `apiserver load` and starts it again; a `Model` does not have it.
         watchers: The name of the affected group. "": all groups.
         read_rate: For "slow": the events per second that each watcher reads. 0: none.
     """
@@ -212,6 +213,12 @@ class Incident:
         if isinstance(self.at, str):
             return float(self.at[:-1]) / 100
         return None
+
+    def find_time_s(self, duration_s: float) -> float:
+        """Returns the seconds from the start of a measurement of this duration until the incident."""
+        if self.share is None:
+            return float(self.at)
+        return self.share * duration_s
 
     def affects(self, group: Watchers) -> bool:
         """Returns whether the incident happens to this group of watchers."""
@@ -238,6 +245,8 @@ class Model:
             raise PlanError("a test needs writers, readers or watchers")
         for part in (self.data, *self.writers, *self.readers, *self.watchers, *self.incidents):
             self._check_protocol(part)
+        if any(incident.action == "restart" for incident in self.incidents):
+            raise PlanError("action: restart needs `apiserver load`; for the watchers of this test, use drop or relist")
         self._check_keys()
         self._check_groups()
         for earlier, later in pairwise(self.incidents):

@@ -45,6 +45,7 @@ DECIDING = [
     "apiserver/explore/tolerances.py",
     "apiserver/testing/operator/idleness.py",
     "apiserver/testing/operator/samples.py",
+    "kvcluster/bench/pacer.py",
 ]
 """The modules and packages that decide the verdicts of the test tools. To add one, add its path.
 

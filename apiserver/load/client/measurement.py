@@ -15,14 +15,15 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from time import perf_counter, process_time
+from time import perf_counter, perf_counter_ns, process_time
 
 from apiserver.load.client.copies import Copies
 from apiserver.load.client.process import TICK_S, ClientProcess, ClientStoppedError
-from apiserver.load.client.settings import Incident, IncidentKind
 from apiserver.load.client.usage import QUIET_S
 from apiserver.server.fault_injection import ApiFaults
+from kvcluster.bench import Incident
 from kvcluster.bench.backlog import LatencyTrend
+from kvcluster.bench.pacer import Pacer
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.usage import read_waited_s
 
@@ -111,7 +112,7 @@ class Measurement:
             self.catch_up_s = None
 
     async def _write_changes(self, incidents: deque[Incident]) -> None:
-        total = max(round(self._rate * self._duration_s), 1)
+        pacer = Pacer(rate=self._rate, start_ns=perf_counter_ns(), duration_s=self._duration_s)
         first_cpu_s, first_waited_s = process_time(), read_waited_s()
         compacted_s = tick_s = self._started_s
         try:
@@ -119,18 +120,19 @@ class Measurement:
                 now_s = perf_counter()
                 elapsed_s = now_s - self._started_s
                 self.our_side.longest_delay_s = max(self.our_side.longest_delay_s, now_s - tick_s)
-                while incidents and incidents[0].at_s <= elapsed_s:
-                    await self._cause(incidents.popleft().kind)
-                due = min(int(elapsed_s * self._rate) + 1, total)
+                while incidents and incidents[0].find_time_s(self._duration_s) <= elapsed_s:
+                    await self._cause(incidents.popleft())
                 # A batch has each copy at most once, because two changes of one copy would conflict.
-                await self._write_batch(min(due - self.changes, MAX_BATCH, self._copies.count))
-                if elapsed_s >= self._duration_s:
+                most = min(MAX_BATCH, self._copies.count)
+                count = len(pacer.take_due(perf_counter_ns(), most))
+                await self._write_batch(count)
+                if pacer.is_over and elapsed_s >= self._duration_s:
                     return
                 if now_s - compacted_s >= 1:
                     compacted_s = now_s
                     await self._copies.compact()
                 tick_s = now_s + TICK_S
-                await self._client.tick(max(tick_s - perf_counter(), 0) if self.changes == due else 0)
+                await self._client.tick(max(tick_s - perf_counter(), 0) if count < most else 0)
         finally:
             self.our_side.span_s = perf_counter() - self._started_s
             self.our_side.cpu_s = process_time() - first_cpu_s
@@ -145,8 +147,8 @@ class Measurement:
             self._client.watches.add_change(revision, written_s)
         self.changes += count
 
-    async def _cause(self, kind: IncidentKind) -> None:
-        if kind is IncidentKind.DROP:
+    async def _cause(self, incident: Incident) -> None:
+        if incident.action == "drop":
             self._faults.drop_watches(process=self._processes, optional=True)
         else:
             await self._faults.expire_watches(process=self._processes, optional=True)

@@ -6,33 +6,20 @@ import math
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import Enum
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import yaml
 
 from apiserver.client import Manifests
 from apiserver.features import KubernetesVersion
-from kvcluster.bench import PlanError
+from kvcluster.bench import Incident, PlanError
 
 MAX_OBJECTS = 1_000_000
 """The names of the copies have six digits. Kubernetes itself is designed for at most 150,000 pods."""
 
 
-class IncidentKind(Enum):
-    """What happens to all open watches of the client."""
-
-    DROP = "drop"
-    """Their connections break. A client should resume after the last event that it has received."""
-    EXPIRE = "expire"
-    """They end with status 410, as after a compaction. A client must list again."""
-
-
-class Incident(NamedTuple):
-    """An incident, and its time in seconds after the first change."""
-
-    kind: IncidentKind
-    at_s: float
+ACTIONS: dict[str, Literal["drop", "relist"]] = {"drop": "drop", "expire": "relist"}
+"""The action of the `Incident` for each name in `ClientLoad.incidents`."""
 
 
 class FieldChange(NamedTuple):
@@ -110,13 +97,14 @@ def parse_incidents(load: ClientLoad) -> list[Incident]:
     for text in load.incidents:
         name, has_time, time = text.partition("@")
         try:
-            incident = Incident(IncidentKind(name), float(time.removesuffix("s")) if has_time else load.duration_s / 2)
-        except ValueError:
+            at_s = float(time.removesuffix("s")) if has_time else load.duration_s / 2
+            incident = Incident(at=at_s, action=ACTIONS[name])
+        except (KeyError, ValueError):
             raise PlanError(f"the incident {text!r} must be drop or expire, or have a time, as in expire@5") from None
-        if not 0 <= incident.at_s < load.duration_s:
+        if not 0 <= at_s < load.duration_s:
             raise PlanError(f"the incident {text!r} is outside the run, which takes {load.duration_s:g} s")
         incidents.append(incident)
-    return sorted(incidents, key=lambda incident: incident.at_s)
+    return sorted(incidents, key=lambda incident: incident.at)
 
 
 def parse_change(load: ClientLoad) -> FieldChange | None:

@@ -3,7 +3,7 @@
 preparation   the coordinator's part: the id of the run, and the driver's set-up and cleanup
 roles         divides the model between the worker processes
 workload      one worker: preload, warm-up, measurement; peers has its messages to the others
-clients       writers and readers; pacing has their closed and open loops
+clients       writers and readers; phases has their closed and open loops
 incidents     runs the incidents, and times a failover; catch_up measures the recovery of the watchers
 group         the watchers of one worker
 deliveries    records what they receive, as the tuples of events.py

@@ -1,4 +1,4 @@
-"""The writers and the readers of one worker. They choose what to send; pacing.py chooses when, and the driver sends it."""
+"""The writers and the readers of one worker. They choose what to send; phases.py chooses when, and the driver sends it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import cast
 from kvcluster.bench.driver import Driver, Failure, PuttingDriver, Read
 from kvcluster.bench.engine.events import CREATE, DELETE, PUT, UPDATE
 from kvcluster.bench.engine.history import AMBIGUOUS, REJECTED, WriteLog
-from kvcluster.bench.engine.pacing import Pacer
+from kvcluster.bench.engine.phases import PhaseRunner
 from kvcluster.bench.model import Readers, Writers
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workloads import WorkerContext
@@ -48,7 +48,7 @@ class Writer(ABC):
         self.log = WriteLog([], [], [], [])
         self.highest_revision = 0
         self.on_success: Callable[[int], object] | None = None
-        self.pacer = Pacer(
+        self.runner = PhaseRunner(
             context, recorder, self._send, rate=settings.rate, clients=settings.clients, offset_s=offset_s
         )
         self._context = context
@@ -88,12 +88,12 @@ class Writer(ABC):
         self.highest_revision = max(self.highest_revision, *revisions)
         if self.on_success is not None:
             self.on_success(max(tickets))
-        self.pacer.succeed([stamps[ticket] for ticket in tickets])
+        self.runner.succeed([stamps[ticket] for ticket in tickets])
 
     def _on_failure(self, ticket: int, failure: Failure) -> None:
         if not failure.may_be_applied:
             self.log.revisions[ticket] = REJECTED
-        self.pacer.fail(failure.message)
+        self.runner.fail(failure.message)
 
 
 class PutWriter(Writer):
@@ -153,7 +153,7 @@ class ConditionalWriter(Writer):
         return UPDATE
 
     def _on_done(self, ticket: int, revision: int, failure: Failure | None) -> None:
-        if self.pacer.is_abandoned:  # the watchers already have the log, so no write may follow
+        if self.runner.is_abandoned:  # the watchers already have the log, so no write may follow
             return
         key, verb = self.log.keys[ticket], self.log.verbs[ticket]
         conflicts = self._conflicts.pop(ticket, 0)
@@ -184,7 +184,7 @@ class Reader:
     def __init__(
         self, context: WorkerContext, recorder: Recorder, settings: Readers, keys: Sequence[int], offset_s: float = 0.0
     ) -> None:
-        self.pacer = Pacer(
+        self.runner = PhaseRunner(
             context, recorder, self._send, rate=settings.rate, clients=settings.clients, offset_s=offset_s
         )
         self._settings = settings
@@ -205,6 +205,6 @@ class Reader:
     def _on_done(self, ticket: int, error: str | None) -> None:
         due_ns = self._due_ns.pop(ticket)
         if error is None:
-            self.pacer.succeed([due_ns])
+            self.runner.succeed([due_ns])
         else:
-            self.pacer.fail(error)
+            self.runner.fail(error)

@@ -85,13 +85,11 @@ class Conductor:
     async def _wait_for(self, incident: Incident, total: int) -> None:
         plan = self._context.plan
         assert self._begun_s is not None
-        if incident.share is None:
-            at_s = float(incident.at)
-        elif plan.duration_s or plan.rate:
-            at_s = incident.share * (plan.duration_s or plan.sending_s)
+        if incident.share is None or plan.duration_s or plan.rate:
+            at_s = incident.find_time_s(plan.duration_s or plan.sending_s)
         else:
             assert self._writer is not None, "a plan without writers has a duration"
-            await self._writer.pacer.wait_until_sent(round(incident.share * total) + 1)
+            await self._writer.runner.wait_until_sent(round(incident.share * total) + 1)
             return
         await asyncio.sleep(max(self._begun_s + at_s - self._context.now(), 0))
 

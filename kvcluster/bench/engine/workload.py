@@ -37,7 +37,7 @@ __all__ = ["make", "merge", "processes"]
 PRELOAD_CLIENTS = 32
 """Enough concurrent writes to share the server's fsyncs, and far below an API server's limit of 200 mutating requests."""
 LOG_GRACE_S = 3.0
-"""How long the watchers of a stopped run wait for the writers' logs. A writer first waits for its responses (pacing.py)."""
+"""How long the watchers of a stopped run wait for the writers' logs. A writer first waits for its responses (phases.py)."""
 
 
 def processes(plan: Plan) -> int:
@@ -128,7 +128,7 @@ class ModelWorkload(BenchWorkload):
         recorder = Recorder(self._context.now)
         writer = writer_class(self._context, recorder, settings, range(data.preloaded))
         await writer.connect(self._driver, WriteLog([], [], [], []))
-        await writer.pacer.run(total=data.preloaded + data.history, until_failure=True)
+        await writer.runner.run(total=data.preloaded + data.history, until_failure=True)
         if recorder.errors:
             raise LoadError(f"the data set could not be preloaded: {next(iter(recorder.error_messages))}")
         return writer.log
@@ -159,14 +159,14 @@ class ModelWorkload(BenchWorkload):
         await self._peers.gather(topic, self._context.processes)
 
     async def _run_phase(self, phase: str, *, total: float = math.inf, seconds: float = math.inf) -> None:
-        reading = [self._tasks.start(reader.pacer.run(seconds=seconds)) for reader in self._readers]
+        reading = [self._tasks.start(reader.runner.run(seconds=seconds)) for reader in self._readers]
         await asyncio.sleep(0)  # the readers must have started before they are told to finish
         if self._role.is_writer:
             self._peers.send(phase, await self._write(phase, total, seconds))
         messages = await self._peers.gather(phase, self._writer_count, grace_s=LOG_GRACE_S)
         if seconds == math.inf:  # without a duration, the readers read for as long as the writers write
             for reader in self._readers:
-                reader.pacer.finish()
+                reader.runner.finish()
         await asyncio.gather(*reading)
         if messages is None or self._group is None:
             return
@@ -187,7 +187,7 @@ class ModelWorkload(BenchWorkload):
         log = WriteLog([], [], [], [])
         if writer is not None:
             first = len(writer.log.keys)
-            await writer.pacer.run(total=total, seconds=seconds)
+            await writer.runner.run(total=total, seconds=seconds)
             log = WriteLog(*(column[first:] for column in writer.log))
         else:
             time_is_up = asyncio.Event()
@@ -201,17 +201,17 @@ class ModelWorkload(BenchWorkload):
         return {"log": list(log), "compacted": conductor.compacted if conductor else 0}
 
     def last_operation_s(self) -> float:
-        pacers = [client.pacer for client in (*self._readers, self._writer) if client is not None]
+        runners = [client.runner for client in (*self._readers, self._writer) if client is not None]
         last_event_ns = self._group.deliveries.last_seen_ns if self._group else 0
-        return max([last_event_ns, *(pacer.last_ns for pacer in pacers)]) / 1e9
+        return max([last_event_ns, *(runner.last_ns for runner in runners)]) / 1e9
 
     def extra(self) -> WorkerReport:
-        pacer = self._writer.pacer if self._writer else None
+        runner = self._writer.runner if self._writer else None
         return WorkerReport(
-            begun_ns=pacer.first_ns if pacer else self._begun_ns,
-            sent=pacer.sent if pacer else 0,
-            puts=pacer.sent - pacer.failed if pacer else 0,
-            writing_s=pacer.duration_s() if pacer else 0.0,
+            begun_ns=runner.first_ns if runner else self._begun_ns,
+            sent=runner.sent if runner else 0,
+            puts=runner.sent - runner.failed if runner else 0,
+            writing_s=runner.duration_s() if runner else 0.0,
             group=self._group.report() if self._group else None,
             steps=self._conductor.steps if self._conductor else [],
             durations_ms=self._conductor.durations_ms if self._conductor else {},

@@ -12,7 +12,8 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.bench import Model, Plan, Readers, Result, Watchers, Writers
-from kvcluster.bench.engine.pacing import MAX_PER_TURN, Pacer
+from kvcluster.bench.engine.phases import PhaseRunner
+from kvcluster.bench.pacer import MAX_PER_TURN
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workloads import WorkerContext
 from kvcluster.wire import codes
@@ -166,12 +167,12 @@ def test_an_open_loop_stops_after_its_duration():
 
 async def test_an_open_loop_that_is_behind_sends_a_bounded_number_in_each_turn():
     context = WorkerContext(PLAN, 0, 1, Recorder(), print)
-    pacer = Pacer(context, context.recorder, lambda due_times_ns: pacer.succeed(due_times_ns), rate=1e12)
-    running = asyncio.ensure_future(pacer.run(total=5 * MAX_PER_TURN))
+    runner = PhaseRunner(context, context.recorder, lambda due_times_ns: runner.succeed(due_times_ns), rate=1e12)
+    running = asyncio.ensure_future(runner.run(total=5 * MAX_PER_TURN))
     counts = [0]
     while not running.done():
         await asyncio.sleep(0)
-        counts.append(pacer.sent)
+        counts.append(runner.sent)
     assert max(later - earlier for earlier, later in pairwise(counts)) == MAX_PER_TURN
     assert counts[-1] == 5 * MAX_PER_TURN
 

@@ -1,7 +1,7 @@
-"""Decides when the requests of a writer or a reader are sent, one phase at a time.
+"""Sends the requests of a writer or a reader, one phase at a time, and waits for their responses.
 
 closed loop   `clients` callers, each with one request in flight; a request is due when it is sent
-open loop     request i is due at start + i / rate, so its latency shows when the server stalls
+open loop     request i is due at start + i / rate (pacer.py), so its latency shows when the server stalls
 """
 
 from __future__ import annotations
@@ -10,8 +10,9 @@ import asyncio
 import math
 from collections.abc import Callable, Sequence
 
-from kvcluster.bench.arrivals import MIN_TIMER_S, NO_RESPONSE, NOT_SENT
+from kvcluster.bench.arrivals import NO_RESPONSE, NOT_SENT
 from kvcluster.bench.backlog import open_loop_duration_s
+from kvcluster.bench.pacer import Pacer
 from kvcluster.bench.recorder import LATENCY_MASKS, Recorder
 from kvcluster.bench.workloads import WorkerContext
 
@@ -20,16 +21,11 @@ MAX_IN_FLIGHT = 10_000
 
 It bounds the memory if the server stalls: ten seconds of 1,000 requests per second.
 """
-MAX_PER_TURN = 256
-"""The most requests that an open loop sends in one turn of the event loop. They take about a millisecond.
-
-A loop that is behind sends the others in the next turns, and reads responses in between.
-"""
 STOP_GRACE_S = 1.0
 """The grace period for responses after the run was stopped. It must be well below STOP_S (workers.py)."""
 
 
-class Pacer:
+class PhaseRunner:
     """Calls `send` with the due times of the requests of a turn. The sender reports their ends with `succeed` or `fail`.
 
     Args:
@@ -87,10 +83,9 @@ class Pacer:
         if context.stop.is_set():
             return
         if self._rate:
-            if seconds < math.inf:
-                # Without `round`, 0.03 s at 1,000 per second would be 30.000000000000004 requests, and so 31.
-                self._limit = min(total, math.ceil(round((seconds - self._offset_s) * self._rate, 6)))
-            self._send_due()
+            self._send_due(
+                Pacer(rate=self._rate, start_ns=now_ns, duration_s=seconds, total=total, offset_s=self._offset_s)
+            )
         else:
             self._send_next(self._clients)
 
@@ -181,28 +176,19 @@ class Pacer:
             self._milestone_reached.set()
         self._send(range(now_ns, now_ns + count))
 
-    def _send_due(self) -> None:
+    def _send_due(self, pacer: Pacer) -> None:
         """Sends the requests of an open loop that are due, and schedules its next call."""
-        now_ns, interval_ns = self._now_ns(), 1e9 / self._rate
-        due = min(math.floor((now_ns - self.first_ns) / interval_ns) + 1, self._limit)
-        count = int(min(due - self.sent, MAX_PER_TURN))
-        if count > 0:
-            first_ns, step_ns = self.first_ns + round(self.sent * interval_ns), max(int(interval_ns), 1)
-            allowed = min(count, MAX_IN_FLIGHT - self.in_flight)
-            self.sent += count
-            self.in_flight += count
-            if allowed:
-                self._send(range(first_ns, first_ns + allowed * step_ns, step_ns))
-            for _ in range(count - allowed):
-                self.fail(NOT_SENT)
+        now_ns = self._now_ns()
+        due_times_ns = pacer.take_due(now_ns)
+        allowed = due_times_ns[: MAX_IN_FLIGHT - self.in_flight]
+        self.sent += len(due_times_ns)
+        self.in_flight += len(due_times_ns)
+        if allowed:
+            self._send(allowed)
+        for _ in range(len(due_times_ns) - len(allowed)):
+            self.fail(NOT_SENT)
 
-        loop = asyncio.get_running_loop()
-        if self.sent >= self._limit:
+        if pacer.is_over or not self._limit:
             self.finish()
-        elif self.sent >= due:
-            delay_s = (self.first_ns + self.sent * interval_ns - now_ns) / 1e9
-            self._timer = loop.call_later(max(delay_s, MIN_TIMER_S), self._send_due)
-        elif now_ns < self._deadline_ns:
-            self._timer = loop.call_soon(self._send_due)
-        else:  # a generator that is behind does not prolong the run
-            self.finish()
+        else:
+            self._timer = asyncio.get_running_loop().call_later(pacer.find_delay_s(now_ns), self._send_due, pacer)

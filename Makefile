@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Two runs of pip must not change one environment at the same time.
 .NOTPARALLEL:
 
-.PHONY: help up demo test integration test-core fast test-fast slow repeat lint proto kinds bench sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
+.PHONY: help up demo test integration test-core fast test-fast slow repeat explore-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -103,6 +103,9 @@ slow: $(INTEGRATION_STAMP) $(if $(ARGS),,test-fast)  ## Run the slow tests: more
 
 repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times
 	cd examples && $(CURDIR)/$(BIN)/python -m pytest faulty_operators website_operator -m repeated $(or $(ARGS),-n auto)
+
+explore-recordings: $(TEST_STAMP)  ## Record the explorations that `make test` replays (ARGS='crash drift' for some)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.explore.recordings.record $(ARGS)
 
 lint: $(LINT_STAMP) docs  ## Check style, types, layers, the public API and the documentation
 	$(BIN)/ruff check .

@@ -1,8 +1,8 @@
 """Each kind of fault reveals the bug of one operator, and no fault breaks the corrected forms.
 
 pytest faulty_operators                one bug
-pytest faulty_operators -m slow        the other bugs, and the corrected forms
-pytest faulty_operators -m repeated    each corrected form and each replay ten times
+pytest faulty_operators -m slow        the corrected forms, with all faults
+pytest faulty_operators -m repeated    the other bugs; each corrected form and each replay ten times
 """
 
 from __future__ import annotations
@@ -73,12 +73,8 @@ BUGS = [
     Bug("stale_restart", create_and_upgrade, "stale-restart:delete:pods:blog:1", WRONG, "pod/blog was deleted twice"),
 ]
 ALL = [pytest.param(bug, id=bug.module) for bug in BUGS]
-ONE_IS_QUICK = [ALL[0], *(pytest.param(bug, id=bug.module, marks=pytest.mark.slow) for bug in BUGS[1:])]
-ROUNDS = [
-    pytest.param(0, marks=pytest.mark.slow),
-    *(pytest.param(number, marks=pytest.mark.repeated) for number in range(1, REPETITIONS + 1)),
-]
-"""One round among the slow tests, and ten more with `-m repeated`."""
+ONE_IS_QUICK = [ALL[0], *(pytest.param(bug, id=bug.module, marks=pytest.mark.repeated) for bug in BUGS[1:])]
+REPEATED = [pytest.param(number, marks=pytest.mark.repeated) for number in range(1, REPETITIONS + 1)]
 
 
 @pytest.mark.parametrize("bug", ONE_IS_QUICK)
@@ -87,12 +83,12 @@ def test_its_kind_of_fault_reveals_the_bug(kube, bug):
 
 
 @pytest.mark.parametrize("bug", ALL)
-@pytest.mark.parametrize("repetition", ROUNDS)
+@pytest.mark.parametrize("repetition", [pytest.param(0, marks=pytest.mark.slow), *REPEATED])
 def test_no_fault_breaks_the_corrected_form(kube, bug, repetition):
     bug.explore(kube, "corrected")
 
 
 @pytest.mark.parametrize("bug", ALL)
-@pytest.mark.parametrize("repetition", ROUNDS)
+@pytest.mark.parametrize("repetition", REPEATED)
 def test_a_replay_gives_the_same_verdict(kube, bug, repetition):
     bug.assert_found(kube, only=bug.run_id)

@@ -1,8 +1,8 @@
 """The sample alone reveals each planted bug, and the corrected operator has no alarm.
 
 pytest website_operator                one bug
-pytest website_operator -m slow        the other bugs, and the corrected operator, also with faults
-pytest website_operator -m repeated    the properties of the corrected operator ten times
+pytest website_operator -m slow        a bug with its steps, and the corrected operator, also with faults
+pytest website_operator -m repeated    the other bugs, and the properties of the corrected operator ten times
 """
 
 from __future__ import annotations
@@ -64,8 +64,9 @@ def test_a_deleted_dependent_is_missed(kube):
     assert BUGS["drift"] in list_complaints(result, "drift")
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.parametrize(
+    "bug", [pytest.param(bug, marks=pytest.mark.slow if bug == "drift" else pytest.mark.repeated) for bug in BUGS]
+)
 def test_the_sample_reveals_the_bug(kube, bug, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)  # the steps name the sample relative to the working directory
     result = explore(kube, bug, faults=[], check=False)

@@ -106,14 +106,3 @@ def test_the_result_names_the_tolerances_that_were_applied(exploration: Explorat
 def test_only_confirmed_failures_are_alarms(exploration: Exploration):
     alarms = [run.verdict for alarm in exploration.alarms for run in alarm.runs]
     assert sorted(alarms) == ["never idle", "scenario failed", "wrong state", "wrong state"]
-
-
-@pytest.mark.slow
-def test_a_fault_lasts_until_a_slow_step_has_written():
-    def with_slow_step(kube: LocalCluster) -> None:
-        with kube.delay(1, verb="patch", name="blog", user_agent="*"):
-            scenario(kube)
-
-    with LocalCluster(nodes=0, controllers=None, scheduler=None) as kube:
-        runs = kube.explore(with_slow_step, operator=WITNESS, faults=["down", "expired"]).runs
-    assert ["lists new blog" in run.log for run in runs] == [True, True]

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import sys
+import time
 from collections.abc import Iterator
 from typing import NamedTuple
 
 import pytest
 
-from apiserver import Exploration, ExplorationError, LocalCluster
+from apiserver import Exploration, ExplorationError, ExplorationInterrupted, LocalCluster
+from apiserver.explore.reporting.progress import Lines
 from apiserver.explore.running import scheduler
 from apiserver.explore.running.experiment import Recording
 from apiserver.explore.running.pool import ClusterPool
 from tests.apiserver.explore.site_operators import CRD, build_site, explore_source
+from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.kube(apply=[CRD])]
 
@@ -284,3 +288,27 @@ def test_that_warning_does_not_cover_a_later_loss_of_the_same_dependent(kube: Lo
     assert [(run.verdict, run.symptoms[0]) for run in result.runs] == [
         ("wrong state", "configmap/blog was deleted 3 times instead of once, and was created 4 times instead of twice")
     ]
+
+
+def test_failing_runs_wait_at_the_same_time(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    """Both faults begin in one run, whose patience outlasts the test. Ctrl-C ends it once both are in a wrong state."""
+    source = """
+import contextlib, controller
+def reconcile(api, site):
+    with contextlib.suppress(controller.ApiError):
+        api.ensure("configmaps", {"metadata": {"name": f"step-{site['spec']['servers']}"}})
+controller.run(reconcile)
+"""
+    deadline_s = time.monotonic() + WAIT_S
+
+    def press_ctrl_c_once_both_wait(self: Lines, finished: object, planned: int, waiting: int) -> None:
+        if waiting == 2 or time.monotonic() > deadline_s:
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(Lines, "__call__", press_ctrl_c_once_both_wait)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: False)
+    only = ["500:create:configmaps:step-1:1", "500:create:configmaps:step-2:1"]
+    with pytest.raises(ExplorationInterrupted) as caught:
+        explore_source(kube, source, scenario=scale_to_three, samples=None, only=only, patience_s=3600)
+    symptoms = [run.symptoms for run in caught.value.exploration.runs]
+    assert symptoms == [["configmap/step-1 is missing"], ["configmap/step-2 is missing"]]

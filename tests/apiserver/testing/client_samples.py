@@ -26,7 +26,9 @@ def build_request(method: str, resource: str, status: int = 200, process: str = 
     request = Request(method, f"/api/v1/namespaces/default/{resource}", {}, {}, b"")
     request.process = process
     body = orjson.dumps({"metadata": {"resourceVersion": str(number)}})
-    return LoggedRequest(number, 0.0, 0.0, request, Response(status, body), find_features(DEFAULT_VERSION))
+    return LoggedRequest(
+        number, 0.0, 0.0, request, Response(status, body=body, headers={}), find_features(DEFAULT_VERSION)
+    )
 
 
 class SampledClient:

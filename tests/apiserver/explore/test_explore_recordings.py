@@ -1,0 +1,62 @@
+"""Each planted bug is found and each correct operator passes, from recorded samples. `make explore-recordings` records them."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import cache, partial
+
+import pytest
+
+from apiserver import LocalCluster
+from apiserver.explore.running import waiting
+from apiserver.testing.access import backend_of
+from tests.apiserver.explore.recordings.encoding import read_recording
+from tests.apiserver.explore.recordings.pools import replay
+from tests.apiserver.explore.recordings.subjects import SUBJECTS, Subject, start_cluster
+
+Replay = Callable[[Subject], None]
+
+
+@pytest.fixture(scope="module")
+def check_replay() -> Iterator[Replay]:
+    """An exploration only reads the cluster that it is given, so all with one installation share theirs."""
+    with ExitStack() as clusters:
+
+        @cache
+        def find_cluster(installation: str) -> LocalCluster:
+            return clusters.enter_context(start_cluster(installation))
+
+        def check(subject: Subject) -> None:
+            if subject.installation == "websites" and not shutil.which("kubectl"):
+                pytest.skip("a kustomization needs kubectl")
+            kube = find_cluster(subject.installation)
+            recorded = read_recording(subject.path, backend_of(kube).registry.catalog)
+            subject.check(replay(partial(subject.explore, kube), recorded))
+
+        yield check
+
+
+@pytest.mark.parametrize("name", SUBJECTS)
+def test_a_recorded_exploration_has_the_right_result(check_replay: Replay, name: str):
+    check_replay(SUBJECTS[name])
+
+
+def test_a_replay_fails_if_the_state_machine_chooses_another_action(
+    check_replay: Replay, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(waiting, "QUIET_S", 0.01)
+    with pytest.raises(AssertionError, match="(?s)chooses another action.*StartScenario.*record again"):
+        check_replay(SUBJECTS["crash"])
+
+
+def test_a_replay_fails_if_the_exploration_chooses_another_run(check_replay: Replay):
+    crash = SUBJECTS["crash"]
+    with pytest.raises(AssertionError, match="(?s)lacks this run: run, 500:.*record again"):
+        check_replay(crash._replace(options={**crash.options, "faults": ["500"]}))
+
+
+def test_each_recording_has_a_subject():
+    paths = {subject.path for subject in SUBJECTS.values()}
+    assert set(next(iter(paths)).parent.iterdir()) == paths

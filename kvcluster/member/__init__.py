@@ -48,7 +48,6 @@ from kvcluster.member.keyspace import Keyspace, read_keyspace, replace_keyspace
 from kvcluster.member.member import Member
 from kvcluster.member.peer_messages import (
     TIME_TO_LIVE,
-    TIME_TO_LIVE_AND_KEYS,
     LeaseRequest,
     LeaseResponse,
     PeerMessage,

@@ -32,7 +32,6 @@ from kvcluster.member.peer_messages import (
     NOT_LEADER,
     RENEW,
     TIME_TO_LIVE,
-    TIME_TO_LIVE_AND_KEYS,
     LeaseRequest,
     LeaseResponse,
 )
@@ -139,7 +138,7 @@ class LeaderRequests:
             respond(None)
         elif self._lessor.find(request.lease) is None:
             self._read_barrier(respond)
-        elif self.pending_revocations is not None and request.type != TIME_TO_LIVE_AND_KEYS:
+        elif self.pending_revocations is not None:
             if self.pending_revocations.includes(request.lease):
                 self._when_applied(respond)
             else:
@@ -212,5 +211,4 @@ class LeaderRequests:
             return build(ttl_s, ttl_s)
         if stored_lease is None:
             return build(-1, 0)
-        keys = () if kind == TIME_TO_LIVE else tuple(stored_lease.keys)
-        return build(lessor.remaining_s(lease), stored_lease.ttl_s, keys)
+        return build(lessor.remaining_s(lease), stored_lease.ttl_s)

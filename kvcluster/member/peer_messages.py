@@ -15,8 +15,6 @@ from typing import Final, NamedTuple
 from kvcluster.raft import Message, check_message, decode_message, encode_message_chunks
 
 RENEW: Final = 1
-TIME_TO_LIVE_AND_KEYS: Final = 2
-"""Only for peers that do not know TIME_TO_LIVE (peer/protocol.py). Its response is built in one piece."""
 IN_SYNC: Final = 3
 TIME_TO_LIVE: Final = 4
 
@@ -42,7 +40,6 @@ class LeaseResponse(NamedTuple):
     number: int
     ttl_s: int
     granted_ttl_s: int
-    keys: tuple[bytes, ...] = ()
 
 
 PeerMessage = Message | LeaseRequest | LeaseResponse
@@ -51,8 +48,7 @@ _RAFT: Final = b"\x00"
 _REQUEST: Final = b"\x01"
 _RESPONSE: Final = b"\x02"
 _REQUEST_FORMAT: Final = struct.Struct("<BQQQq")
-_RESPONSE_FORMAT: Final = struct.Struct("<QQQqqI")
-_LENGTH: Final = struct.Struct("<I")
+_RESPONSE_FORMAT: Final = struct.Struct("<QQQqq4x")  # the last four bytes are reserved
 
 
 def encode_peer_message(message: PeerMessage) -> bytes:
@@ -66,10 +62,7 @@ def encode_peer_message_chunks(message: PeerMessage) -> list[bytes]:
         return [_RAFT, *encode_message_chunks(message)]
     if isinstance(message, LeaseRequest):
         return [_REQUEST, _REQUEST_FORMAT.pack(*message)]
-    chunks = [_RESPONSE, _RESPONSE_FORMAT.pack(*message[:5], len(message.keys))]
-    for key in message.keys:
-        chunks += (_LENGTH.pack(len(key)), key)
-    return chunks
+    return [_RESPONSE, _RESPONSE_FORMAT.pack(*message)]
 
 
 def decode_peer_message(data: bytes, following: Sequence[bytes] = ()) -> PeerMessage:
@@ -84,30 +77,14 @@ def decode_peer_message(data: bytes, following: Sequence[bytes] = ()) -> PeerMes
         if kind == _REQUEST:
             return _decode_request(body)
         if kind == _RESPONSE:
-            return _decode_response(body)
+            return LeaseResponse(*_RESPONSE_FORMAT.unpack(body))
     except struct.error as error:
-        raise ValueError(f"a peer message is truncated: {error}") from error
+        raise ValueError(f"a peer message is truncated, or has trailing bytes: {error}") from error
     raise ValueError(f"unknown type of peer message: {kind!r}")
 
 
 def _decode_request(body: bytes) -> LeaseRequest:
     request = LeaseRequest(*_REQUEST_FORMAT.unpack(body))
-    if request.type not in (RENEW, TIME_TO_LIVE_AND_KEYS, IN_SYNC, TIME_TO_LIVE):
+    if request.type not in (RENEW, IN_SYNC, TIME_TO_LIVE):
         raise ValueError(f"unknown type of lease request: {request.type}")
     return request
-
-
-def _decode_response(body: bytes) -> LeaseResponse:
-    to, sender, number, ttl_s, granted_ttl_s, count = _RESPONSE_FORMAT.unpack_from(body)
-    offset = _RESPONSE_FORMAT.size
-    keys = []
-    for _ in range(count):
-        (length,) = _LENGTH.unpack_from(body, offset)
-        offset += _LENGTH.size
-        if offset + length > len(body):
-            raise ValueError("a key of a peer message is truncated")
-        keys.append(body[offset : offset + length])
-        offset += length
-    if offset != len(body):
-        raise ValueError("a peer message has trailing bytes")
-    return LeaseResponse(to, sender, number, ttl_s, granted_ttl_s, tuple(keys))

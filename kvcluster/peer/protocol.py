@@ -21,17 +21,13 @@ each start of a member that keeps its log in memory. If a member returns with an
 Under its old identity it could cause two leaders in a term or the loss of acknowledged writes, so both sides reject the
 connection.
 
-The dialer uses the newest protocol version that both sides support, and sends nothing if there is none. A WELCOME without
-versions means version 1. Rules for changes, which make rolling upgrades possible (docs/store.md):
+The dialer uses the newest protocol version that both sides support, and sends nothing if there is none.
+Rules for changes, which make rolling upgrades possible (docs/store.md):
 
 - The handshake never changes, except that a WELCOME may get more bytes at its end.
 - A new optional message has a first byte of FIRST_OPTIONAL_KIND or more. Members skip unknown optional messages.
 - Every other change raises `newest` of VERSIONS, and the dialer uses it only if the acceptor has that version.
 - A release still supports the newest version of the release before it.
-
-    version 1   Raft and lease messages
-    version 2   PING, optional messages
-    version 3   snapshots in chunks; the TTL of a lease without its keys
 
 Upstream: server/etcdserver/api/rafthttp, which uses HTTP instead.
 """
@@ -46,17 +42,14 @@ MAGIC = b"kvpeer1\n"
 MEET_MAGIC = b"kvmeet1\n"
 JOIN_MAGIC = b"kvjoin1\n"
 MAX_MESSAGE_BYTES = 1 << 30
-"""The largest message. Before version 3 a snapshot is one message, so a member of that age cannot receive a larger one.
+"""The largest message. A snapshot is sent in chunks, so it may be larger.
 
 The limit keeps a corrupt length from making the receiver buffer up to 4 GiB.
 """
 LENGTH = struct.Struct(">I")
 PING = LENGTH.pack(0)
 PONG = b"\0"
-PING_VERSION = 2
 ACK = b"\1"
-CHUNKS_VERSION = 3
-TTL_WITHOUT_KEYS_VERSION = 3
 FIRST_OPTIONAL_KIND = 0x80
 
 _HELLO = struct.Struct(">8sQQQQ")
@@ -78,7 +71,8 @@ class Versions(NamedTuple):
     newest: int
 
 
-VERSIONS = Versions(1, 3)
+VERSIONS = Versions(3, 3)
+"""No release has had the versions 1 and 2."""
 _VERSIONS = struct.Struct(">HH")
 
 
@@ -158,9 +152,9 @@ def encode_versions(versions: Versions) -> bytes:
 
 def negotiate_version(own: Versions, welcome_payload: bytes) -> int:
     """Returns the protocol version of a connection. Raises IncompatibleVersionError."""
-    other = (
-        Versions(*_VERSIONS.unpack_from(welcome_payload)) if len(welcome_payload) >= _VERSIONS.size else Versions(1, 1)
-    )
+    if len(welcome_payload) < _VERSIONS.size:
+        raise IncompatibleVersionError("it names no version of the peer protocol")
+    other = Versions(*_VERSIONS.unpack_from(welcome_payload))
     version = min(own.newest, other.newest)
     if version < max(own.oldest, other.oldest):
         raise IncompatibleVersionError(

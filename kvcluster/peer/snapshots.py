@@ -1,4 +1,4 @@
-"""Transfers a snapshot in chunks, between the other messages of a peer connection (version 3 of protocol.py).
+"""Transfers a snapshot in chunks, between the other messages of a peer connection (protocol.py).
 
     dialer   → BEGIN   kind u8, size of the data u64, the SNAP message without its data
     dialer   → CHUNK   kind u8, the next bytes of the data

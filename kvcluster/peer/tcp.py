@@ -32,9 +32,6 @@ from typing import Any, NamedTuple, cast
 
 from kvcluster.errors import KvClusterError, MemberRemovedError
 from kvcluster.member import (
-    TIME_TO_LIVE,
-    TIME_TO_LIVE_AND_KEYS,
-    LeaseRequest,
     PeerMessage,
     decode_peer_message,
     encode_peer_message_chunks,
@@ -43,15 +40,12 @@ from kvcluster.peer.framing import CHUNK_BYTES, MessageSplitter
 from kvcluster.peer.handshake import HANDSHAKE_S, SECRET_IS_MISSING, PeerAuthenticationError, send_hello
 from kvcluster.peer.protocol import (
     ACK,
-    CHUNKS_VERSION,
     FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
     LENGTH,
     MAX_MESSAGE_BYTES,
     PING,
-    PING_VERSION,
     PONG,
-    TTL_WITHOUT_KEYS_VERSION,
     VERSIONS,
     Addresses,
     Hello,
@@ -252,10 +246,6 @@ class TcpPeerTransport:
             if isinstance(message, Message) and message.snapshot is not None and not self._is_sent_whole(message):
                 self._start_snapshot(message)
                 continue
-            if isinstance(message, LeaseRequest) and message.type == TIME_TO_LIVE:
-                link = self._links.get(message.to)
-                if link is None or link.version < TTL_WITHOUT_KEYS_VERSION:
-                    message = message._replace(type=TIME_TO_LIVE_AND_KEYS)  # noqa: PLW2901 - the same request, in its old form
             chunks = encode_peer_message_chunks(message)
             size_bytes = sum(map(len, chunks))
             if size_bytes > self.limits.max_message_bytes:
@@ -270,25 +260,19 @@ class TcpPeerTransport:
                 self.unreachable(id)
 
     def _is_sent_whole(self, message: Message) -> bool:
-        """Returns whether a snapshot is sent as one message, because the member is not known to accept chunks."""
+        """Returns whether a snapshot waits as one message for a link that is being dialed. Chunks need a connection."""
         assert message.snapshot is not None
         link = self._links.get(message.to)
         if link is None or link.snapshots is not None:
             return False
         # Checked before the snapshot is encoded, which takes as much memory as the store.
-        limit_bytes = self.limits.max_message_bytes if link.is_up.is_set() else self.limits.max_held_bytes
-        return message.snapshot.size_bytes <= limit_bytes
+        return message.snapshot.size_bytes <= self.limits.max_held_bytes
 
     def _start_snapshot(self, message: Message) -> None:
         """Starts sending a snapshot in chunks, or drops it."""
         link = self._links.get(message.to)
-        if link is not None and link.snapshots is not None:
-            if link.snapshots.start(message):
-                return
-        elif self.is_up(message.to):
-            log.error(
-                "dropped a snapshot: too large for the protocol version of member %x; upgrade that member", message.to
-            )
+        if link is not None and link.snapshots is not None and link.snapshots.start(message):
+            return
         self.dropped_sends[message.to] += 1
         self.unreachable(message.to)
 
@@ -359,9 +343,7 @@ class _Link:
         self._is_unknown = False
         """Whether the peer has just rejected this member as unknown."""
         self.snapshots: SnapshotSender | None = None
-        """None while the link is down, or if the peer accepts no chunks."""
-        self.version = 0
-        """The protocol version of the connection, or 0 while there is none."""
+        """None while the link is down."""
         self.up_since = 0.0
         """The event loop time at which the link last came up."""
         self.is_up = asyncio.Event()
@@ -418,21 +400,19 @@ class _Link:
                         *self._next_address(), ssl=self._owner.client_context
                     )
                     try:
-                        version = await self._handshake(reader, writer)
+                        await self._handshake(reader, writer)
                     except BaseException:
                         writer.close()
                         raise
                 self._writer = writer
-                self.version = version
-                if version >= CHUNKS_VERSION:
-                    self.snapshots = SnapshotSender(self.write, writer.transport.abort, limits.snapshot_stall_s)
+                self.snapshots = SnapshotSender(self.write, writer.transport.abort, limits.snapshot_stall_s)
                 if held := self._pop_buffered():
                     self.write(held)
                 self.up_since = asyncio.get_running_loop().time()
                 self.is_up.set()
                 self._owner.reachable(self._peer)
                 failures = 0
-                await (self._read_responses(reader) if version >= PING_VERSION else reader.read(1))
+                await self._read_responses(reader)
             except (PeerRejectedError, MemberRemovedError) as rejection:
                 self._owner.failed(rejection)
                 return
@@ -446,7 +426,6 @@ class _Link:
                     self._owner.dropped_sends[self._peer] += 1
                 self._owner.lost_links[self._peer] += self.is_up.is_set()
                 self.is_up.clear()
-                self.version = 0
                 if self.snapshots is not None:
                     self.snapshots.cancel()
                     self.snapshots = None
@@ -486,8 +465,8 @@ class _Link:
         self._attempt += 1
         return self.addresses[self._attempt % len(self.addresses)]
 
-    async def _handshake(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> int:
-        """Performs the handshake. Returns the protocol version of the connection."""
+    async def _handshake(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Performs the handshake."""
         owner = self._owner
         is_meeting, self._is_unknown = self._is_unknown, False
         hello = encode_hello(Hello(owner.cluster_id, owner.member_id, self._peer, owner.incarnation, is_meeting))
@@ -502,11 +481,10 @@ class _Link:
             raise ValueError(reason)
         if not owner.incarnations.matches(self._peer, response.incarnation):
             raise ValueError(lost_state_message(self._peer))
-        version = negotiate_version(owner.limits.versions, payload)
+        negotiate_version(owner.limits.versions, payload)  # this release has only one version to choose
         owner.on_verified(self._peer)
         if is_meeting:
             writer.write(encode_addresses(owner.addresses))
-        return version
 
     def cancel(self) -> None:
         """Closes the link, because the member was removed."""

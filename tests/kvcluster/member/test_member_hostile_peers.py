@@ -64,7 +64,7 @@ MESSAGE = st.one_of(
         lambda data, type: Message(MessageType.PROP, 1, 2, entries=[Entry(0, 0, type, data)]),
         DATA, st.sampled_from(EntryType),
     ),
-    st.builds(LeaseRequest, st.integers(1, 3), st.just(1), st.just(2), NUMBER, st.integers(-(2**63), 2**63 - 1)),
+    st.builds(LeaseRequest, st.sampled_from([1, 3, 4]), st.just(1), st.just(2), NUMBER, st.integers(-(2**63), 2**63 - 1)),
     st.builds(LeaseResponse, st.just(1), st.just(2), NUMBER, SMALL, SMALL),
 )  # fmt: skip
 

@@ -203,10 +203,8 @@ def test_a_corrupt_state_is_rejected_and_changes_nothing(data: Any) -> None:
 
 uint64s = st.integers(0, 2**64 - 1)
 int64s = st.integers(-(2**63), 2**63 - 1)
-lease_requests = st.builds(LeaseRequest, st.sampled_from([1, 2]), uint64s, uint64s, uint64s, int64s)
-lease_responses = st.builds(
-    LeaseResponse, uint64s, uint64s, uint64s, int64s, int64s, st.lists(st.binary(max_size=20), max_size=4).map(tuple)
-)
+lease_requests = st.builds(LeaseRequest, st.sampled_from([1, 3, 4]), uint64s, uint64s, uint64s, int64s)
+lease_responses = st.builds(LeaseResponse, uint64s, uint64s, uint64s, int64s, int64s)
 
 
 @given(lease_requests | lease_responses)

@@ -24,7 +24,6 @@ from kvcluster.peer import (
     snapshots,
     tcp,
 )
-from kvcluster.peer.framing import CHUNK_BYTES
 from kvcluster.peer.protocol import (
     FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
@@ -187,16 +186,14 @@ async def test_a_message_of_20_megabytes_arrives(net: Net):
     assert await two.inbox.get() == snapshot
 
 
-async def test_a_snapshot_is_one_message_for_a_member_of_version_2(net: Net):
-    net.limits = net.limits._replace(versions=VERSIONS._replace(newest=2))
-    one, two = await net.start(1), await net.start(2)
-    await exchange(one, two, append(1, 2))
-    data = [bytes([number]) * 1_000_003 for number in range(20)]
+async def test_a_small_snapshot_waits_for_a_member_that_is_being_dialed(net: Net):
+    one = await net.start(1)
+    data = [bytes([number]) * 1003 for number in range(20)]
     snapshot = Snapshot(9, 1, ConfState((1, 2)), data)
     one.transport.send([Message(MessageType.SNAP, 2, 1, 1, snapshot=snapshot), append(1, 2, 9)])
+    two = await net.start(2)
     chunks = chunks_of((await two.inbox.get()).snapshot.data)
     assert b"".join(chunks) == b"".join(data)
-    assert max(map(len, chunks)) <= CHUNK_BYTES
     assert await two.inbox.get() == append(1, 2, 9)
     assert two.transport.received_snapshots == {1: 1}
 
@@ -317,24 +314,6 @@ async def test_members_of_consecutive_releases_exchange_messages(net: Net):
     two = await net.start(2)
     await exchange(one, two, append(1, 2))
     await exchange(two, one, append(2, 1))
-
-
-async def test_a_member_of_protocol_version_1_is_sent_no_ping(net: Net):
-    """Its WELCOME has no versions, and it closes the connection when it receives a PING."""
-    received: asyncio.Queue[bytes] = asyncio.Queue()
-    expected = encode_peer_message(append(1, 2))
-
-    async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await reader.readexactly(HELLO_BYTES)
-        writer.write(encode_welcome(7))
-        received.put_nowait(await reader.readexactly(LENGTH.size + len(expected)))
-        writer.close()
-
-    async with await asyncio.start_server(accept, sock=net.sockets.pop(2)):
-        one = await net.start(1)
-        await one.transport.connected(2)
-        one.transport.send([append(1, 2)])
-        assert await received.get() == LENGTH.pack(len(expected)) + expected
 
 
 async def test_a_member_without_a_common_protocol_version_stops_and_the_others_continue(caplog):
@@ -470,7 +449,7 @@ async def test_messages_to_a_member_that_does_not_read_are_dropped(net: Net):
 
     async def welcome(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readexactly(40)
-        writer.write(tcp.encode_welcome(7))
+        writer.write(tcp.encode_welcome(7, encode_versions(VERSIONS)))
         welcomed.set()
 
     silent_server = await asyncio.start_server(welcome, sock=net.sockets.pop(2), limit=1024)

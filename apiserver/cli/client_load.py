@@ -23,9 +23,10 @@ from kvcluster.bench.plan import CLIENT_WORKLOAD
 from kvcluster.bench.report import FailCondition, SweepReport, format_step, format_step_header, parse_condition
 from kvcluster.bench.result import STOPPED_BY_USER
 from kvcluster.cli import bench, bench_sweep
-from kvcluster.cli.bench_compare import INCONCLUSIVE, report_verdicts
+from kvcluster.cli.bench_compare import print_claims
 from kvcluster.cli.running import UsageError, run_command
 from kvcluster.errors import ConfigError
+from kvcluster.support.claims import Outcome, derive_outcome
 from kvcluster.support.configuration.settings import parse_duration, split_list
 from kvcluster.support.terminal import echo, log_to_terminal
 
@@ -98,10 +99,12 @@ async def _run(load: ClientLoad, conditions: Sequence[FailCondition], output: Ma
     )
     echo(format_client_report(result), end="")
     file_code = bench.write_files(result, result, output)
-    gate_code = report_verdicts([judge_condition(condition, result) for condition in conditions], prog="apiserver")
+    gate = [judge_condition(condition, result) for condition in conditions]
+    print_claims(gate, prog="apiserver")
+    gate_code = derive_outcome(gate).exit_code if gate else 0
     if file_code or result.interrupted or result.errors:
         return 1
-    return gate_code or (INCONCLUSIVE if result.stated_doubts else 0)
+    return gate_code or (Outcome.INCONCLUSIVE.exit_code if result.stated_doubts else 0)
 
 
 async def _sweep(load: ClientLoad, sweep: Sweep, output: Mapping[str, Any]) -> int:
@@ -123,4 +126,4 @@ async def _sweep(load: ClientLoad, sweep: Sweep, output: Mapping[str, Any]) -> i
     report = SweepReport(workload=CLIENT_WORKLOAD, vary=sweep.vary, slo=curve.sweep.slo, curves=[(name, curve)])
     file_code = bench_sweep.write_sweep(report, output)
     echo(describe_method())
-    return file_code or bench_sweep.find_exit_code(curve)
+    return file_code or curve.outcome.exit_code

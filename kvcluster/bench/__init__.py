@@ -11,7 +11,7 @@ tokens        auth tokens             permissions       a check before the run
 backlog       the growth of latency   usage             who uses the CPUs       doubts      what distorts a result
 sweep/        the search for the knee leader            --target-leader         cleanup     deletes the keys
 measurements  the result's components records           results as JSON         server_metrics  reads /metrics
-ownership     which keys are ours     pacer             when an operation is due
+ownership     which keys are ours     claims            what a pass asserts     pacer             when an operation is due
 
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.
 

@@ -66,7 +66,7 @@ def _task(plan: Plan, run: str, index: int) -> tuple[str, Any]:
 
     has_started = Event(f"{run}-started-{index}")
     if has_started.is_set():
-        return "failed", WORKER_LOST
+        return "lost", WORKER_LOST
     has_started.set()
     address = get_worker().address
 
@@ -208,7 +208,7 @@ async def _report_lost_workers(client: Any, run: BenchRun, workers: Sequence[_Da
             addresses = {}
         for worker in started:
             if worker.address not in addresses and not worker.is_finished:
-                run.on_message(worker, "failed", WORKER_LOST)
+                run.on_message(worker, "lost", WORKER_LOST)
 
 
 async def _finish(run: BenchRun, worker: Worker, task: Any) -> None:
@@ -216,5 +216,5 @@ async def _finish(run: BenchRun, worker: Worker, task: Any) -> None:
     try:
         kind, data = await task
     except Exception:
-        kind, data = "failed", WORKER_LOST
+        kind, data = "lost", WORKER_LOST
     run.on_message(worker, kind, data)

@@ -76,7 +76,7 @@ def _is_host_busy(result: Evidence) -> bool:
     """Whether processes other than the server and the generator used much CPU time, while it was scarce."""
     host = result.host
     if host is None or host.other_cores is None or host.idle_cores is None or host.usable_cpus is None:
-        return _has_waited(result)  # there is no better evidence in old files and with Dask
+        return _has_waited(result)  # there is no better evidence without Linux, and with Dask
     is_scarce = _has_waited(result) or host.idle_cores < MIN_IDLE_CORES
     return is_scarce and host.other_cores > MAX_OTHER_SHARE * host.usable_cpus
 

@@ -2,8 +2,6 @@
 
 The histogram is a DDSketch (package `ddsketch`). Its buckets grow exponentially, so a latency of 1 ms and a latency of 10 s
 are known with the same relative error. Merging two histograms adds the counts of their buckets, and adds no error.
-
-Result files of version 1 contain an HdrHistogram instead. `Histogram.decode` reads both formats.
 """
 
 from __future__ import annotations
@@ -18,17 +16,8 @@ from ddsketch.pb import ddsketch_pb2
 from ddsketch.pb.proto import DDSketchProto, KeyMappingProto
 from google.protobuf.message import DecodeError
 
-from kvcluster.support.encoding.varints import read_varint
-
 RELATIVE_ERROR = 0.0005
 """The largest error of a bucket: 0.05 %, far below the noise of a run. Half of this error needs twice as many buckets."""
-
-HDR_PREFIX = "HISTF"
-"""The magic number of a compressed HdrHistogram, in base64."""
-HDR_OUTER_HEADER_BYTES = 8
-HDR_INNER_HEADER_BYTES = 40
-HDR_BUCKETS_PER_DOUBLING = 1024
-"""Result files of version 1 were recorded with three significant digits, which gives this many buckets."""
 
 
 class Histogram:
@@ -83,40 +72,11 @@ class Histogram:
 
     @classmethod
     def decode(cls, encoded: str) -> Histogram:
-        """Decodes the string of `encode`, or the HdrHistogram of an old result file. Raises ValueError for invalid data."""
+        """Decodes the string of `encode`. Raises ValueError for invalid data."""
         histogram = cls()
         try:
-            data = base64.b64decode(encoded)
-            if encoded.startswith(HDR_PREFIX):
-                for latency_us, count in _read_hdr_buckets(data):
-                    histogram.add(latency_us, count)
-            else:
-                message = ddsketch_pb2.DDSketch.FromString(zlib.decompress(data))
-                histogram._sketch.merge(DDSketchProto.from_proto(message))
+            message = ddsketch_pb2.DDSketch.FromString(zlib.decompress(base64.b64decode(encoded)))
+            histogram._sketch.merge(DDSketchProto.from_proto(message))
         except (ValueError, IndexError, OverflowError, zlib.error, DecodeError) as error:
             raise ValueError(f"not an encoded histogram: {error}") from error
         return histogram
-
-
-def _read_hdr_buckets(data: bytes) -> Iterator[tuple[int, int]]:
-    """Yields (latency in µs, count) for the buckets of an HdrHistogram in its compressed encoding V2."""
-    counts = zlib.decompress(data[HDR_OUTER_HEADER_BYTES:])[HDR_INNER_HEADER_BYTES:]
-    offset = 0
-    index = 0
-    while offset < len(counts):
-        # The numbers are ZigZag varints, so an odd one is negative. A negative number stands for a run of empty buckets.
-        zigzag, offset = read_varint(counts, offset)
-        if zigzag % 2 == 1:
-            index += (zigzag + 1) // 2
-            continue
-        if zigzag > 0:
-            yield _middle_of_hdr_bucket(index), zigzag // 2
-        index += 1
-
-
-def _middle_of_hdr_bucket(index: int) -> int:
-    """The first 2,048 buckets are 1 µs wide. After them, the width doubles every 1,024 buckets."""
-    doublings = max(index // HDR_BUCKETS_PER_DOUBLING - 1, 0)
-    width_us = 2**doublings
-    lowest_us = (index - doublings * HDR_BUCKETS_PER_DOUBLING) * width_us
-    return lowest_us + width_us // 2

@@ -16,6 +16,9 @@ HEALTHY_EVENTS = "healthy_events"
 SLOW_EVENTS = "slow_events"
 """The events of the watchers that are slow on purpose, or that an incident disconnects."""
 
+STOPPED_BY_USER = "stopped by the user"
+"""The value of `Result.interrupted` after Ctrl-C or SIGTERM."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class Latency(Record):
@@ -258,7 +261,10 @@ class WatchResult(Record):
         lost: Events that a later event or progress notification has proved missing.
         wrong: Events with a wrong key, value, type or previous value, and progress notifications that overtook an event.
         undelivered: Events that had not reached a healthy watcher when the timeout expired.
-        first_violation: The first event that was lost, duplicated, out of order, wrong or undelivered.
+        first_violation: The first event that was lost, duplicated, out of order, wrong or undelivered, or the first wrong list.
+        lists: The lists of watchers and readers that were compared with the writes, including those of the warm-up.
+        wrong_lists: The lists that differ from the state at their revision, or whose revision is stale or invented.
+        unchecked: Why the check of the events is incomplete, or "".
         foreign_events: Events for the changes of other clients.
         compacted: Watchers that the server cancelled because of a compaction.
         compacted_events: The events that these watchers missed. They are not lost, because the server announced the gap.
@@ -269,6 +275,7 @@ class WatchResult(Record):
         skew_ms: The time between the first and the last delivery of a revision.
         lag_revisions: How many revisions a watcher was behind the most advanced one.
         transport: The protocol of the connections, such as "HTTP/1.1".
+        flow_control: How API Priority and Fairness treats the user of the test. Empty for etcd.
         notes: Sentences that every report prints.
     """
 
@@ -285,6 +292,9 @@ class WatchResult(Record):
     wrong: int = 0
     undelivered: int = 0
     first_violation: Violation | None = None
+    lists: int = 0
+    wrong_lists: int = 0
+    unchecked: str = ""
     foreign_events: int = 0
     compacted: int = 0
     compacted_events: int = 0
@@ -299,18 +309,10 @@ class WatchResult(Record):
     groups: list[GroupResult] = field(default_factory=list)
     scenario: ScenarioResult | None = None
     transport: str = ""
+    flow_control: str = ""
     notes: list[str] = field(default_factory=list)
 
     @property
     def violations(self) -> int:
-        """The number of deliveries that break a guarantee of watches. A run with a violation has failed."""
-        return self.lost + self.duplicates + self.out_of_order + self.wrong + self.undelivered
-
-    @property
-    def has_checked_nothing(self) -> bool:
-        """Whether the test has watchers, but no event was due for any of them. Such a run shows nothing about watches.
-
-        A test without writers may be meant to measure only the time to sync.
-        """
-        is_test_of_sync = self.sync_ms is not None and not self.sent
-        return self.watchers > 0 and not self.expected and not is_test_of_sync
+        """The number of deliveries and lists that break a guarantee. A run with a violation has failed."""
+        return self.lost + self.duplicates + self.out_of_order + self.wrong + self.undelivered + self.wrong_lists

@@ -1,7 +1,7 @@
 """Converts the typed results of a load test to JSON and back, by the annotations of their dataclasses.
 
 Reading is strict about the type of a value, and lenient about keys. A missing key gets the default of its field, and an unknown
-key is ignored, so a version can add a field without making older or newer files unreadable.
+key is ignored, such as that of a value that is derived from the fields.
 """
 
 from __future__ import annotations
@@ -102,6 +102,8 @@ def _read(wanted: Any, value: Any, path: str) -> Any:
         return {key: _read(arguments[1], item, f"{path}.{key}") for key, item in value.items()}
     if dataclasses.is_dataclass(wanted):
         return _read_dataclass(wanted, value, path)
+    if issubclass(wanted, tuple):
+        return _read_named_tuple(wanted, value, path)
     if issubclass(wanted, enum.Enum):
         return wanted(_read(Literal[tuple(member.value for member in wanted)], value, path))
     if wanted in (int, float):
@@ -134,6 +136,12 @@ def _read_dataclass(wanted: Any, value: Any, path: str) -> Any:
         elif field.default is dataclasses.MISSING and field.default_factory is dataclasses.MISSING:
             raise RecordError(f"{field_path} is missing")
     return wanted(**values)
+
+
+def _read_named_tuple(wanted: Any, value: Any, path: str) -> Any:
+    _expect(isinstance(value, dict), "an object", value, path)
+    annotations = _annotations_of(wanted)
+    return wanted(*(_read(annotations[name], value.get(name), f"{path}.{name}") for name in wanted._fields))
 
 
 @functools.cache

@@ -8,10 +8,12 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
 from kvcluster.bench.backlog import open_loop_duration_s
+from kvcluster.bench.claims import find_claims
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import (
     READS,
+    STOPPED_BY_USER,
     WRITES,
     GeneratorUsage,
     Host,
@@ -26,15 +28,16 @@ from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recording, merge, merge_histograms, merge_series
 from kvcluster.bench.records import Record, RecordError, to_json
 from kvcluster.bench.workloads import import_workload
+from kvcluster.support.claims import Claim, Outcome, derive_outcome
+
+__all__ = ["SATURATED", "STOPPED_BY_USER", "Result", "WorkerResult", "build_result"]
 
 VERSION = 2
-"""The version of the JSON. Version 1 differs only in the encoding of `histogram` (histogram.py)."""
+"""The version of the JSON. A file with another version is rejected."""
 SATURATED = 0.9
 """Below 1, because a worker's own queueing distorts latencies before it is fully busy."""
-REQUIRED_KEYS = ("workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
-"""The keys that the JSON of every version has."""
-STOPPED_BY_USER = "stopped by the user"
-"""The value of `Result.interrupted` after Ctrl-C or SIGTERM."""
+REQUIRED_KEYS = ("version", "workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
+"""The keys without which a file is no result."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -54,6 +57,8 @@ class Result(Record):
         metrics: Further metrics of a workload, by their names in `--fail-if`.
         notes: Sentences that every report prints.
         stated_doubts: Doubts that a workload has found itself. `doubts` includes them.
+        stated_claims: Claims that do not follow from the other fields, such as those of `--fail-if`. `claims` includes them.
+        has_lost_worker: Whether a worker of the load tester has died. That says nothing about the server.
         interrupted: Why the run stopped early, or None. The other fields contain what was measured until then.
         histogram: The latencies as a DDSketch in protobuf, compressed with zlib, in base64.
         host: The host of the generator, or None if the workers ran on Dask.
@@ -78,6 +83,8 @@ class Result(Record):
     metrics: dict[str, float] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     stated_doubts: list[str] = field(default_factory=list)
+    stated_claims: list[Claim] = field(default_factory=list)
+    has_lost_worker: bool = False
     interrupted: str | None = None
     histogram: str = ""
     started_at: str = ""
@@ -105,11 +112,23 @@ class Result(Record):
         """Why the throughput and the latencies may not be those of the server, such as "the host is busy"."""
         return find_doubts(self)
 
+    @property
+    def claims(self) -> list[Claim]:
+        """What a pass asserts, and the evidence for each assertion."""
+        return [*find_claims(self), *self.stated_claims]
+
+    @property
+    def outcome(self) -> Outcome:
+        """Whether the run has passed, has failed, could not run, or is inconclusive. It follows from `claims`."""
+        return derive_outcome(self.claims, has_error=self.has_lost_worker)
+
     def to_json(self) -> dict[str, Any]:
         """Returns the result as plain JSON values, as `--json` writes it."""
         return {
             "version": VERSION,
             "workload": self.workload,
+            "outcome": self.outcome.value,
+            "claims": to_json(self.claims),
             "doubts": self.doubts,
             **super().to_json(),
             "host": to_json(self.host) or {},
@@ -119,7 +138,7 @@ class Result(Record):
 
     @classmethod
     def from_json(cls, content: Mapping[str, Any]) -> Self:
-        """Reads what `to_json` has returned, in this version or in an earlier one.
+        """Reads what `to_json` has returned.
 
         Raises:
             ValueError: The content is not a result, or is of an unknown version. The message names the problem.
@@ -127,17 +146,14 @@ class Result(Record):
         missing = [key for key in REQUIRED_KEYS if not isinstance(content, dict) or key not in content]
         if missing:
             raise RecordError(f"{', '.join(missing)} missing")
-        version = content.get("version", 1)
-        if version not in range(1, VERSION + 1):
-            raise RecordError(f"its version is {version!r:.20}, and this kvcluster reads the versions 1 to {VERSION}")
+        if content["version"] != VERSION:
+            raise RecordError(
+                f"its version is {content['version']!r:.20}, and this kvcluster reads the version {VERSION}"
+            )
 
         plan = content.get("plan", {})
         if isinstance(plan, dict):
             plan = {**plan, "workload": content["workload"]}
-            if plan.get("put_rate"):  # the rate of watch tests in old files
-                plan["rate"] = plan["put_rate"]
-            if content["workload"] == "watch-latency" and "doubts" not in content:
-                plan["watch_per_stream"] = 1  # old versions recorded the setting, but ignored it
         result = super().from_json({**content, "plan": plan, "host": content.get("host") or None})
         if result.histogram:
             Histogram.decode(result.histogram)
@@ -171,6 +187,7 @@ def build_result(
     servers: Sequence[ServerProcess] = (),
     server_metrics: Sequence[ServerMetrics] = (),
     interrupted: str | None = None,
+    has_lost_worker: bool = False,
     started_at: str = "",
     tool: str = "kvcluster",
     host: Host | None = None,
@@ -196,7 +213,6 @@ def build_result(
     if watch is not None and watch.watchers:
         duration_s = watch.delivering_s or duration_s
         operations = watch.delivered
-        interrupted = interrupted or _describe_empty_group(watch)
     if plan.rate:
         sending_s = (watch.sent if watch and watch.sent else operations + merged.errors) / plan.rate
         duration_s = open_loop_duration_s(duration_s, fastest_s=merged.latency_ms.min / 1e3, sending_s=sending_s)
@@ -222,6 +238,7 @@ def build_result(
         server_metrics=list(server_metrics),
         watch=watch,
         interrupted=interrupted,
+        has_lost_worker=has_lost_worker,
         histogram=merge_histograms(recordings).encode(),
         started_at=started_at,
         host=host,
@@ -242,20 +259,3 @@ def _summarize_generator(workers: Sequence[WorkerResult]) -> GeneratorUsage:
         longest_delay_ms=round(max(worker.longest_delay_s for worker in workers) * 1e3, 1),
         saturated=busiest.cpu_share + busiest.waited_share > SATURATED,
     )
-
-
-def _describe_empty_group(watch: WatchResult) -> str | None:
-    """Returns why the run has failed if healthy watchers have skipped all their events, or None.
-
-    An announced gap is no violation. But a server that only announces gaps, or that ends each watch at once so that the
-    watchers list again, has not shown that it delivers events.
-    """
-    if watch.violations:
-        return None
-    for group in watch.groups:
-        if group.expected and not group.delivered and not group.is_slow:
-            return (
-                f"the watchers of the group {group.name!r} received none of their {group.expected:,} events, "
-                "because compactions or relists skipped them all"
-            )
-    return None

@@ -150,7 +150,7 @@ class _ProcessWorker(Worker):
     def _on_exit(self) -> None:
         if not self.is_finished:
             reason = f"a worker of the load tester exited (exit code {self.process.kill()})"
-            self._run.on_message(self, "failed", reason)
+            self._run.on_message(self, "lost", reason)
 
 
 class BenchRun:
@@ -171,6 +171,7 @@ class BenchRun:
         self._changed = asyncio.Event()
         self._failure: str | None = None
         self._interrupted: str | None = None
+        self._has_lost_worker = False
         self._workers: Sequence[Worker] = ()
         self._usage: CpuUsage | None = None
         self._measuring_since_s = math.inf
@@ -216,6 +217,7 @@ class BenchRun:
             servers=self._usage.servers() if self._usage else (),
             server_metrics=scraper.results(self._measuring_since_s),
             interrupted=self._interrupted,
+            has_lost_worker=self._has_lost_worker,
             started_at=started_at,
             tool=build_version(),
             host=host,
@@ -272,7 +274,10 @@ class BenchRun:
             self._on_progress(BenchProgress(time.monotonic() - start_s, **totals, is_warming_up=is_warming_up))
 
     def on_message(self, worker: Worker, kind: str, data: Any) -> None:
-        """Handles a worker's message: a kind from WorkerChannel.send, the final "result", or "failed" with the reason."""
+        """Handles a worker's message: a kind from WorkerChannel.send, or the final "result".
+
+        Instead of a result, "failed" has the error that the worker has raised, and "lost" says how the worker has died.
+        """
         self._changed.set()
         if kind == "ready":
             worker.is_ready = True
@@ -290,7 +295,9 @@ class BenchRun:
         elif kind == "result":
             worker.result = data
             worker.is_finished = True
-        elif kind == "failed":
+        elif kind in ("failed", "lost"):
+            if kind == "lost" and self._failure is None:
+                self._has_lost_worker = True
             worker.is_finished = True
             self._failure = data
 

@@ -3,8 +3,7 @@
 Each workload shows only the flags that affect it; names are those of etcd's `benchmark` where the meaning is the same, and
 bench_etcd.py translates the others. The load tester is imported only when a run begins, so that `kvcluster serve` starts fast.
 
-Exit codes: 0 on success; 1 if the run was interrupted, had only errors, broke a guarantee of watches, checked no event, or
---fail-if is true; 2 for invalid flags; 3 if --fail-if is inconclusive.
+The exit code is that of the outcome (support/claims.py), which follows from the claims of all runs and of --fail-if.
 
 Upstream: etcd's tools/benchmark/cmd.
 """
@@ -16,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Awaitable, Collection, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args, get_origin
@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, get_args, get_origin
 import click
 
 from kvcluster.cli import help_sections
-from kvcluster.cli.bench_compare import compare_command, report_verdicts
+from kvcluster.cli.bench_compare import NOT_RUN, compare_command, print_claims
 from kvcluster.cli.bench_etcd import translate
 from kvcluster.cli.click_flags import (
     CommandWithSections,
@@ -38,6 +38,7 @@ from kvcluster.cli.click_flags import (
 from kvcluster.cli.connection import ConnectionFlags, remove_password_from_argv
 from kvcluster.cli.running import fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
+from kvcluster.support.claims import Claim, Outcome, derive_outcome
 from kvcluster.support.terminal import echo
 
 if TYPE_CHECKING:
@@ -291,17 +292,33 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
 
     async def run() -> int:
         stop = asyncio.Event()
-        runs, code = await _run_repeatedly(plan, output, stop)
-        if not runs:  # a run that is stopped while it prepares may have written keys already
-            if stop.is_set():
-                await clean_up(plan, should_delete=output["delete"], is_interrupted=True)
-            return code
-        code = max(code, _write(runs, output))
-        gate_code = report_verdicts([condition.verdict(runs) for condition in conditions])
-        delete_code = await clean_up(plan, should_delete=output["delete"], is_interrupted=bool(runs[-1].interrupted))
-        return code or delete_code or gate_code
+        runs, error = await _run_repeatedly(plan, output, stop)
+        if not runs:
+            if not stop.is_set():
+                return fail(error, NOT_RUN)
+            # A run that is stopped while it prepares may have written keys already.
+            await clean_up(plan, should_delete=output["delete"], is_interrupted=True)
+            return fail(error, Outcome.INCONCLUSIVE.exit_code)
 
-    return run_command(run, KvClusterError, OSError, stop_s=CLEANUP_S)
+        # The claims of the command become part of the results, so that the JSON has the outcome of the command.
+        stated = [[condition.claim(result) for condition in conditions] for result in runs]
+        if error:
+            starts = Claim(f"each of the {output['runs']} runs starts", len(runs), "runs")
+            # The first run has started with the same settings, so the server has died since then.
+            stated[-1].append(
+                starts._replace(gap=error) if stop.is_set() else starts._replace(violations=1, detail=error)
+            )
+        unproven = [claim for result in runs for claim in result.claims if claim.outcome is Outcome.INCONCLUSIVE]
+        runs = [replace(result, stated_claims=claims) for result, claims in zip(runs, stated, strict=True)]
+
+        file_code = _write(runs, output)
+        print_claims([*unproven, *(claim for claims in stated for claim in claims)])
+        delete_code = await clean_up(plan, should_delete=output["delete"], is_interrupted=bool(runs[-1].interrupted))
+        claims = [claim for result in runs for claim in result.claims]
+        outcome = derive_outcome(claims, has_error=runs[-1].has_lost_worker)
+        return outcome.exit_code or file_code or delete_code
+
+    return run_command(run, KvClusterError, OSError, stop_s=CLEANUP_S, error_code=NOT_RUN)
 
 
 def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any]) -> Any:
@@ -419,7 +436,7 @@ async def clean_up(plan: Any, *, should_delete: bool, is_interrupted: bool) -> i
             echo(f"Deleted {await stop_on_signal(delete_keys(plan), asyncio.Event()):,} keys.")
             return 0
         except LoadError as error:
-            code = fail(str(error), 1)
+            code = fail(str(error), NOT_RUN)
     if (code or is_interrupted) and (removal := describe_removal(plan)):
         echo(removal, file=sys.stderr)
     return code
@@ -448,8 +465,11 @@ def check_files(output: Mapping[str, Any]) -> None:
         require_matplotlib()
 
 
-async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Event) -> tuple[list[Result], int]:
-    """Runs a bench.Plan --runs times, or until a run fails. Returns the results so far, and the exit code."""
+async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Event) -> tuple[list[Result], str]:
+    """Runs a bench.Plan --runs times, or until a run does not pass.
+
+    Returns the results so far, and the reason why the next run could not start, or "".
+    """
     from kvcluster.bench import progress_display, run_on_dask, run_plan
 
     runs: list[Result] = []
@@ -459,19 +479,15 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Ev
                 run = partial(run_on_dask, address=output["dask"]) if output["dask"] else run_plan
                 result = await stop_on_signal(run(plan, on_progress=on_progress, stop=stop), stop)
         except (KvClusterError, OSError) as error:
-            return runs, fail(str(error) or type(error).__name__, 1)
+            return runs, str(error) or type(error).__name__
         runs.append(result)
-        if result.interrupted or (result.errors and not result.operations):
-            return runs, 1
-        if result.watch is not None and result.watch.violations:
-            return runs, 1
-        if result.watch is not None and result.watch.has_checked_nothing:
-            return runs, fail("no event was checked, because the test wrote no key that a watcher selects", 1)
+        if result.outcome is not Outcome.PASSED:
+            break
         if output["runs"] > 1:
             echo(
                 f"Run {number} of {output['runs']}: {result.throughput:,.0f} {result.unit}/s, {result.errors:,} errors"
             )
-    return runs, 0
+    return runs, ""
 
 
 async def stop_on_signal(run: Awaitable[Any], stop: asyncio.Event) -> Any:
@@ -511,5 +527,5 @@ def write_files(result: Result, for_json: Result | list[Result], output: Mapping
         if output["png_file"]:
             draw_png(result, output["png_file"])
     except OSError as error:
-        return fail(f"{error.filename}: {error.strerror}", 1)
+        return fail(f"{error.filename}: {error.strerror}", NOT_RUN)
     return 0

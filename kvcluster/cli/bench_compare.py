@@ -1,8 +1,7 @@
 """`kvcluster bench compare`: compares the results of two sets of runs, as a table, a page and a gate for CI.
 
-Exit codes: 0 on success; 1 if --fail-if is true, or is given and the second side has broken a guarantee of watches;
-2 for invalid flags or files, and for --fail-if on runs that cannot be compared;
-3 if --fail-if is inconclusive, because runs are doubtful.
+With --fail-if, the exit code is that of the outcome (support/claims.py); runs that cannot be compared get 2. Without it,
+the command only prints the comparison.
 """
 
 # ruff: noqa: PLC0415 - --help and the other commands start faster without the load tester
@@ -12,7 +11,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import click
 
@@ -22,10 +20,11 @@ from kvcluster.cli.click_flags import (
 )
 from kvcluster.cli.running import fail
 from kvcluster.errors import ConfigError
+from kvcluster.support.claims import Claim, Outcome, derive_outcome
 from kvcluster.support.terminal import echo
 
-INCONCLUSIVE = 3
-"""The exit code if a busy host or the load generator leaves a result open. Repeating the runs may decide it."""
+NOT_RUN = Outcome.ERROR.exit_code
+"""The exit code if a test cannot start, or if its files cannot be read or written."""
 FAIL_IF_HELP = (
     "Exit with code 1 if this is true: 'throughput < -10%' for the change of the median from A to B, or 'errors > 0' "
     "for any run of B. Exit with 3 if the runs are doubtful. Can be repeated."
@@ -42,36 +41,48 @@ def compare_command(a: Path, b: Path, fail_if: tuple[str, ...], html: Path | Non
     try:
         code = _compare(a, b, fail_if, html)
     except ConfigError as error:
-        code = fail(str(error), 2)
+        code = fail(str(error), NOT_RUN)
     except OSError as error:
-        code = fail(f"{error.filename}: {error.strerror}", 2)
+        code = fail(f"{error.filename}: {error.strerror}", NOT_RUN)
     sys.exit(code)
 
 
 def _compare(a: Path, b: Path, expressions: Sequence[str], html: Path | None) -> int:
-    from kvcluster.bench.report import compare, compare_html, compare_text, parse_gate_condition, read_sides
+    from kvcluster.bench.report import (
+        compare,
+        compare_html,
+        compare_text,
+        find_gate_claims,
+        parse_gate_condition,
+        read_sides,
+    )
 
     if html is not None and (html.suffix == ".json" or html.resolve() in (a.resolve(), b.resolve())):
         raise ConfigError(f"--html {html} could overwrite a result; give the name of an HTML file")
     conditions = [parse_gate_condition(expression) for expression in expressions]
     comparison = compare(*read_sides(a, b))
     echo(compare_text(comparison), end="")
-    gate = [] if comparison.validity_errors else [condition.verdict(comparison) for condition in conditions]
+    gate = []
+    if conditions and not comparison.validity_errors:
+        gate = find_gate_claims(comparison, conditions)
     if html is not None:
         html.write_text(compare_html(comparison, gate), encoding="utf-8")
-    if conditions and comparison.validity_errors:
-        return fail(f"--fail-if has no verdict: {comparison.validity_errors[0]}", 2)
-    return report_verdicts(gate)
+    if not conditions:
+        return 0
+    if comparison.validity_errors:
+        return fail(f"--fail-if has no verdict: {comparison.validity_errors[0]}", NOT_RUN)
+    print_claims(gate)
+    return derive_outcome(gate).exit_code
 
 
-def report_verdicts(verdicts: Sequence[Any], prog: str = "kvcluster") -> int:
-    """Prints the Verdict on each --fail-if condition, and returns the exit code. One failure decides."""
-    codes = set()
-    for outcome, message in verdicts:
-        if outcome == "Passed":
-            echo(f"Passed: {message}.")
-        elif outcome == "Failed":
-            codes.add(fail(message, 1, prog))
+def print_claims(claims: Sequence[Claim], prog: str = "kvcluster") -> None:
+    """Prints a line for each statement: to stdout if it has passed, and otherwise to stderr."""
+    from kvcluster.bench.claims import explain_claim, merge_claims
+
+    for claim in merge_claims(claims):
+        if claim.outcome is Outcome.PASSED:
+            echo(f"Passed: {claim.statement}.")
+        elif claim.outcome is Outcome.FAILED:
+            echo(f"{prog}: {explain_claim(claim)}", file=sys.stderr)
         else:
-            codes.add(fail(f"inconclusive: {message}", INCONCLUSIVE, prog))
-    return min(codes, default=0)
+            echo(f"{prog}: inconclusive: {explain_claim(claim)}", file=sys.stderr)

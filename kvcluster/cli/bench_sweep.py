@@ -1,7 +1,6 @@
 """`kvcluster bench sweep WORKLOAD`: finds the highest load that each of several servers sustains.
 
-Exit codes: 0 if every server sustained a step; 1 if one did not, if a step broke a guarantee of watches, or if a sweep was
-interrupted; 2 for invalid flags; 3 if a search ended at an inconclusive step.
+The exit code is that of the outcome (support/claims.py), which follows from `Curve.claims`.
 """
 
 # ruff: noqa: PLC0415 - --help and the other commands start faster without the load tester
@@ -32,7 +31,7 @@ from kvcluster.cli.bench import (
     clean_up,
     split_endpoints,
 )
-from kvcluster.cli.bench_compare import INCONCLUSIVE
+from kvcluster.cli.bench_compare import NOT_RUN
 from kvcluster.cli.click_flags import (
     CommandWithSections,
     Group,
@@ -114,7 +113,9 @@ def run_sweeps(workload: str, values: dict[str, Any]) -> int:
     except ConfigError as error:
         return fail(str(error), 2)
     report = SweepReport(workload=workload, vary=settings.vary, slo=settings.slo)
-    return run_command(partial(_run, plans, settings, report, output), KvClusterError, OSError, stop_s=CLEANUP_S)
+    return run_command(
+        partial(_run, plans, settings, report, output), KvClusterError, OSError, stop_s=CLEANUP_S, error_code=NOT_RUN
+    )
 
 
 def _build_plans(workload: str, values: dict[str, Any], output: Mapping[str, Any]) -> list[tuple[str, Any]]:
@@ -148,20 +149,12 @@ async def _run(plans: list[tuple[str, Any]], settings: Any, report: SweepReport,
             break
     names = _name_curves(plans, curves)
     report = replace(report, curves=list(zip(names, curves, strict=True)))
-    codes = [write_sweep(report, output), *map(find_exit_code, curves)]
+    codes = [report.outcome.exit_code, write_sweep(report, output)]
     for (_, plan), curve in zip(plans, curves, strict=False):
         if curve.steps or curve.interrupted == STOPPED_BY_USER:
             is_stopped = curve.interrupted == STOPPED_BY_USER
             codes.append(await clean_up(plan, should_delete=output["delete"], is_interrupted=is_stopped))
-    return min(filter(None, codes), default=0)
-
-
-def find_exit_code(curve: Any) -> int:
-    if curve.first_violating_step is not None:
-        return 1
-    if curve.limit is not None and curve.limit.verdict == "inconclusive" and not curve.interrupted:
-        return INCONCLUSIVE
-    return int(curve.knee is None or bool(curve.interrupted))
+    return next(filter(None, codes), 0)
 
 
 async def _run_curve(
@@ -240,5 +233,5 @@ def write_sweep(report: SweepReport, output: Mapping[str, Any]) -> int:
         if output["png_file"]:
             draw_knee_png(report, output["png_file"])
     except OSError as error:
-        return fail(f"{error.filename}: {error.strerror}", 1)
+        return fail(f"{error.filename}: {error.strerror}", NOT_RUN)
     return 0

@@ -38,6 +38,7 @@ class Claim(NamedTuple):
         unit: What was counted, in the plural, such as "events" or "runs".
         violations: How many violations the checks have found.
         gap: Why the checks are not enough whatever their number, with the remedy if there is one; otherwise "".
+        detail: What a violation looks like, such as "p99_ms > 20: it is 35"; otherwise "".
     """
 
     statement: str
@@ -45,6 +46,7 @@ class Claim(NamedTuple):
     unit: str
     violations: int = 0
     gap: str = ""
+    detail: str = ""
 
     @property
     def outcome(self) -> Outcome:
@@ -58,7 +60,7 @@ class Claim(NamedTuple):
     def __str__(self) -> str:
         """Describes the claim in one line, such as "passed: each watcher gets each event once (events checked: 1,200)"."""
         text = f"{self.outcome}: {self.statement} ({self.unit} checked: {self.checked:,})"
-        return f"{text}; {self.gap}" if self.gap else text
+        return "; ".join(part for part in (text, self.detail, self.gap) if part)
 
     def to_json(self) -> dict[str, object]:
         """Returns the attributes and the outcome, as an entry of `claims` in a tool's JSON."""

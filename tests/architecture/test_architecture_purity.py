@@ -45,6 +45,15 @@ DECIDING = [
     "apiserver/explore/tolerances.py",
     "apiserver/testing/operator/idleness.py",
     "apiserver/testing/operator/samples.py",
+    "apiserver/load/driver/contents.py",
+    "kvcluster/bench/claims.py",
+    "kvcluster/bench/doubts.py",
+    "kvcluster/bench/engine/checker.py",
+    "kvcluster/bench/engine/history.py",
+    "kvcluster/bench/report/gate.py",
+    "kvcluster/bench/sweep/search.py",
+    "kvcluster/bench/sweep/steps.py",
+    "kvcluster/support/claims.py",
     "kvcluster/bench/pacer.py",
 ]
 """The modules and packages that decide the verdicts of the test tools. To add one, add its path.

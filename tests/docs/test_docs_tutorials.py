@@ -122,7 +122,7 @@ def test_the_tutorial_about_the_store(tmp_path: Path):
 SHORTEN_LOAD_TESTS = """
 kvcluster() {
     case "$1 $2" in
-        "bench sweep") command kvcluster "$@" --streams 2 --start 20 --max-steps 1 --duration 0.2 --warm-up 0 || [ $? = 1 ] ;;
+        "bench sweep") command kvcluster "$@" --streams 2 --start 20 --max-steps 1 --duration 0.2 --warm-up 0 || [ $? = 3 ] ;;
         "bench watch") command kvcluster "$@" --put-total 5 --warm-up 0 ;;
         *) command kvcluster "$@" ;;
     esac

@@ -8,10 +8,11 @@ from kvcluster.bench import Plan, Result
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.measurements import GeneratorUsage
 from kvcluster.bench.recorder import merge, merge_series
-from kvcluster.bench.report.metrics import FailCondition, Verdict, is_latency
+from kvcluster.bench.report.metrics import FailCondition, is_latency
 from kvcluster.bench.result import SATURATED
 from kvcluster.bench.sweep.settings import parse_slo
 from kvcluster.bench.sweep.steps import MIN_SENT_SHARE, evaluate_step
+from kvcluster.support.claims import Claim, Outcome
 
 REACTION_METRICS = ("reaction_p50_ms", "reaction_p99_ms", "reaction_max_ms")
 
@@ -148,20 +149,20 @@ def is_sync_ours(result: Result) -> bool:
     return result.metrics.get("our_sync_cpu_ms", 0.0) > MAX_OUR_SHARE * result.metrics.get("sync_ms", 0.0)
 
 
-def judge_condition(condition: FailCondition, result: Result) -> Verdict:
-    """Returns the verdict on a --fail-if condition. It adds the doubts that concern only some metrics of a client."""
-    verdict = condition.verdict([result])
+def judge_condition(condition: FailCondition, result: Result) -> Claim:
+    """Returns the claim of a --fail-if condition. It adds the doubts that concern only some metrics of a client."""
+    claim = condition.claim(result)
     metric = condition.metric
     reason = ""
-    if verdict.outcome == "Failed" and metric in ("sync_ms", "idle_ms") and is_sync_ours(result):
+    if claim.outcome is Outcome.FAILED and metric in ("sync_ms", "idle_ms") and is_sync_ours(result):
         reason = "most of that time is the fake cluster's"
-    elif verdict.outcome == "Passed" and metric in REACTION_METRICS and result.metrics["unanswered"]:
+    elif claim.outcome is Outcome.PASSED and metric in REACTION_METRICS and result.metrics["unanswered"]:
         reason = "some changes have no reaction"
-    elif verdict.outcome == "Passed" and (is_latency(metric) or metric in REACTION_METRICS) and has_queue(result):
+    elif claim.outcome is Outcome.PASSED and (is_latency(metric) or metric in REACTION_METRICS) and has_queue(result):
         reason = "the client keeps events in a queue of its own"
     if reason:
-        return Verdict("Inconclusive", f"{verdict.message}, but {reason}")
-    return verdict
+        return claim._replace(violations=0, detail="", gap=f"{claim.detail or claim.statement}, but {reason}")
+    return claim
 
 
 def assert_sustained(result: Result, *slo: str) -> None:

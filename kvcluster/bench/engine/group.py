@@ -145,12 +145,19 @@ class Group:
             for measured in self._catch_ups:
                 if self._history is not None:
                     measured.evaluate(self._history, catch_up)
+        unchecked = ""
+        if self._history is not None and self._history.uncheckable:
+            unchecked = (
+                f"the server has acknowledged {self._history.uncheckable:,} writes without a revision of their own, "
+                "so their events cannot be checked"
+            )
         return GroupReport(
             name=self._settings.name,
             watchers=len(self._watchers),
             streams=len(self._watchers) // self._settings.per_stream,
             is_slow=self._is_slow,
             is_checked=self._history is not None,
+            unchecked=unchecked,
             is_complete=self._is_complete,
             tally=tally,
             first_violation=self._first_violation,
@@ -232,11 +239,6 @@ class Group:
         self._tally, self._first_violation = check_watchers(
             self._history, self._watchers, self._settings.name, may_be_behind=not is_complete
         )
-        if self._history.uncheckable:
-            self._context.interrupt(
-                f"the server has acknowledged {self._history.uncheckable:,} writes without a revision of their own, "
-                "so their events cannot be checked"
-            )
         if self.deliveries.strays:
             self._tally.wrong += self.deliveries.strays
             stray = Violation(kind="wrong", watcher=self._settings.name, detail=self.deliveries.first_stray)

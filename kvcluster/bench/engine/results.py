@@ -19,7 +19,7 @@ from kvcluster.bench.measurements import (
 )
 from kvcluster.bench.result import SATURATED
 
-NOT_CHECKED = "The deliveries were not checked, because the run ended before all writers had reported their writes."
+NOT_CHECKED = "the deliveries were not checked, because the run ended before all writers had reported their writes"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -27,6 +27,7 @@ class GroupReport:
     """What the watchers of one worker have received. `Deliveries` describes the measurements.
 
     Attributes:
+        unchecked: Why a check that has run is incomplete, or "".
         is_complete: Whether the watchers had the time to receive all events. If not, an undelivered one is no violation.
         unaffected: The latencies, if the watchers are neither slow nor part of an incident.
     """
@@ -36,6 +37,7 @@ class GroupReport:
     streams: int
     is_slow: bool = False
     is_checked: bool = True
+    unchecked: str = ""
     is_complete: bool = True
     tally: Tally = field(default_factory=Tally)
     first_violation: Violation | None = None
@@ -125,7 +127,7 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
         groups=_merge_groups(workers),
         scenario=_merge_scenario(workers, groups),
         transport=workers[0].transport,
-        notes=[] if all(group.is_checked for group in groups) else [NOT_CHECKED],
+        unchecked=max((group.unchecked if group.is_checked else NOT_CHECKED for group in groups), default=""),
     )
 
 

@@ -7,7 +7,7 @@ Upstream: etcd's pkg/report.
 
 from kvcluster.bench.report.compare import compare, compare_text, median_run, read_sides, spread_text
 from kvcluster.bench.report.compare_page import compare_html
-from kvcluster.bench.report.gate import parse_gate_condition
+from kvcluster.bench.report.gate import find_gate_claims, parse_gate_condition
 from kvcluster.bench.report.html import build_html
 from kvcluster.bench.report.knee_plot import draw_knee_png, draw_knee_svg
 from kvcluster.bench.report.metrics import (

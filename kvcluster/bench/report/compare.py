@@ -14,10 +14,12 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from kvcluster.bench.claims import find_claims
 from kvcluster.bench.doubts import collect_doubts, find_doubts
 from kvcluster.bench.report.metrics import FAULT_COUNTS, METRICS, format_number, metrics_of, read_runs
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
+from kvcluster.support.claims import Outcome, derive_outcome
 from kvcluster.support.terminal import align
 
 SAME = 0.02
@@ -201,9 +203,9 @@ def compare_text(comparison: Comparison) -> str:
 
 
 def median_run(runs: Runs) -> Result:
-    """Returns the run that represents a side in reports: one that failed, or the one with the median throughput."""
+    """Returns the run that represents a side in reports: one that has not passed, or the one with the median throughput."""
     for run in runs:
-        if run.interrupted or (run.watch is not None and run.watch.violations):
+        if derive_outcome(find_claims(run)) is not Outcome.PASSED:
             return run
     return sorted(runs, key=lambda run: run.throughput)[(len(runs) - 1) // 2]
 

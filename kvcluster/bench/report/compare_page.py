@@ -5,22 +5,24 @@ from __future__ import annotations
 from collections.abc import Sequence
 from html import escape
 
+from kvcluster.bench.claims import explain_claim, merge_claims
 from kvcluster.bench.report.compare import IGNORED_FIELDS, Comparison, Row, Side
 from kvcluster.bench.report.html import build_page
-from kvcluster.bench.report.metrics import Verdict, describe_environment
+from kvcluster.bench.report.metrics import describe_environment
 from kvcluster.bench.report.plots import BLUE, GREY, ORANGE
+from kvcluster.support.claims import Claim, Outcome
 
 STRIP_WIDTH = 160
 """The width of a row's strip plot in pixels, from 0 to the highest value."""
 
 
-def compare_html(comparison: Comparison, gate: Sequence[Verdict]) -> str:
-    """Renders the page. `gate` has the verdict on each --fail-if condition."""
+def compare_html(comparison: Comparison, gate: Sequence[Claim]) -> str:
+    """Renders the page. `gate` has the claims of the --fail-if conditions."""
     a, b = comparison.a, comparison.b
     fragments = [f'<p class="bad">{escape(warning)}</p>' for warning in comparison.warnings()]
-    for outcome, message in gate:
-        style = "" if outcome == "Passed" else ' class="bad"'
-        fragments.append(f"<p{style}>{outcome}: {escape(message)}.</p>")
+    for claim in merge_claims(gate):
+        style = "" if claim.outcome is Outcome.PASSED else ' class="bad"'
+        fragments.append(f"<p{style}>{claim.outcome.capitalize()}: {escape(explain_claim(claim))}.</p>")
     fragments += [
         f'<table><tr><th>metric</th><th style="color: {BLUE}; text-align: right">{escape(a.name)}</th>',
         f'<th style="color: {ORANGE}; text-align: right">{escape(b.name)}</th>',

@@ -6,10 +6,13 @@ p99_ms > 20         the value in any run of the second side
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
+from kvcluster.bench.claims import find_claims
 from kvcluster.bench.report.compare import Comparison, Row
-from kvcluster.bench.report.metrics import FailCondition, Verdict, format_number, judge, parse_condition
+from kvcluster.bench.report.metrics import FailCondition, format_number, judge, parse_condition
+from kvcluster.support.claims import Claim, Outcome
 
 
 class GateCondition(NamedTuple):
@@ -18,32 +21,23 @@ class GateCondition(NamedTuple):
     condition: FailCondition
     is_relative: bool
 
-    def verdict(self, comparison: Comparison) -> Verdict:
-        """An absolute condition reads only the second side, so doubts about the first do not affect it."""
-        failure, metric = self._find_failure(comparison), self.condition.metric
-        # A version that loses events may well be faster, and must not pass a gate for that.
-        violations = max(run.watch.violations if run.watch else 0 for run in comparison.b.runs)
-        if violations and not failure:
-            events = f"{violations:,} lost, duplicate, reordered, wrong or undelivered events"
-            return Verdict("Failed", f"{self} is false, but a run of {comparison.b.name} has {events}")
-        if self.is_relative:
-            return judge(str(self), metric, failure, [*comparison.a.runs, *comparison.b.runs])
-        is_sure = self.condition.verdict(comparison.b.runs).outcome == "Failed"
-        return (
-            Verdict("Failed", failure) if failure and is_sure else judge(str(self), metric, failure, comparison.b.runs)
-        )
+    def claims(self, comparison: Comparison) -> list[Claim]:
+        """Returns the claims that the condition is false: one about the medians, or one for each run of the second side.
 
-    def _find_failure(self, comparison: Comparison) -> str | None:
-        """Returns why the gate fails: the condition is true, or a run does not have the metric. Otherwise None."""
-        row = next((row for row in comparison.rows if row.name == self.condition.metric), None)
-        if row is None:
-            return f"{self}: not all runs have {self.condition.metric}"
+        An absolute condition reads only the second side, so doubts about the first do not affect it.
+        """
+        metric, second = self.condition.metric, comparison.b
         if self.is_relative:
-            return self._describe_change(row) if self.condition.is_true(row.change_percent) else None
-        for value in row.b.values:
-            if self.condition.is_true(value):
-                return f"{self}: it is {format_number(value)} in a run of {comparison.b.name}"
-        return None
+            row = next((row for row in comparison.rows if row.name == metric), None)
+            failure = None
+            if row is not None and self.condition.is_true(row.change_percent):
+                failure = self._describe_change(row)
+            return [judge(str(self), metric, failure, [*comparison.a.runs, *second.runs])]
+        claims = []
+        for run in second.runs:
+            failure = self.condition.failure(run)
+            claims.append(judge(str(self), metric, failure and f"{failure} in a run of {second.name}", [run]))
+        return claims
 
     def _describe_change(self, row: Row) -> str:
         medians = f"from {format_number(row.a.median)} to {format_number(row.b.median)}"
@@ -53,6 +47,22 @@ class GateCondition(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.condition}%" if self.is_relative else str(self.condition)
+
+
+def find_gate_claims(comparison: Comparison, conditions: Sequence[GateCondition]) -> list[Claim]:
+    """Returns the claims that the conditions are false, and those claims of the second side's runs that have not passed.
+
+    A version that loses events may well be faster, and must not pass a gate for that.
+    """
+    claims = [claim for condition in conditions for claim in condition.claims(comparison)]
+    place = f"in a run of {comparison.b.name}"
+    for run in comparison.b.runs:
+        for claim in find_claims(run):
+            if claim.violations:
+                claims.append(claim._replace(detail=f"{claim.violations:,} violations {place}: {claim.statement}"))
+            elif claim.outcome is not Outcome.PASSED:
+                claims.append(claim)
+    return claims
 
 
 def parse_gate_condition(expression: str) -> GateCondition:

@@ -2,8 +2,8 @@
 
 throughput  mb_per_s  errors  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
 watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  lag_p99  puts_per_s
-            wrong  undelivered  foreign_events  compacted  compacted_events  terminated  relists  sync_p50_ms  sync_ms
-            write_p50_ms  write_p99_ms, and the same for read, healthy and slow
+            wrong  undelivered  wrong_lists  foreign_events  compacted  compacted_events  terminated  relists
+            sync_p50_ms  sync_ms  write_p50_ms  write_p99_ms, and the same for read, healthy and slow
 scenarios   backlog  catch_up_p50_ms  catch_up_ms  not_caught_up  unaffected_p99_ms  compaction_ms  leader_change_ms
             failover_ms
 clients     those of CLIENT_METRICS
@@ -18,7 +18,7 @@ import operator
 import re
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Any, NamedTuple
 
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.doubts import collect_doubts, find_doubts
@@ -26,6 +26,7 @@ from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRI
 from kvcluster.bench.records import to_json
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
+from kvcluster.support.claims import Claim
 from kvcluster.support.process.user_files import read_file
 
 COLUMNS = ("s", "span_s", "ops", "errors", "p50_ms", "p99_ms", "max_ms")
@@ -41,7 +42,7 @@ _OPERATORS: dict[str, Callable[[float, float], bool]] = {
 _PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.\d*)?(?:[eE][-+]?\d+)?)\s*")
 
 LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
-FAULT_COUNTS = frozenset({"errors", "lost", "duplicates", "out_of_order", "wrong", "undelivered"})
+FAULT_COUNTS = frozenset({"errors", "lost", "duplicates", "out_of_order", "wrong", "undelivered", "wrong_lists"})
 """The metrics that a correct server keeps at 0 on any host. Doubts about a run apply to all others."""
 SERIES_METRICS = {WRITES: "write", READS: "read", HEALTHY_EVENTS: "healthy", SLOW_EVENTS: "slow"}
 """The name of a series → the beginning of the names of its metrics, as in "write_p99_ms"."""
@@ -112,6 +113,7 @@ METRICS: dict[str, Metric] = {
     "out_of_order": Metric("events out of order", "", "less"),
     "wrong": Metric("wrong events", "", "less"),
     "undelivered": Metric("events undelivered at the timeout", "", "less"),
+    "wrong_lists": Metric("wrong lists", "", "less"),
     "foreign_events": Metric("events of other clients", "", ""),
     "terminated": Metric("watches terminated by the server", "", "less"),
     "relists": Metric("relists", "", "less"),
@@ -149,6 +151,7 @@ def _metrics_of_watch(watch: WatchResult) -> dict[str, Any]:
     # The fields of these records have the names of their metrics.
     if watch.watchers:
         metrics.update(vars(watch))
+    metrics["wrong_lists"] = watch.wrong_lists if watch.lists else None
     if watch.scenario is not None:
         metrics.update(vars(watch.scenario))
         if not watch.scenario.watchers:  # no catch-up has begun
@@ -169,10 +172,12 @@ def is_latency(metric: str) -> bool:
 
 
 def describe_environment(result: Result) -> list[str]:
-    """Returns report lines for the server's version, the host and its load. Old result files may lack some."""
+    """Returns report lines for the server's version, the host and its load."""
     lines = [f"Server version: {result.server_version}"] if result.server_version else []
     if result.watch is not None and result.watch.transport:
         lines.append(f"Transport: {result.watch.transport}")
+    if result.watch is not None and result.watch.flow_control:
+        lines.append(f"API Priority and Fairness: {result.watch.flow_control}")
     if result.host is not None:
         lines.append(describe_host(result.host))
         if result.host.other_cores is None:
@@ -256,28 +261,38 @@ class FailConditionError(ConfigError):
     """An invalid --fail-if condition."""
 
 
-class Verdict(NamedTuple):
-    """The outcome of a --fail-if condition, and a sentence without a full stop that explains it."""
+def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Result]) -> Claim:
+    """Returns the claim that a condition is false in these runs. `failure` says how it is true, or is None.
 
-    outcome: Literal["Passed", "Failed", "Inconclusive"]
-    message: str
-
-
-def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Result]) -> Verdict:
-    """Returns the verdict on a condition. On doubtful runs it neither passes nor fails, unless it counts faults.
-
+    The claim has no evidence if a run lacks the metric. On doubtful runs it neither passes nor fails, unless it counts faults.
     It never passes on a run that was interrupted or completed nothing: the missing requests might have violated it.
     For the same reason, a condition on the latency never passes on a run with errors. A request that has timed out
     has no latency, although it was the slowest.
     """
-    if not failure and any(run.interrupted or not run.throughput for run in runs):
-        return Verdict("Inconclusive", f"{condition} is false, but a run was interrupted or completed no operation")
-    if not failure and is_latency(metric) and any(run.errors for run in runs):
-        return Verdict("Inconclusive", f"{condition} is false, but some operations failed and have no latency")
-    is_measured = all(metric in metrics_of(run) and run.throughput for run in runs)
-    if is_measured and metric not in FAULT_COUNTS and (doubts := collect_doubts(runs)):
-        return Verdict("Inconclusive", f"{condition} is {'true' if failure else 'false'}, but {' and '.join(doubts)}")
-    return Verdict("Failed", failure) if failure else Verdict("Passed", f"{condition} is false")
+    statement = f"{condition} is false"
+    is_measured = all(is_measured_in(run, metric) for run in runs)
+    has_completed_nothing = any(not run.throughput for run in runs)
+    doubts = [] if metric in FAULT_COUNTS else collect_doubts(runs)
+
+    if failure and (not doubts or has_completed_nothing):
+        return Claim(statement, len(runs), "runs", violations=1, detail=failure)
+    if not is_measured:
+        return Claim(statement, 0, "runs", gap=f"{condition}: a run has no {metric}")
+    gap = ""
+    if not failure and (has_completed_nothing or any(run.interrupted for run in runs)):
+        gap = f"{statement}, but a run was interrupted or completed no operation"
+    elif not failure and is_latency(metric) and any(run.errors for run in runs):
+        gap = f"{statement}, but some operations failed and have no latency"
+    elif doubts:
+        gap = f"{condition} is {'true' if failure else 'false'}, but {' and '.join(doubts)}"
+    return Claim(statement, len(runs), "runs", gap=gap)
+
+
+def is_measured_in(result: Result, metric: str) -> bool:
+    """Whether a result has a value for a metric. If no operation has a latency, the latencies of 0 are no values."""
+    if metric.removesuffix("_ms") in LATENCIES and not (result.operations and result.latency_ms.max):
+        return False
+    return metric in metrics_of(result)
 
 
 class FailCondition(NamedTuple):
@@ -291,19 +306,15 @@ class FailCondition(NamedTuple):
         return _OPERATORS[self.comparison](value, self.number)
 
     def failure(self, result: Result) -> str | None:
-        """Returns why the run fails: the condition is true, or the result does not have the metric. Otherwise None."""
-        metrics = metrics_of(result)
-        if self.metric not in metrics:
-            return f"{self}: this run has no {self.metric}"
-        if result.operations == 0 and self.metric.removesuffix("_ms") in LATENCIES:
-            return f"{self}: this run completed no operation, so it has no latency"
-        value = metrics[self.metric]
+        """Returns a description with the value if the condition is true in this run. Otherwise None."""
+        if not is_measured_in(result, self.metric):
+            return None
+        value = metrics_of(result)[self.metric]
         return f"{self}: it is {format_number(value)}" if self.is_true(value) else None
 
-    def verdict(self, runs: Sequence[Result]) -> Verdict:
-        """Applies the condition to every run. A failure in a run without doubts decides."""
-        verdicts = [judge(str(self), self.metric, self.failure(run), [run]) for run in runs]
-        return min(verdicts, key=lambda verdict: ("Failed", "Inconclusive", "Passed").index(verdict.outcome))
+    def claim(self, result: Result) -> Claim:
+        """Returns the claim that the condition is false in this run."""
+        return judge(str(self), self.metric, self.failure(result), [result])
 
     def __str__(self) -> str:
         return f"{self.metric} {self.comparison} {self.number:g}"

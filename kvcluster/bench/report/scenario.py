@@ -7,7 +7,7 @@ from kvcluster.bench.report.metrics import format_number
 
 
 def describe_violations(watch: WatchResult | None) -> list[str]:
-    """Returns a sentence that counts the violations, and one that shows the first of them. Empty if there are none."""
+    """Returns sentences that count the violations, and one that shows the first of them. Empty if there are none."""
     if watch is None or not watch.violations:
         return []
     counts = {
@@ -18,7 +18,11 @@ def describe_violations(watch: WatchResult | None) -> list[str]:
         "undelivered": watch.undelivered,
     }
     summary = ", ".join(f"{count:,} {kind}" for kind, count in counts.items() if count)
-    sentences = [f"The events break the guarantees of a watch: {summary}."]
+    sentences = []
+    if summary:
+        sentences.append(f"The events break the guarantees of a watch: {summary}.")
+    if watch.wrong_lists:
+        sentences.append(f"{watch.wrong_lists:,} of {watch.lists:,} lists differ from what was written.")
     if first := watch.first_violation:
         facts = {"watcher": first.watcher, "key": first.key, "revision": first.revision}
         place = "".join(f", {name} {value}" for name, value in facts.items() if value)
@@ -36,6 +40,8 @@ def describe_scenario(scenario: ScenarioResult) -> str:
 def watch_warnings(watch: WatchResult) -> list[str]:
     """Returns the warnings that are needed to interpret the metrics of a watch benchmark."""
     warnings = list(watch.notes)
+    if watch.unchecked:
+        warnings.append(f"Not all events were checked: {watch.unchecked}.")
     if watch.relists:
         warnings.append(
             f"{format_number(watch.compacted)} watchers had to list again. They skipped "

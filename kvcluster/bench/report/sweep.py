@@ -18,6 +18,7 @@ from kvcluster.bench.report.html import build_page
 from kvcluster.bench.report.metrics import describe_host, format_number
 from kvcluster.bench.report.scenario import describe_violations
 from kvcluster.bench.result import Result
+from kvcluster.support.claims import Claim, Outcome, derive_outcome
 
 if TYPE_CHECKING:
     from kvcluster.bench.sweep import Curve, Step
@@ -37,9 +38,31 @@ class SweepReport:
     def results(self) -> list[Result]:
         return [step.result for _, curve in self.curves for step in curve.steps]
 
+    @property
+    def claims(self) -> list[Claim]:
+        """The claims of all curves. Each statement begins with the name of its curve."""
+        return [
+            claim._replace(statement=f"{name}: {claim.statement}")
+            for name, curve in self.curves
+            for claim in curve.claims
+        ]
+
+    @property
+    def outcome(self) -> Outcome:
+        """The outcome of the command."""
+        has_error = any(curve.outcome is Outcome.ERROR for _, curve in self.curves)
+        return derive_outcome(self.claims, has_error=has_error)
+
     def to_json(self) -> dict[str, Any]:
         curves = [{"name": name, **curve.to_json()} for name, curve in self.curves]
-        return {"workload": self.workload, "vary": self.vary, "slo": list(self.slo), "curves": curves}
+        return {
+            "workload": self.workload,
+            "outcome": self.outcome.value,
+            "claims": [claim.to_json() for claim in self.claims],
+            "vary": self.vary,
+            "slo": list(self.slo),
+            "curves": curves,
+        }
 
 
 def load_unit(report: SweepReport) -> str:

@@ -28,7 +28,8 @@ BAR_WIDTH = 40
 ROWS = 10
 DISTRIBUTION = (10, 25, 50, 75, 90, 95, 99, 99.9, 99.99)
 WATCH_METRICS = ("puts_per_s", "fan_out", "events_per_response", "skew_p99_ms", "lag_p99", "lost", "duplicates",
-                 "out_of_order", "wrong", "undelivered", "compacted", "compacted_events", "sync_p50_ms", "sync_ms")  # fmt: skip
+                 "out_of_order", "wrong", "undelivered", "wrong_lists", "compacted", "compacted_events",
+                 "sync_p50_ms", "sync_ms")  # fmt: skip
 RARE_WATCH_METRICS = ("foreign_events", "terminated", "relists")
 """The metrics that are printed only if they are not 0, or if the watchers have listed, as those of Kubernetes do."""
 
@@ -70,6 +71,7 @@ def build_text(result: Result) -> str:
         lines += [f"  [{count}]\t{message}" for message, count in errors]
     if violations := describe_violations(result.watch):
         lines += ["", *violations]
+    lines += ["", f"Outcome: {result.outcome}", *(f"  {claim}" for claim in result.claims)]
     return "\n".join(lines) + "\n"
 
 

@@ -10,11 +10,12 @@ from typing import Any
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.doubts import collect_doubts
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.result import Result
+from kvcluster.bench.result import STOPPED_BY_USER, Result
 from kvcluster.bench.sweep.search import History, find_bracket
 from kvcluster.bench.sweep.settings import Sweep, build_search, build_step_plan, parse_slo
 from kvcluster.bench.sweep.steps import Step, evaluate_step
 from kvcluster.bench.workers import run_plan
+from kvcluster.support.claims import Claim, Outcome, derive_outcome
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -62,10 +63,49 @@ class Curve:
         results = {step.load: step.result for step in self.steps if step.load <= highest}
         return collect_doubts(results.values())
 
+    @property
+    def claims(self) -> list[Claim]:
+        """What a pass asserts. A step that fails is no violation, because the sweep looks for such a step."""
+        limit = self.limit
+        has_inconclusive_limit = limit is not None and limit.verdict == "inconclusive"
+
+        sustained = [step for step in self.steps if step.verdict == "sustained"]
+        proven = [step for step in sustained if step.result.outcome is Outcome.PASSED]
+        sustains = Claim("the server sustains a step", len(proven), "steps")
+        if self.knee is None and limit is not None and not has_inconclusive_limit:
+            sustains = sustains._replace(violations=1, detail="no step was sustained")
+        elif len(proven) < len(sustained):
+            sustains = sustains._replace(gap="the result of a sustained step has not passed")
+
+        ends = Claim("the search ends at a step that fails, or at the highest load", len(self.steps), "steps")
+        if self.interrupted is None:
+            if has_inconclusive_limit:
+                ends = ends._replace(gap="the search has ended at an inconclusive step")
+        elif self.interrupted == STOPPED_BY_USER or len(self.steps) in (0, self.sweep.max_steps):
+            ends = ends._replace(gap=self.interrupted)
+        else:  # a later step could not start: the server has died
+            ends = ends._replace(violations=1, detail=self.interrupted)
+
+        claims = [sustains, ends]
+        watches = [step.result.watch for step in self.steps if step.result.watch is not None]
+        violations = sum(watch.violations for watch in watches)
+        if violations or any(watch.watchers for watch in watches):
+            checked = sum(watch.delivered + watch.lists for watch in watches)
+            claims.append(Claim("no step breaks a guarantee of watches", checked, "events and lists", violations))
+        return claims
+
+    @property
+    def outcome(self) -> Outcome:
+        """Whether the sweep has passed, has failed, could not run its first step, or is inconclusive."""
+        could_not_start = not self.steps and self.interrupted not in (None, STOPPED_BY_USER)
+        return derive_outcome(self.claims, has_error=could_not_start)
+
     def to_json(self) -> dict[str, Any]:
         """Returns the curve as plain JSON values."""
         limit = self.limit
         return {
+            "outcome": self.outcome.value,
+            "claims": [claim.to_json() for claim in self.claims],
             "knee": self.knee,
             "is_lower_bound": self.is_lower_bound,
             "limit": limit and {"load": limit.load, "verdict": limit.verdict, "reasons": limit.reasons},

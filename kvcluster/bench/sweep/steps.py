@@ -9,12 +9,14 @@ from typing import Any
 
 from kvcluster.bench.arrivals import NOT_SENT
 from kvcluster.bench.backlog import MAX_GROWTH
+from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR
 from kvcluster.bench.plan import PlanError
 from kvcluster.bench.report.metrics import FailCondition, format_number, metrics_of
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
 from kvcluster.bench.sweep.settings import offered_rate
+from kvcluster.support.claims import Outcome
 
 MIN_SENT_SHARE = 0.95
 """The fraction of its requests that the generator must send. The rest allows for late timers at the end of a step."""
@@ -24,6 +26,7 @@ WATCH_ERRORS = {
     "out_of_order": "events out of order",
     "wrong": "wrong events",
     "undelivered": "undelivered events",
+    "wrong_lists": "wrong lists",
     "compacted_events": "events missed due to compaction",
     "not_caught_up": "watchers that did not catch up",
 }
@@ -125,7 +128,10 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
     if not has_failed:
         if (sent := _count_completed(result)) < math.floor(MIN_SENT_SHARE * planned):
             return f"the generator sent only {sent / planned:.0%} of the requests"
-        return None if result.operations else "no watched key was written: lower --watched-keys"
+        if not result.operations:
+            return "no watched key was written: lower --watched-keys"
+        unproven = [claim for claim in result.claims if claim.outcome is not Outcome.PASSED]
+        return explain_claim(unproven[0]) if unproven else None
     # A request that was not sent is a consequence of latency, which the generator may have caused.
     if _find_errors(replace(result, errors=result.errors - result.error_messages.get(NOT_SENT, 0))):
         return None

@@ -223,7 +223,7 @@ async def test_events_that_only_the_socket_has_accepted_are_not_read() -> None:
 async def test_a_client_with_a_queue_passes_no_limit_of_its_lag() -> None:
     result = await run_client_load(build_load("queues", rate=250, duration_s=0.2))
     assert (result.operations, result.errors) == (result.metrics["changes"], 0)
-    assert judge_condition(parse_condition("p99_ms > 60000"), result).outcome == "Inconclusive"
+    assert judge_condition(parse_condition("p99_ms > 60000"), result).outcome == "inconclusive"
     with pytest.raises(AssertionError, match="backlog"):
         assert_sustained(result)
 
@@ -240,7 +240,7 @@ async def test_a_client_that_never_reads_the_objects_passes_no_limit_of_its_cost
     result = await run_client_load(build_load("tails", duration_s=0.1))
     assert result.operations and not result.errors
     for metric in ("sync_ms", "kb_per_object", "cpu_us_per_object"):
-        assert judge_condition(parse_condition(f"{metric} > 1e9"), result).outcome == "Failed"
+        assert judge_condition(parse_condition(f"{metric} > 1e9"), result).outcome == "inconclusive"
 
 
 @pytest.mark.integration
@@ -284,14 +284,14 @@ async def test_the_webhooks_of_the_client_admit_the_sample() -> None:
 @pytest.mark.parametrize(
     ("condition", "metrics", "outcome"),
     [
-        ("sync_ms > 100", {"sync_ms": 200, "our_sync_cpu_ms": 20}, "Failed"),
-        ("sync_ms > 100", {"sync_ms": 200, "our_sync_cpu_ms": 150}, "Inconclusive"),
-        ("sync_ms > 300", {"sync_ms": 200, "our_sync_cpu_ms": 150}, "Passed"),
-        ("reaction_p99_ms > 100", {"reaction_p99_ms": 5, "unanswered": 0}, "Passed"),
-        ("reaction_p99_ms > 100", {"reaction_p99_ms": 5, "unanswered": 1}, "Inconclusive"),
-        ("reaction_p99_ms > 100", {}, "Failed"),
-        ("p99_ms > 100", {"busy_after_ms": 100}, "Passed"),
-        ("p99_ms > 100", {"busy_after_ms": 2000}, "Inconclusive"),
+        ("sync_ms > 100", {"sync_ms": 200, "our_sync_cpu_ms": 20}, "failed"),
+        ("sync_ms > 100", {"sync_ms": 200, "our_sync_cpu_ms": 150}, "inconclusive"),
+        ("sync_ms > 300", {"sync_ms": 200, "our_sync_cpu_ms": 150}, "passed"),
+        ("reaction_p99_ms > 100", {"reaction_p99_ms": 5, "unanswered": 0}, "passed"),
+        ("reaction_p99_ms > 100", {"reaction_p99_ms": 5, "unanswered": 1}, "inconclusive"),
+        ("reaction_p99_ms > 100", {}, "inconclusive"),
+        ("p99_ms > 100", {"busy_after_ms": 100}, "passed"),
+        ("p99_ms > 100", {"busy_after_ms": 2000}, "inconclusive"),
     ],
 )
 def test_a_gate_decides_only_what_was_measured(condition: str, metrics: dict[str, float], outcome: str) -> None:

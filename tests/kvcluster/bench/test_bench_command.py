@@ -76,7 +76,7 @@ async def test_progress_is_printed_as_lines_without_a_terminal(url: str):
         process.send_signal(signal.SIGINT)
         out, _ = await process.communicate()
     assert "done" in lines[-1] and "/s" in lines[-1] and "errors" in lines[-1]
-    assert process.returncode == 1
+    assert process.returncode == 3
     assert out.decode().startswith("INTERRUPTED: stopped by the user")
 
 
@@ -86,19 +86,20 @@ async def test_fail_if_gives_exit_code_1(url: str):
     assert output.err == "kvcluster: errors == 0: it is 0\n"
 
 
-async def test_a_sweep_without_a_sustained_step_gives_exit_code_1(url: str, tmp_path: Path):
+async def test_a_sweep_without_a_sustained_step_does_not_pass(url: str, tmp_path: Path):
     step = ("--start", "200", "--max-steps", "1", "--duration", "0.1", "--warm-up", "0")
     files = ("--csv", str(tmp_path / "steps.csv"), "--json", str(tmp_path / "steps.json"))
     output = await run_bench("sweep", "put", "--endpoints", f"ours={url}", "--slo", "max_ms < 0.001", *step, *files)
-    assert (output.code, output.err) == (1, "")
     report = json.loads((tmp_path / "steps.json").read_text())
+    verdict = report["curves"][0]["limit"]["verdict"]  # a busy host makes the step inconclusive
+    assert (output.code, output.err, report["outcome"]) == ({"failed": 1, "inconclusive": 3}[verdict], "", verdict)
     assert (report["slo"], [curve["name"] for curve in report["curves"]]) == (["max_ms < 0.001"], ["ours"])
     assert (tmp_path / "steps.csv").read_text().splitlines()[1].startswith("ours,")
 
 
 @pytest.mark.parametrize(
     ("is_interrupted", "code", "line"),
-    [(True, 1, "The sweep was interrupted: stopped by the user."), (False, 3, "is inconclusive: generator saturated.")],
+    [(True, 3, "The sweep was interrupted: stopped by the user."), (False, 3, "is inconclusive: generator saturated.")],
 )
 def test_a_sweep_that_finds_no_limit_reports_its_finished_steps(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], is_interrupted: bool, code: int, line: str
@@ -154,9 +155,9 @@ def test_invalid_arguments_give_one_line_and_exit_code_2(
     assert text in error and len(error.splitlines()) == 1
 
 
-async def test_an_unreachable_server_gives_one_line_and_exit_code_1():
+async def test_an_unreachable_server_gives_one_line_and_exit_code_2():
     output = await run_bench("put", "--endpoints", "127.0.0.1:1", "--no-progress")
-    assert (output.code, output.err) == (1, "kvcluster: http://127.0.0.1:1: Connection refused\n")
+    assert (output.code, output.err) == (2, "kvcluster: http://127.0.0.1:1: Connection refused\n")
 
 
 def test_the_flags_match_the_fields_of_the_plan():

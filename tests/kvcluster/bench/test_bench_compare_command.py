@@ -21,7 +21,8 @@ Compare = Callable[..., Output]
 
 
 def make_runs(*throughputs: float, plan: Plan = Plan(workload="put"), **fields: Any) -> Runs:
-    return [{**build_result(plan, []).to_json(), "throughput": throughput, **fields} for throughput in throughputs]
+    base = {**build_result(plan, []).to_json(), "operations": 100, "latency_ms": {"max": 1}}
+    return [{**base, "throughput": throughput, **fields} for throughput in throughputs]
 
 
 BASELINE = make_runs(950, 1000, 1050)
@@ -98,8 +99,8 @@ def test_doubts_excuse_no_fault_and_no_other_run(compare: Compare, runs: Runs, c
         (make_runs(1300, 1300), "throughput > +25%", 1, "+30.0%"),
         (make_runs(999, 999, errors=3), "errors > 10%", 1, "the median changed from 0 to 3"),
         (make_runs(999, 999) + make_runs(999, errors=3), "errors > 0", 1, "it is 3 in a run of after.json"),
-        (make_runs(999, 999, watch={"lost": 3}), "throughput < -10%", 1, "a run of after.json has 3 lost, duplicate"),
-        (make_runs(999, 999), "lost > 0", 1, "not all runs have lost"),
+        (make_runs(999, 999, watch={"lost": 3}), "throughput < -10%", 1, "3 violations in a run of after.json"),
+        (make_runs(999, 999), "lost > 0", 3, "a run has no lost"),
         (make_runs(500, 500), "throughput < -10", 2, "for a change, write 'throughput < -10%'"),
         (make_runs(500, 500), "speed < -10%", 2, "unknown metric 'speed'"),
     ],
@@ -158,7 +159,7 @@ def test_the_page_is_written_even_if_the_gate_fails(compare: Compare):
     ("runs", "message"),
     [
         (make_runs(999, 999, started_at="noon"), "the run of noon is twice in after.json"),
-        (make_runs(999, 998, version=3), "its version is 3, and this kvcluster reads the versions 1 to 2"),
+        (make_runs(999, 998, version=3), "its version is 3, and this kvcluster reads the version 2"),
         (make_runs(999, float("nan")), "throughput must be a finite number, not nan"),
         (make_runs(999, 998, latency_ms={"p99": float("inf")}), "latency_ms.p99 must be a finite number, not inf"),
         (make_runs(999, 998, errors="none"), "errors must be a finite number, not 'none'"),

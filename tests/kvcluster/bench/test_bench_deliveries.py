@@ -154,6 +154,6 @@ def test_reports_of_the_workers_are_merged():
     watch = merge([receiver.report(), receiver.report(), writer, writer])
     assert (watch.watchers, watch.streams, watch.delivered, watch.expected, watch.sent) == (6, 2, 12, 12, 2)
     assert (watch.puts_per_s, watch.fan_out, watch.events_per_response, watch.delivering_s) == (2, 6, 2, 2)
-    assert watch.scenario is None and "were not checked" in watch.notes[0]
+    assert watch.scenario is None and "were not checked" in watch.unchecked
     empty = merge([Receiver().report()])
     assert empty.fan_out == empty.events_per_response == empty.puts_per_s == empty.delivering_s == 0

@@ -63,19 +63,19 @@ def test_every_report_has_the_doubts(monkeypatch: pytest.MonkeyPatch, tmp_path: 
 
 @pytest.mark.parametrize(
     ("condition", "outcome"),
-    [("p99_ms > 1", "Inconclusive"), ("throughput < 5", "Inconclusive"), ("errors > 0", "Passed"), ("rss_mb > 1", "Failed")],
+    [("p99_ms > 1", "inconclusive"), ("throughput < 5", "inconclusive"), ("errors > 0", "passed"),
+     ("rss_mb > 1", "inconclusive")],
 )  # fmt: skip
 def test_a_condition_on_a_doubtful_run(condition: str, outcome: str):
-    runs = [make_result(idle_cores=0, other_cores=1)]
-    assert parse_condition(condition).verdict(runs).outcome == outcome
+    assert parse_condition(condition).claim(make_result(idle_cores=0, other_cores=1)).outcome == outcome
 
 
 @pytest.mark.parametrize("changes", [{"interrupted": "no response for 30 s"}, {"operations": 0, "throughput": 0}])
 @pytest.mark.parametrize("condition", ["errors > 0", "throughput > 100"])
 def test_no_condition_passes_on_an_incomplete_run(condition: str, changes: dict[str, Any]):
     complete = make_result(idle_cores=1, other_cores=0)
-    assert parse_condition(condition).verdict([complete]).outcome == "Passed"
-    assert parse_condition(condition).verdict([complete, replace(complete, **changes)]).outcome == "Inconclusive"
+    assert parse_condition(condition).claim(complete).outcome == "passed"
+    assert parse_condition(condition).claim(replace(complete, **changes)).outcome == "inconclusive"
 
 
 def test_a_report_says_if_the_host_was_not_checked():

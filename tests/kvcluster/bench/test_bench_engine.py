@@ -91,17 +91,18 @@ def test_the_watchers_of_a_store_that_begins_at_revision_0_are_checked():
 
 
 @pytest.mark.parametrize("revision", [0, 1])
-def test_a_run_fails_if_the_responses_do_not_tell_which_events_are_due(revision: int):
+def test_a_run_does_not_pass_if_the_responses_do_not_tell_which_events_are_due(revision: int):
     """The server acknowledges all puts with the same revision, and sends no event."""
 
     class Forgetful(FaultyStub):
         def _apply(self, call: Any, put: Any) -> None:
             call.respond(pb.PutResponse(header=pb.ResponseHeader(revision=revision)).SerializeToString())
 
-    assert "without a revision of their own" in str(run(Forgetful()).interrupted)
+    result = run(Forgetful())
+    assert result.outcome != "passed" and "without a revision of their own" in result.watch.unchecked
 
 
-def test_a_run_fails_if_announced_gaps_cover_all_events():
+def test_a_run_is_inconclusive_if_announced_gaps_cover_all_events():
     """The server sends no event. After the last put, it cancels the watchers as compacted."""
 
     class Compacting(FaultyStub):
@@ -117,7 +118,7 @@ def test_a_run_fails_if_announced_gaps_cover_all_events():
 
     result = run(Compacting())
     assert (result.watch.compacted_events, result.watch.violations) == (40, 0)
-    assert "received none of their 40 events" in str(result.interrupted)
+    assert result.outcome == "inconclusive" and "received none of their 40 events" in result.claims[-1].gap
 
 
 def test_an_event_that_is_invented_after_the_last_one_is_wrong():

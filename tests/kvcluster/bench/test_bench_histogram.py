@@ -1,4 +1,4 @@
-"""The histogram of latencies: its precision, merging, and the encodings of new and old result files."""
+"""The histogram of latencies: its precision, merging, and its encoding."""
 
 from __future__ import annotations
 
@@ -7,11 +7,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster.bench.histogram import Histogram
-
-OLD_COUNTS = {1: 1, 250: 900, 2047: 50, 3000: 40, 123_456: 8, 60_000_000: 1}
-OLD_ENCODING = "HISTFAAAADF4nJNpmSzMwMAAwiDADKUZwZzJ7Qz2H6ACTO+ZO/jaZVK2swdcDxPY2cfIBADKCgnR"
-"""OLD_COUNTS in a result file of version 1, as hdrhistogram 0.10.8 encoded them."""
-OLD_EMPTY_ENCODING = "HISTFAAAABt4nJNpmSzMgADMUJoRzJnczmD/ASIAAEXUA5c="
 
 
 def make_histogram(latencies_us) -> Histogram:
@@ -45,14 +40,7 @@ def test_merging_encoded_histograms_adds_no_error():
     assert merged.count == 6
 
 
-def test_the_histogram_of_an_old_result_file_is_read():
-    latencies_us, counts = zip(*Histogram.decode(OLD_ENCODING).buckets(), strict=True)
-    assert list(latencies_us) == pytest.approx(list(OLD_COUNTS), rel=0.001)
-    assert list(counts) == list(OLD_COUNTS.values())
-    assert Histogram.decode(OLD_EMPTY_ENCODING).count == 0
-
-
-@pytest.mark.parametrize("encoded", ["", "no base64", "AAAA", OLD_ENCODING[:40], "eJz7DwABAAEA", "eJwDAAAAAAE="])
+@pytest.mark.parametrize("encoded", ["", "no base64", "AAAA", "eJz7DwABAAEA", "eJwDAAAAAAE="])
 def test_invalid_data_is_rejected(encoded: str):
     with pytest.raises(ValueError, match="not an encoded histogram"):
         Histogram.decode(encoded)

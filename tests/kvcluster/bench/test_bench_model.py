@@ -228,7 +228,7 @@ async def test_after_sigterm_the_keys_are_deleted_or_the_command_for_that_is_pri
                 break
             process.send_signal(signal.SIGTERM)
             out, err = await process.communicate()
-        assert process.returncode == 1 and b"stopped by the user" in out
+        assert process.returncode == 3 and b"stopped by the user" in out
         if not flags:
             *_, start, end = shlex.split(err.decode().partition("in their range: ")[2])
             await client.delete(start.encode(), end.encode())
@@ -247,8 +247,8 @@ def test_an_entry_may_override_a_key_that_it_merges(tmp_path: Path):
 
 
 @pytest.mark.integration
-async def test_a_run_fails_if_its_watchers_select_no_written_key(tmp_path: Path):
+async def test_a_run_is_inconclusive_if_its_watchers_select_no_written_key(tmp_path: Path):
     file = write(tmp_path, "{put_total: 5, warm_up_s: 0, writers: [{first_key: 1}], watchers: [{watched: key}]}")
     async with AsyncCluster(members=1) as cluster:
         output = await run_bench("watch", "--file", str(file), "--endpoints", await cluster.listen())
-    assert output.code == 1 and "no event was checked" in output.err
+    assert output.code == 3 and "no event was checked" in output.err

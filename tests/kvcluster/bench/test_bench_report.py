@@ -159,10 +159,9 @@ def test_generator_that_waits_for_the_cpu_is_saturated():
 @pytest.mark.parametrize(
     ("condition", "is_met"),
     [("p99_ms > 0.5", True), ("p99_ms>2", False), ("throughput < 5000", True), ("errors == 0", True),
-     ("errors != 0", False), ("p99.9_ms >= 1e3", False), ("rss_mb <= 2000", True), ("lost > 0", True)],
+     ("errors != 0", False), ("p99.9_ms >= 1e3", False), ("rss_mb <= 2000", True)],
 )  # fmt: skip
 def test_fail_if_condition(condition: str, is_met: bool):
-    """A condition on a metric that the result does not have counts as met, so that the command fails."""
     failure = parse_condition(condition).failure(make_result())
     assert (failure is not None) == is_met
 
@@ -180,15 +179,13 @@ def test_no_condition_passes_on_what_a_watch_test_has_not_measured(
     metric: str, unmeasured: WatchResult, measured: WatchResult
 ):
     condition, result = parse_condition(f"{metric} > 0"), make_result()
-    assert condition.failure(replace(result, watch=measured)) is None
-    assert condition.failure(replace(result, watch=unmeasured)) == f"{metric} > 0: this run has no {metric}"
+    assert condition.claim(replace(result, watch=measured)).outcome == "passed"
+    assert condition.claim(replace(result, watch=unmeasured)).gap == f"{metric} > 0: a run has no {metric}"
     assert "Watch: " in build_text(replace(result, watch=unmeasured))
 
 
 def test_run_without_operations_passes_no_condition_on_latency():
-    assert "completed no operation" in str(
-        parse_condition("p99_ms > 1e9").failure(replace(make_result(), operations=0))
-    )
+    assert parse_condition("p99_ms > 1e9").claim(replace(make_result(), operations=0)).outcome == "inconclusive"
 
 
 @pytest.mark.parametrize(("text", "is_relative"), [("throughput < -10", False), ("throughput < -110%", True)])

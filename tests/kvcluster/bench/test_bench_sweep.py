@@ -11,6 +11,7 @@ import pytest
 from kvcluster.bench import (
     Curve,
     GeneratorUsage,
+    GroupResult,
     Host,
     Latency,
     LoadError,
@@ -24,7 +25,6 @@ from kvcluster.bench import (
 )
 from kvcluster.bench.arrivals import NOT_SENT
 from kvcluster.bench.report import SweepReport, build_sweep_csv, build_sweep_html, build_sweep_text, draw_knee_svg
-from kvcluster.cli.bench_sweep import find_exit_code
 
 pytestmark = pytest.mark.integration
 
@@ -39,6 +39,8 @@ def make_result(plan: Plan, *, p99_ms: float = 5.0, achieved: float = 1.0, **cha
     rate = plan.rate * achieved
     operations = round(rate * plan.duration_s)
     watch = {"watchers": 100, "puts": operations, "puts_per_s": rate, "lost": 0, "duplicates": 0, "out_of_order": 0}
+    groups = [GroupResult(name="watchers", delivered=operations, expected=operations)]
+    watch |= {"delivered": operations, "expected": operations, "lists": 1, "groups": groups}
     generator = EMPTY.generator.to_json()
     for block in (watch, generator):
         block.update({name: changes.pop(name) for name in list(changes) if name in block})
@@ -215,7 +217,7 @@ async def test_a_lost_event_fails_the_sweep_although_it_has_a_knee():
         return make_result(plan, p99_ms=5 if plan.rate <= 1050 else 500, lost=7 if plan.rate > 1500 else 0)
 
     curve = await sweep_model(server)
-    assert (curve.knee, find_exit_code(curve)) == (1000, 1)
+    assert (curve.knee, curve.outcome.exit_code) == (1000, 1)
     text = build_sweep_text(SweepReport(workload="watch", vary="rate", slo=[], curves=[("server", curve)]))
     assert "At 1,600 writes/s: The events break the guarantees of a watch: 7 lost." in text
-    assert find_exit_code(await sweep_model(server_with_capacity(1050))) == 0
+    assert (await sweep_model(server_with_capacity(1050))).outcome.exit_code == 0

@@ -40,7 +40,9 @@ def faults_of(result: dict[str, Any]) -> tuple[int, int, int]:
 
 
 def failure(condition: str, result: dict[str, Any]) -> str | None:
-    return parse_condition(condition).failure(Result.from_json(result))
+    """Returns why the condition does not pass, apart from doubts about the host."""
+    claim = parse_condition(condition).claim(Result.from_json(result))
+    return parse_condition(condition).failure(Result.from_json(result)) if claim.checked else claim.gap
 
 
 @pytest.fixture(params=["kvcluster", "etcd"])
@@ -75,7 +77,7 @@ async def test_compacted_watchers_are_reported_and_lose_nothing(urls: list[str])
         assert watch["compacted"] == 3 and watch["compacted_events"] > 0
         assert watch["delivered"] + watch["compacted_events"] == watch["expected"]
     assert failure("compacted > 0", result) == "compacted > 0: it is 3"
-    assert failure("catch_up_ms > 1e9", result) == "catch_up_ms > 1e+09: this run has no catch_up_ms"
+    assert failure("catch_up_ms > 1e9", result) == "catch_up_ms > 1e+09: a run has no catch_up_ms"
     assert failure("unaffected_p99_ms > 1e9", result) is None
     for report in (build_text(Result.from_json(result)), build_html(Result.from_json(result))):
         assert "Compaction cancelled 3 watchers" in report and "duration of the compaction" in report

@@ -1,0 +1,121 @@
+"""Lists what the result of a load test claims. Its outcome follows from these claims (support/claims.py). It is pure.
+
+The plan decides which claims a run makes, and the measurements are their evidence. So a measurement that is missing leaves
+its claim without evidence, and does not remove the claim.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Protocol
+
+from kvcluster.bench.measurements import STOPPED_BY_USER, WatchResult
+from kvcluster.bench.model import Watchers
+from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
+from kvcluster.support.claims import Claim
+
+COMPLETES = "the operations complete until the end of the run"
+DELIVERS = "each watcher gets each of its events once, in order and unchanged"
+LISTS = "each list has the state of its revision"
+
+
+class Run(Protocol):
+    """The fields of a Result from which its claims follow."""
+
+    @property
+    def plan(self) -> Plan: ...
+    @property
+    def operations(self) -> int: ...
+    @property
+    def errors(self) -> int: ...
+    @property
+    def watch(self) -> WatchResult | None: ...
+    @property
+    def interrupted(self) -> str | None: ...
+    @property
+    def has_lost_worker(self) -> bool: ...
+
+
+def find_claims(run: Run) -> list[Claim]:
+    """Returns the claims of a run: that it completes, and for a watch test, that its events and its lists are right."""
+    claims = [_claim_completion(run)]
+    watch = run.watch or WatchResult()
+    groups: Sequence[Watchers] = ()
+    needs_events = needs_lists = False
+    if run.plan.workload in WATCH_WORKLOADS:
+        model = run.plan.build_model()
+        groups = model.watchers
+        has_syncs = model.protocol == "kubernetes" and any(group.since == "now" for group in groups)
+        # Without writers, a Kubernetes test measures only the time to sync.
+        needs_events = bool(groups) and not (has_syncs and not model.writers)
+
+    wrong_events = watch.violations - watch.wrong_lists
+    if wrong_events:
+        claims.append(Claim(DELIVERS, watch.delivered, "events", wrong_events))
+    elif needs_events:
+        claims.append(Claim(DELIVERS, watch.delivered, "events", gap=_find_gap_in_events(groups, watch)))
+    if needs_lists or watch.lists or watch.wrong_lists:
+        claims.append(Claim(LISTS, watch.lists, "lists", watch.wrong_lists))
+    return claims
+
+
+def _claim_completion(run: Run) -> Claim:
+    """Single errors are no violation: an overloaded server may reject requests. `--fail-if 'errors > 0'` forbids them."""
+    completed = run.operations
+    if run.watch is not None and run.watch.watchers:  # the operations are the events
+        completed += run.watch.puts + run.watch.lists + (run.watch.sync_ms is not None)
+    claim = Claim(COMPLETES, completed, "operations")
+
+    if run.interrupted == STOPPED_BY_USER or run.has_lost_worker:
+        return claim._replace(gap=f"the run has ended early: {run.interrupted}")
+    if run.interrupted:
+        return claim._replace(violations=1, detail=run.interrupted)
+    if run.errors and not run.operations:
+        return claim._replace(violations=run.errors, detail="there were errors, and no operation completed")
+    return claim
+
+
+def _find_gap_in_events(groups: Sequence[Watchers], watch: WatchResult) -> str:
+    """Returns why the events that were checked are not enough, or ""."""
+    if watch.unchecked:
+        return watch.unchecked
+    if not watch.expected:
+        return "no event was checked, because the test wrote no key that a watcher selects"
+    results = {group.name: group for group in watch.groups}
+    for settings in groups:
+        group = results.get(settings.name)
+        if group is None:
+            return f"the watchers of the group {settings.name!r} have no result"
+        # An announced gap is no violation. But a server that only announces gaps, or that ends each watch at once so that
+        # the watchers list again, has not shown that it delivers events.
+        if group.expected and not group.delivered and not group.is_slow:
+            return (
+                f"the watchers of the group {group.name!r} received none of their {group.expected:,} events, "
+                "because compactions or relists skipped them all"
+            )
+    return ""
+
+
+def merge_claims(claims: Iterable[Claim]) -> list[Claim]:
+    """Returns each statement once, for a report about several runs. A statement has the worst outcome of its claims."""
+    merged: dict[str, Claim] = {}
+    for claim in claims:
+        earlier = merged.get(claim.statement, claim._replace(checked=0, violations=0))
+        merged[claim.statement] = claim._replace(
+            checked=earlier.checked + claim.checked,
+            violations=earlier.violations + claim.violations,
+            gap=earlier.gap or claim.gap or ("" if claim.checked else explain_claim(claim)),
+            detail=earlier.detail or claim.detail,
+        )
+    return list(merged.values())
+
+
+def explain_claim(claim: Claim) -> str:
+    """Returns a sentence without a full stop that explains the outcome of a claim."""
+    if claim.violations:
+        return claim.detail or f"it is not true that {claim.statement}"
+    if claim.gap:
+        return claim.gap
+    if not claim.checked:
+        return f"no {claim.unit} were checked, so it is not known whether {claim.statement}"
+    return claim.statement

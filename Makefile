@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Two runs of pip must not change one environment at the same time.
 .NOTPARALLEL:
 
-.PHONY: help up demo test integration test-core fast test-fast slow repeat explore-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
+.PHONY: help up demo test integration test-core fast test-fast slow repeat explore-recordings load-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -106,6 +106,9 @@ repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and
 
 explore-recordings: $(TEST_STAMP)  ## Record the explorations that `make test` replays (ARGS='crash drift' for some)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.explore.recordings.record $(ARGS)
+
+load-recordings: $(TEST_STAMP)  ## Record the clients of `apiserver load` that `make test` replays (ARGS='waits' for one)
+	$(BIN)/python -m tests.apiserver.load.recordings $(ARGS)
 
 lint: $(LINT_STAMP) docs  ## Check style, types, layers, the public API and the documentation
 	$(BIN)/ruff check .

@@ -427,11 +427,28 @@ def explore(
     help="A field and the values that it takes in turn, such as spec.replicas=1,2. Default: only an annotation.",
 )
 @option(
+    "--churn", type=float, default=0.0, metavar="SHARE", help="Share of creates and deletes among the changes, 0 to 1."
+)
+@option(
     "--incident",
     "incidents",
     multiple=True,
     metavar="KIND[@SECONDS]",
-    help="drop breaks the client's watches, and expire ends them with 410; by default in mid-run. Can be repeated.",
+    help="drop breaks the client's watches, expire ends them with 410, and restart kills and starts the client; by "
+    "default in mid-run. Can be repeated.",
+)
+@option(
+    "--metrics-url",
+    default="",
+    metavar="URL",
+    help="Where the client publishes its workqueue metrics, such as http://127.0.0.1:8080/metrics.",
+)
+@option(
+    "--reaction",
+    default="",
+    metavar="CONDITION",
+    help="What makes a write a reaction: FIELD, FIELD=VALUE or condition=TYPE. Default: it has the change's "
+    "observedGeneration or value.",
 )
 @option(
     "--deployment",

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -16,8 +17,8 @@ from typing import Any
 from apiserver.cli.exit_codes import NOT_RUN
 from apiserver.cli.running import fail, parse_variable
 from apiserver.load.client import ClientLoad, format_client_report, run_client_load, sweep_client_load
+from apiserver.load.client.claims import judge_condition
 from apiserver.load.client.report import describe_method
-from apiserver.load.client.results import judge_condition
 from kvcluster.bench import Curve, LoadError, PlanError, Step, Sweep
 from kvcluster.bench.plan import CLIENT_WORKLOAD
 from kvcluster.bench.report import FailCondition, SweepReport, format_step, format_step_header, parse_condition
@@ -98,13 +99,11 @@ async def _run(load: ClientLoad, conditions: Sequence[FailCondition], output: Ma
         run_client_load(load, on_progress=_show_progress, stop=stop, tune_gc=True), stop
     )
     echo(format_client_report(result), end="")
-    file_code = bench.write_files(result, result, output)
     gate = [judge_condition(condition, result) for condition in conditions]
-    print_claims(gate, prog="apiserver")
-    gate_code = derive_outcome(gate).exit_code if gate else 0
-    if file_code or result.interrupted or result.errors:
-        return 1
-    return gate_code or (Outcome.INCONCLUSIVE.exit_code if result.stated_doubts else 0)
+    unproven = [claim for claim in result.claims if claim.outcome is Outcome.INCONCLUSIVE]
+    print_claims([*unproven, *gate], prog="apiserver")
+    result = replace(result, stated_claims=[*result.stated_claims, *gate])
+    return bench.write_files(result, result, output) or derive_outcome(result.claims).exit_code
 
 
 async def _sweep(load: ClientLoad, sweep: Sweep, output: Mapping[str, Any]) -> int:

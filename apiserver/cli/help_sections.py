@@ -86,8 +86,8 @@ EXPLORE = {
 
 LOAD = {
     "Common options": "sample setup objects rate duration help",
-    "Changes and incidents": "change incident",
-    "The client": "deployment env timeout log",
+    "Changes and incidents": "change churn incident",
+    "The client": "deployment env metrics-url reaction timeout log",
     "Results": "fail-if json csv html png",
     "The highest rate": "sweep slo max",
     "The cluster": "nodes controllers kubernetes-version",

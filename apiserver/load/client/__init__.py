@@ -1,10 +1,13 @@
 """`apiserver load`: load-tests the user's own client, such as a controller, on a fake cluster with many changing objects.
 
-settings      ClientLoad                                 runner     the cluster, the client and the steps, in order
-copies        the objects and their changes              process    one process of the client, and the waits for it
-watches       how far the client has read                requests   its requests and its reactions
-usage         its CPU time and memory                    measurement  the changes at one rate
-results       the Result, and verdicts on it             report     the text for a terminal
+I/O                                                    decisions, without I/O or a clock
+runner      the cluster, and the steps in order        settings    ClientLoad
+process     drives the client, and takes the samples   samples     what is observed
+copies      the objects and their changes              machine     the phases, and what they measure
+watches     how far the client has read                reactions   which change has caused a write
+work_queue  its metrics                                results     the Result
+                                                       claims      what a pass asserts
+                                                       report      the text for a terminal
 
 The histograms, the gates, the sweep and the files of a result are those of kvcluster.bench.
 """

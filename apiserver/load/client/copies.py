@@ -14,16 +14,20 @@ import asyncio
 import re
 import textwrap
 import uuid
+from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from time import perf_counter
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import orjson
 
 from apiserver.client import Client, ManifestError, Manifests, Object, ResourceName, load_manifests
 from apiserver.errors import StatusError
-from apiserver.load.client.settings import FieldChange
+from apiserver.load.client.samples import ANNOTATION, INDEX_DIGITS, Change, CopyNames
+from apiserver.load.client.settings import MAX_OBJECTS, FieldChange
 from apiserver.objects.kinds import Resource
+from apiserver.objects.meta import format_time
 from apiserver.server.http import parse_selection
 from apiserver.server.storage import Stored, WatchCache, encode_value
 from kvcluster.bench import LoadError, PlanError
@@ -32,8 +36,6 @@ from kvcluster.bench.result import STOPPED_BY_USER
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
 
-ANNOTATION = "load.kvcluster.io/change"
-"""The annotation that has the number of an object's last change."""
 _ANNOTATION_KEY = f'"{ANNOTATION}":"'.encode()
 MAX_COPIES_BYTES = 1024**3
 HISTORY_BYTES = 512 * 1024**2
@@ -69,10 +71,29 @@ def read_sample(source: Manifests) -> Object:
     return sample
 
 
+class Turn(NamedTuple):
+    """What is to happen to a copy. An update creates a copy that does not exist."""
+
+    copy: int
+    is_delete: bool = False
+
+
+class Written(NamedTuple):
+    """A change that is stored, with its revision, and with the copy before and after it, as far as the copy existed."""
+
+    revision: int
+    change: Change
+    versions: Sequence[Stored]
+
+
 class Copies:
     """The copies of a sample, which are named NAME-000000, NAME-000001, and so on. Call `admit`, and then `create`.
 
+    Args:
+        churn: The share of the turns that create a new copy or delete one.
+
     Attributes:
+        names: How the copies are named.
         resource: The resource of the sample.
         namespace: The namespace of all copies; "" if the resource is cluster-scoped.
         count: The number of copies.
@@ -82,7 +103,9 @@ class Copies:
         PlanError: The cluster does not serve the sample's kind.
     """
 
-    def __init__(self, cluster: AsyncLocalCluster, sample: Object, count: int, change: FieldChange | None) -> None:
+    def __init__(
+        self, cluster: AsyncLocalCluster, sample: Object, count: int, change: FieldChange | None, churn: float = 0.0
+    ) -> None:
         resource = cluster.registry.find_kind(sample["apiVersion"], sample["kind"])
         if resource is None:
             kind = f"{sample['kind']} of {sample['apiVersion']}"
@@ -96,23 +119,20 @@ class Copies:
         self._sample = sample
         self._change = change
         self._prefix = f"{metadata['name']}-" if metadata.get("name") else metadata.get("generateName") or "load-"
-        self._name_pattern = re.compile(re.escape(self._prefix) + r"(\d{6})")
+        self.names = CopyNames(resource.plural, resource.kind, self._prefix)
         self._store = cluster.registry.store(resource)
         self._cache: WatchCache | None = None
         self._template: Object = {}
         self._raises_generation = resource.is_custom
         self._changes = 0
         self._last_changed: Sequence[int] = ()
-        self._next_index = 0
+        self._churn = churn
+        self._waiting = deque(range(count))  # the copies, in the order of their turns
+        self._turns = self._creates = self._deletes = 0
         self._compacted_revision = 0
 
     def name_of(self, index: int) -> str:
-        return f"{self._prefix}{index:06d}"
-
-    def find_index(self, name: str) -> int | None:
-        """Returns the index of the copy that a name refers to: "blog-000012" and "blog-000012-config" both give 12."""
-        match = self._name_pattern.search(name)
-        return None if match is None else int(match[1])
+        return f"{self._prefix}{index:0{INDEX_DIGITS}d}"
 
     @property
     def cache(self) -> WatchCache:
@@ -236,20 +256,35 @@ class Copies:
 
     # ---- while the client runs ----
 
-    def take_turn(self) -> int:
-        """Returns the index of the copy that changes next."""
-        index = self._next_index
-        self._next_index = (index + 1) % self.count
-        return index
+    def take_turns(self, count: int) -> list[Turn]:
+        """Returns the next turns. If there are at most as many as `self.count`, each has another copy.
 
-    async def change(self, indexes: Sequence[int]) -> list[int]:
-        """Changes different copies, and returns the revisions of the changes in ascending order.
-
-        A copy that the client has deleted is created again.
+        Creates and deletes alternate, so the number of copies stays the same. A new copy has a new name.
         """
+        turns = []
+        for _ in range(count):
+            self._turns += 1
+            is_churn = self._creates + self._deletes < int(self._turns * self._churn)
+            if is_churn and self._deletes < self._creates:
+                self._deletes += 1
+                turns.append(Turn(self._waiting.popleft(), is_delete=True))
+                continue
+            if is_churn:
+                index = (self.count + self._creates) % MAX_OBJECTS
+                self._creates += 1
+            else:
+                index = self._waiting.popleft()
+            self._waiting.append(index)
+            turns.append(Turn(index))
+        return turns
+
+    async def change(self, turns: Sequence[Turn]) -> list[Written]:
+        """Changes different copies, and returns the changes in the order of their revisions."""
         self.drop_decoded(self._last_changed)  # their events have been encoded by now
-        self._last_changed = indexes
-        return sorted(await asyncio.gather(*map(self._change_one, indexes)))
+        self._last_changed = [turn.copy for turn in turns]
+        written_s = perf_counter()
+        written = await asyncio.gather(*(self._change_one(turn, written_s) for turn in turns))
+        return sorted(written, key=lambda each: each.revision)
 
     def drop_decoded(self, indexes: Iterable[int]) -> None:
         """Frees the objects that the API server has decoded to send them in protobuf.
@@ -260,38 +295,63 @@ class Copies:
             if (stored := self.cache.find(self.namespace, self.name_of(index))) is not None:
                 stored.drop_obj()
 
-    async def _change_one(self, index: int) -> int:
+    async def _change_one(self, turn: Turn, written_s: float) -> Written:
         self._changes += 1
         number = self._changes
-        name = self.name_of(index)
+        name = self.name_of(turn.copy)
         key = self._store.key(self.namespace, name)
         stored = self.cache.find(self.namespace, name)
         while True:
-            if stored is None:
-                result = await self._store.kv.put_if(key, self._build_copy(index)[1], mod_revision=0)
+            value: bytes | None
+            if stored is None:  # also if the client has deleted the copy, because every turn must be a change
+                value, change = self._build_copy(turn.copy)[1], Change("create", turn.copy, written_s)
+            elif turn.is_delete:
+                value, change = self._delete(stored, Change("delete", turn.copy, written_s))
             else:
-                result = await self._store.kv.put_if(key, self._edit(stored, number), mod_revision=stored.revision)
+                value, change = self._edit(stored, Change("update", turn.copy, written_s, number))
+
+            revision = 0 if stored is None else stored.revision
+            if value is None:
+                result = await self._store.kv.delete_if(key, mod_revision=revision)
+            else:
+                result = await self._store.kv.put_if(key, value, mod_revision=revision)
             if result.succeeded:
-                return result.revision
+                versions = [] if stored is None else [stored]
+                if value is not None:
+                    versions.append(Stored(key, value, result.revision))
+                return Written(result.revision, change, versions)
             # The client has written the object meanwhile. The store has returned what the client has written.
             stored = None if result.kv is None else self._store.read(result.kv)
 
-    def _edit(self, stored: Stored, number: int) -> bytes:
-        """Returns the value of an object after a change."""
+    def _delete(self, stored: Stored, change: Change) -> tuple[bytes | None, Change]:
+        """Returns the value of an object after its deletion, which is None unless finalizers keep the object."""
+        obj = stored.decode()
+        metadata = obj["metadata"]
+        if not metadata.get("finalizers"):
+            return None, change
+        metadata["deletionTimestamp"] = format_time(self._cluster.timers.now_s())
+        metadata["deletionGracePeriodSeconds"] = 0
+        if metadata.get("generation"):  # as in the API server
+            metadata["generation"] += 1
+        return encode_value(obj), change._replace(has_finalizers=True, generation=metadata.get("generation", 0))
+
+    def _edit(self, stored: Stored, change: Change) -> tuple[bytes, Change]:
+        """Returns the value of an object after an update, and the change with its new generation and value."""
         # Replacing the number in the bytes takes a tenth of the time of decoding and encoding them.
         if self._change is None and not self._raises_generation:
             before, key, rest = stored.value.partition(_ANNOTATION_KEY)
             if key and b'"annotations":{' in before:  # otherwise the client has removed the annotation
-                return b"%b%b%d%b" % (before, key, number, rest[rest.index(b'"') :])
+                return b"%b%b%d%b" % (before, key, change.number, rest[rest.index(b'"') :]), change
 
         obj = stored.decode()
         metadata = obj["metadata"]
-        metadata.setdefault("annotations", {})[ANNOTATION] = str(number)
+        metadata.setdefault("annotations", {})[ANNOTATION] = str(change.number)
         if self._raises_generation:
             metadata["generation"] = metadata.get("generation", 0) + 1
+            change = change._replace(generation=metadata["generation"])
         if self._change is not None:
-            _set_next_value(obj, self._change)
-        return encode_value(obj)
+            change = change._replace(value=_set_next_value(obj, self._change))
+        return encode_value(obj), change
 
     async def compact(self) -> None:
         """Discards the oldest changes in the store if there are too many. Call it about once a second."""
@@ -309,8 +369,8 @@ def _shorten(error: StatusError) -> str:
     return textwrap.shorten(line, MAX_MESSAGE_CHARS, placeholder=" …")
 
 
-def _set_next_value(obj: Object, change: FieldChange) -> None:
-    """Sets a field to the value after its present one. It does nothing if the client has removed the field's parent."""
+def _set_next_value(obj: Object, change: FieldChange) -> Any:
+    """Sets a field to the value after its present one, and returns that; None if the client has removed the parent."""
     *parents, name = change.path
     parent: Any = obj
     try:
@@ -320,4 +380,5 @@ def _set_next_value(obj: Object, change: FieldChange) -> None:
         position = change.values.index(present) + 1 if present in change.values else 0
         parent[name] = change.values[position % len(change.values)]
     except (LookupError, TypeError):
-        return
+        return None
+    return parent[name]

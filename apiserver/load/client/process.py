@@ -1,188 +1,223 @@
-"""One process of the client under test, from its start until it is killed: its requests, its usage, and the waits for it."""
+"""Drives the client under test: starts it, writes the changes, causes the incidents, and takes the samples for machine.py."""
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
-from time import perf_counter, process_time
-from typing import TYPE_CHECKING, NamedTuple
+from time import perf_counter, perf_counter_ns, process_time
+from typing import TYPE_CHECKING
 
 from apiserver.load.client.copies import Copies
-from apiserver.load.client.requests import ClientRequests
-from apiserver.load.client.usage import QUIET_S, ClientUsage
+from apiserver.load.client.machine import LoadMachine, Phase
+from apiserver.load.client.results import TICK_S
+from apiserver.load.client.samples import Change, FirstRequest, LoadSample
+from apiserver.load.client.settings import ClientLoad, parse_incidents
 from apiserver.load.client.watches import WatchFollower
-from apiserver.testing.operator.pod.process import ProcessUsage
+from apiserver.load.client.work_queue import QueueScraper
+from apiserver.testing.operator.durations import MAX_DELAY_S
+from apiserver.testing.operator.errors import OperatorStartError
+from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.redaction import read_hidden_values, redact
+from apiserver.testing.operator.samples import ProcessUsage
 from apiserver.testing.operator.supervisor import Supervisor
-from kvcluster.bench import LoadError
-from kvcluster.bench.result import STOPPED_BY_USER
+from kvcluster.bench import Incident, LoadError, Plan
+from kvcluster.bench.measurements import STOPPED_BY_USER
+from kvcluster.bench.pacer import Pacer
+from kvcluster.bench.usage import read_waited_s
+from kvcluster.support.process.tasks import cancel_tasks
 
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
 
-TICK_S = 0.02
-"""The interval at which changes are written, and at which we look how far the client has read.
-
-It is the resolution of the lag. Each tick costs a turn of the store and a write to each watch, whatever the rate is.
-"""
-PATIENCE_SHARE = 0.25
-"""The share of the timeout after which a wait for an idle client ends: 30 s by default, the longest backoff of client-go."""
+SAMPLE_S = 0.1
+"""The interval of the samples during the changes. One sample reads a few files of /proc for each thread."""
+WAITING_TICKS = 2
+"""The ticks between two samples at all other times. Whether the client is idle thus rests on a dozen samples."""
+MAX_BATCH = 100
+"""The most changes of one tick. After a stall, they take about 20 ms, and then the client's requests are served again."""
 MAX_LINE_CHARS = 300
 """The length to which the client's last line of output is cut in a sentence."""
 
 
-class ClientStoppedError(LoadError):
-    """The client has exited, or the user has stopped the test."""
-
-
-class Startup(NamedTuple):
-    """How the client has read the objects. Everything counts from its first request for them.
-
-    Attributes:
-        sync_s: The time until it had read all objects and was watching. None if it has never asked for all objects.
-        our_cpu_s: The CPU time of the fake cluster in that time.
-        idle_s: The time until it was idle. None if it was still busy at the timeout.
-        cpu_s: Its CPU time until then.
-        added_rss_bytes: The growth of its memory until then.
-    """
-
-    sync_s: float | None
-    our_cpu_s: float
-    idle_s: float | None
-    cpu_s: float
-    added_rss_bytes: int
-
-
 class ClientProcess:
-    """Starts the client as `run_operator` does, and observes it. Call `start` once, and `kill` even if that fails.
+    """Starts the client as `run_operator` does. Call `start` once, and `kill` even if that fails.
 
     Attributes:
-        watches: Its lists and watches of the copies.
-        requests: All its requests.
-        usage: Its CPU time and memory, after `start`.
-        on_tick: Called in each tick of a wait.
+        machine: What the samples have shown.
     """
 
     def __init__(
-        self, cluster: AsyncLocalCluster, supervisor: Supervisor, copies: Copies, timeout_s: float, stop: asyncio.Event
+        self, cluster: AsyncLocalCluster, supervisor: Supervisor, copies: Copies, load: ClientLoad, stop: asyncio.Event
     ) -> None:
-        self.watches = WatchFollower(supervisor, copies)
-        self.requests = ClientRequests(supervisor, copies)
-        self.on_tick: Callable[[], object] = self.watches.poll
+        self.machine = LoadMachine(load, copies.names)
         self._cluster = cluster
         self._supervisor = supervisor
         self._copies = copies
-        self._timeout_s = timeout_s
+        self._load = load
         self._stop = stop
-        self._first_usage = ProcessUsage()
-        self._our_first_cpu_s = 0.0
-        self.watches.on_first_request = self._note_first_request
-        cluster.fault_injector.inspector = self.watches
-        cluster.fault_injector.requests.listeners.append(self.requests)
+        self._observer = Observer(cluster, supervisor)
+        self._scraper = QueueScraper(supervisor.pod, load.metrics_url)
+        self._started_s = perf_counter()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._first_request: FirstRequest | None = None
+        self._watches = WatchFollower(supervisor, copies, self._note_first_request)
+        cluster.fault_injector.inspector = self._watches
+        # What has happened since the last sample:
+        self._changes: list[Change] = []
+        self._reads: list[tuple[float, float]] = []
+        self._incidents: list[tuple[str, float]] = []
+        self._delay_s = 0.0
 
     async def start(self) -> None:
         """Starts the process. Raises OperatorStartError."""
         await self._supervisor.start()
-        assert self._supervisor.pod.process is not None
-        self._process = self._supervisor.pod.process
-        self.usage = ClientUsage(self._process)
+        if self._load.metrics_url:
+            self._tasks.append(asyncio.create_task(self._scraper.run(), name="the client's metrics"))
 
     async def kill(self) -> None:
         self._cluster.fault_injector.inspector = None
-        self._cluster.fault_injector.requests.listeners.remove(self.requests)
+        self._observer.close()
+        await cancel_tasks(self._tasks)
         await self._supervisor.kill()
 
+    async def wait_for(self, goal: Phase) -> None:
+        """Waits until a client that is starting has reached a phase. Raises LoadError."""
+        while self.machine.phase is not goal:
+            await self._wait_and_sample()
+            if self.machine.phase is Phase.NOT_STARTED:
+                raise LoadError(self.machine.latest.interrupted or await self._add_evidence(self._explain_no_start()))
+
+    async def measure(self, plan: Plan, on_written: Callable[[], object]) -> None:
+        """Runs one measurement. `on_written` is called after the last change."""
+        self._watches.begin()
+        self.machine.begin(plan)
+        try:
+            await self._write_changes(plan)
+            on_written()
+            while self.machine.phase is not Phase.READY:
+                await self._wait_and_sample()
+        finally:
+            self._cluster.fault_injector.faults.rules.stop_all()
+
+    # ---- the changes ----
+
+    async def _write_changes(self, plan: Plan) -> None:
+        incidents = deque(parse_incidents(self._load))
+        pacer = Pacer(rate=plan.rate, start_ns=perf_counter_ns(), duration_s=plan.duration_s)
+        most = min(MAX_BATCH, self._copies.count)  # two changes of one copy in a batch would conflict
+        started_s = tick_s = sampled_s = compacted_s = perf_counter()
+        while self.machine.phase is Phase.CHANGING:
+            now_s = perf_counter()
+            self._delay_s = max(self._delay_s, now_s - tick_s)
+            while incidents and incidents[0].find_time_s(plan.duration_s) <= now_s - started_s:
+                await self._cause(incidents.popleft())
+
+            count = len(pacer.take_due(perf_counter_ns(), most))
+            for written in await self._copies.change(self._copies.take_turns(count)):
+                self._changes.append(written.change._replace(is_selected=self._watches.add_change(written)))
+            if now_s - compacted_s >= 1:
+                compacted_s = now_s
+                await self._copies.compact()
+
+            is_over = pacer.is_over and now_s - started_s >= plan.duration_s
+            if is_over or now_s - sampled_s >= SAMPLE_S:
+                sampled_s = now_s
+                await self._sample(SAMPLE_S + TICK_S, is_changing=not is_over)
+            tick_s = now_s + TICK_S
+            is_behind = count == most
+            await self._tick(0 if is_behind else max(tick_s - perf_counter(), 0))
+
+    async def _cause(self, incident: Incident) -> None:
+        faults, supervisor = self._cluster.fault_injector.faults, self._supervisor
+        if incident.action == "drop":
+            faults.drop_watches(process=supervisor.processes, optional=True)
+        elif incident.action == "relist":
+            await faults.expire_watches(process=supervisor.processes, optional=True)
+        else:
+            await self._sample(
+                SAMPLE_S + TICK_S, is_changing=True
+            )  # its last usage, and whether it has exited by itself
+            if self.machine.phase is not Phase.CHANGING:
+                return
+            await supervisor.kill()
+            try:
+                await supervisor.start()
+            except OperatorStartError as error:
+                raise LoadError(f"the restart has failed: {error}") from None
+        self._incidents.append((incident.action, perf_counter()))
+
+    # ---- the samples ----
+
     def _note_first_request(self) -> None:
-        self._first_usage = self.usage.sample()
-        self._our_first_cpu_s = process_time()
+        process = self._supervisor.process
+        usage = ProcessUsage() if process is None else process.read_usage()
+        self._first_request = FirstRequest(perf_counter(), usage.cpu_s, usage.rss_bytes, process_time())
 
-    # ---- waiting ----
-
-    async def tick(self, delay_s: float = TICK_S) -> None:
-        """Sleeps, and then updates what is known about the client. Raises ClientStoppedError."""
+    async def _tick(self, delay_s: float) -> None:
+        """Sleeps, and then looks how far the client has read."""
         await asyncio.sleep(delay_s)
-        self.on_tick()
-        self.usage.sample_if_due()
+        read = self._watches.poll()
+        now_s = perf_counter()
+        self._reads += [(written_s, now_s) for written_s in read]
+
+    async def _wait_and_sample(self) -> None:
+        for _ in range(WAITING_TICKS):
+            await self._tick(TICK_S)
+        await self._sample(WAITING_TICKS * TICK_S, is_changing=False)
+
+    async def _sample(self, interval_s: float, *, is_changing: bool) -> None:
+        if self.machine.phase is Phase.READY:
+            return
+        interrupted = ""
+        process = self._supervisor.process
+        if self._stop.is_set():
+            interrupted = STOPPED_BY_USER
+        elif process is not None and (code := process.exit_code) is not None:
+            interrupted = await self._add_evidence(f"the client exited with code {code}")
+
+        client = await self._observer.sample(interval_s + MAX_DELAY_S, measures_usage=True)
+        sample = LoadSample(
+            time_s=perf_counter(),
+            cluster_time_s=self._cluster.timers.now_s(),
+            client=client,
+            first_request=self._first_request,
+            watches=self._watches.describe(),
+            queue=self._scraper.latest,
+            changes=self._changes,
+            reads=self._reads,
+            incidents=self._incidents,
+            is_changing=is_changing,
+            our_cpu_s=process_time(),
+            our_waited_s=read_waited_s(),
+            our_delay_s=self._delay_s,
+            interrupted=interrupted,
+        )
+        self._changes, self._reads, self._incidents, self._delay_s = [], [], [], 0.0
         # The supervisor keeps every request for the failure report of a test. Here there may be millions.
         self._supervisor.requests.clear()
         self._supervisor.own_requests.clear()
-        if self._stop.is_set():
-            raise ClientStoppedError(STOPPED_BY_USER)
-        if (code := self._process.exit_code) is not None:
-            raise ClientStoppedError(await self._add_evidence(f"the client exited with code {code}"))
-
-    async def wait_until(self, is_done: Callable[[], bool], progress: Callable[[], object] = lambda: None) -> bool:
-        """Waits for a condition. Returns False after the timeout, or sooner if the client does nothing.
-
-        The client does something if it computes, if it waits for a list, or if the value of `progress` changes. On a busy
-        host, the server has needed over 30 s to encode 50,000 pods in protobuf.
-        """
-        started_s = active_s = perf_counter()
-        last_progress = progress()
-        while not is_done():
-            await self.tick()
-            now_s = perf_counter()
-            if self.usage.is_computing or self.watches.in_flight or progress() != last_progress:
-                active_s, last_progress = now_s, progress()
-            if now_s - started_s > self._timeout_s or now_s - active_s > PATIENCE_SHARE * self._timeout_s:
-                return is_done()
-        return True
-
-    async def wait_idle(self, quiet_s: float = QUIET_S) -> bool:
-        """Waits until the client neither computes, nor has written for `quiet_s`. Returns False after the timeout."""
-        started_s = perf_counter()
-
-        def is_idle() -> bool:
-            is_quiet = perf_counter() - max(started_s, self.requests.last_write_s) >= quiet_s
-            return is_quiet and not self.usage.is_computing
-
-        return await self.wait_until(is_idle, perf_counter)
-
-    async def wait_for_webhooks(self) -> None:
-        """Waits until the client's webhooks respond, if it has any. Raises LoadError."""
-        pod = self._supervisor.pod
-        if not await self.wait_until(lambda: not pod.webhook_problem):
-            raise LoadError(await self._add_evidence(f"the client has not started: {pod.webhook_problem}"))
-
-    async def wait_for_sync(self) -> Startup:
-        """Waits until the client has read the copies, watches them, and is idle. Raises LoadError."""
-        watches = self.watches
-        started_s = perf_counter()
-        if not await self.wait_until(lambda: watches.is_synced, lambda: watches.first_progress):
-            raise LoadError(await self._add_evidence(self._explain_no_watch(perf_counter() - started_s)))
-        assert watches.first_request_s is not None
-        synced_s = perf_counter()
-        our_cpu_s = process_time() - self._our_first_cpu_s
-
-        is_idle = await self.wait_idle()
-        usage = self.usage.sample()
-        # Some clients open their watch first, and list afterwards.
-        sync_s = None if watches.listed_s is None else max(synced_s, watches.listed_s) - watches.first_request_s
-        idle_s = max(perf_counter() - QUIET_S, synced_s) - watches.first_request_s
-        return Startup(
-            sync_s=sync_s,
-            our_cpu_s=our_cpu_s,
-            idle_s=idle_s if is_idle else None,
-            cpu_s=usage.cpu_s - self._first_usage.cpu_s,
-            added_rss_bytes=usage.rss_bytes - self._first_usage.rss_bytes,
-        )
+        self.machine.on_sample(sample)
 
     # ---- errors ----
 
-    def _explain_no_watch(self, waited_s: float) -> str:
+    def _explain_no_start(self) -> str:
+        if problem := self._supervisor.pod.webhook_problem:
+            return f"the client has not started: {problem}"
+        waited_s = perf_counter() - self._started_s
         plural = self._copies.resource.plural
-        if self.watches.has_watched:
+        if self._watches.has_watched:
             return f"the client has not read all {plural} from its watch within {waited_s:.0f} s"
-        if self.watches.in_flight:
+        if self._watches.in_flight:
             return f"the fake cluster has not answered the client's list of {plural} within {waited_s:.0f} s; raise --timeout"
-        if self.requests.missing_rules:
-            reason = f"a request was denied: {next(iter(self.requests.missing_rules))}"
-        elif self.watches.unselected:
-            reason = f"its watch {self.watches.unselected} does not select the copies of the sample"
-        elif self.watches.counts.lists:
+        if self.machine.requests.missing_rules:
+            reason = f"a request was denied: {next(iter(self.machine.requests.missing_rules))}"
+        elif self._watches.unselected:
+            reason = f"its watch {self._watches.unselected} does not select the copies of the sample"
+        elif self._watches.counts.lists:
             reason = "it has only listed them"
-        elif self.requests.counts:
-            reason = f"its most frequent request is {self.requests.counts.most_common(1)[0][0]}"
+        elif self.machine.requests.counts:
+            reason = f"its most frequent request is {self.machine.requests.counts.most_common(1)[0][0]}"
         else:
             reason = "it has sent no request to the server that $KUBECONFIG names"
         return f"the client has not watched {plural} within {waited_s:.0f} s: {reason}"

@@ -5,8 +5,15 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Sequence
 
-from apiserver.load.client.measurement import REACTIONS
-from apiserver.load.client.results import OUR_SIDE, WHAT_WAS_MEASURED, has_queue, is_sync_ours
+from apiserver.load.client.machine import REACTIONS
+from apiserver.load.client.results import (
+    OUR_SIDE,
+    UNCAUSED_WRITES,
+    WHAT_WAS_MEASURED,
+    has_queue,
+    is_handling_measured,
+    is_sync_ours,
+)
 from kvcluster.bench import Result
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.report.metrics import METRICS, describe_environment, format_number, is_latency, metrics_of
@@ -17,10 +24,14 @@ SECTIONS = {
     ),
     "The changes": (
         "p50_ms", "p99_ms", "max_ms", "busy_after_ms", "catch_up_ms", "relists", "resumes", "terminated",
-        "cpu_us_per_change", "peak_rss_mb", "requests_per_change",
+        "cpu_us_per_change", "peak_rss_mb", "requests_per_change", "creates", "deletes", "unselected",
+    ),
+    "The client's work queues": (
+        "queue_depth_max", "handled",
     ),
     "The client's writes": (
         "reaction_p50_ms", "reaction_p99_ms", "reaction_max_ms", "unanswered", "merged", "conflicts", "rejected_writes",
+        "untied_writes",
     ),
 }  # fmt: skip
 TITLES = {
@@ -31,6 +42,11 @@ TITLES = {
     "catch_up_ms": "catch-up time after an incident",
 }
 """The titles that differ from those for a server."""
+OMITTED_IF_ZERO = ("creates", "deletes", "unselected")
+REMEDIES = {
+    OUR_SIDE: " The client may sustain more. Lower --rate, or use an idle host.",
+    UNCAUSED_WRITES: " idle_ms counts until the last of these writes. If they are reactions, describe them with --reaction.",
+}
 WIDTH = 110
 
 
@@ -41,12 +57,14 @@ def format_client_report(result: Result) -> str:
         f"{plan.objects:,} {plan.resource} of {plan.val_size:,} bytes, "
         f"{format_number(plan.rate)} changes per second for {plan.duration_s:g} s"
     ]
-    has_writes = REACTIONS in result.series or metrics["conflicts"] or metrics["rejected_writes"]
+    has_writes = REACTIONS in result.series or any(metrics.get(name) for name in SECTIONS["The client's writes"])
     for title, names in SECTIONS.items():
-        if "conflicts" in names and not has_writes:
+        if ("conflicts" in names and not has_writes) or not any(name in metrics for name in names):
             continue
         lines += ["", f"{title}:"]
         for name in names:
+            if name in OMITTED_IF_ZERO and not metrics.get(name):
+                continue
             if name in metrics and (result.operations or not is_latency(name)):
                 value = f"{format_number(metrics[name])} {METRICS[name].unit}"
                 lines.append(f"  {TITLES.get(name, METRICS[name].title):<44}{value:<14}{name}")
@@ -89,17 +107,29 @@ def _conclude(result: Result) -> list[str]:
     for message, count in result.error_messages.items():
         sentences.append(f"FAILED for {count:,} of {metrics['changes']:,.0f} changes: {message}.")
     for doubt in result.doubts:
-        remedy = " The client may sustain more. Lower --rate, or use an idle host." if doubt == OUR_SIDE else ""
+        remedy = REMEDIES.get(doubt, "")
         label = "INCONCLUSIVE" if doubt in result.stated_doubts else "Doubtful"
         sentences.append(f"{label}: {doubt}.{remedy}")
     if result.interrupted or result.errors or result.stated_doubts:
         return sentences
+    if not result.operations:
+        return [*sentences, "INCONCLUSIVE: the selectors of the client's watches match none of the changed objects."]
 
     if has_queue(result):
         busy_s = metrics["busy_after_ms"] / 1e3
         sentences.append(f"The client fell behind: it worked for {busy_s:,.1f} s after it had read the last event.")
     elif result.latency_growth > MAX_GROWTH:
         sentences.append(f"The client fell behind: its delay grew by {result.latency_growth * 1e3:,.0f} ms per second.")
+    elif is_handling_measured(result):
+        sentences.append(f"The client read all {result.operations:,} changes, and no backlog was seen.")
+    elif REACTIONS in result.series:
+        sentences.append(
+            f"The client read all {result.operations:,} changes, but {metrics['unanswered']:,.0f} changed objects have no "
+            "reaction, so their handling was not measured."
+        )
     else:
-        sentences.append(f"The client read all {metrics['changes']:,.0f} changes, and no backlog was seen.")
+        sentences.append(
+            f"The client read all {result.operations:,} changes, but their handling was not measured: there are no metrics "
+            "of a work queue (--metrics-url), and no reactions (--reaction)."
+        )
     return sentences

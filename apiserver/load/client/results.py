@@ -1,29 +1,33 @@
-"""Turns a measurement into a Result of kvcluster.bench, and judges it. Gates, sweeps, plots and comparisons take that Result."""
+"""Turns a measurement into a Result of kvcluster.bench. Gates, sweeps, plots and comparisons take that Result."""
 
 from __future__ import annotations
 
-from apiserver.load.client.measurement import REACTIONS, Measurement
-from apiserver.load.client.process import TICK_S, ClientProcess, Startup
+from apiserver.load.client.machine import REACTIONS, LoadMachine
 from kvcluster.bench import Plan, Result
 from kvcluster.bench.backlog import MAX_GROWTH
-from kvcluster.bench.measurements import GeneratorUsage
+from kvcluster.bench.measurements import STOPPED_BY_USER, GeneratorUsage
 from kvcluster.bench.recorder import merge, merge_series
-from kvcluster.bench.report.metrics import FailCondition, is_latency
 from kvcluster.bench.result import SATURATED
 from kvcluster.bench.sweep.settings import parse_slo
 from kvcluster.bench.sweep.steps import MIN_SENT_SHARE, evaluate_step
-from kvcluster.support.claims import Claim, Outcome
 
+TICK_S = 0.02
+"""The interval at which changes are written, and at which we look how far the client has read.
+
+It is the resolution of the lag. Each tick costs a turn of the store and a write to each watch, whatever the rate is.
+"""
 REACTION_METRICS = ("reaction_p50_ms", "reaction_p99_ms", "reaction_max_ms")
 
 WHAT_WAS_MEASURED = (
     f"The lag ends when the client has read an event from its socket, and has a resolution of {TICK_S * 1e3:.0f} ms. It does "
-    "not show when the client has handled the event. A queue inside the client shows only as work after the last event, "
-    "as memory, or as reaction time."
+    "not show when the client has handled the event."
 )
 OUR_SIDE = "the fake cluster is the bottleneck"
 NOT_PROBED = "this system does not tell what the client has read, so the lag ends when an event is sent"
 NOT_IDLE = "the client was still busy with the initial objects when the changes began"
+UNCAUSED_WRITES = (
+    "the client wrote objects without a change that explains it, so its first pass may have lasted into the changes"
+)
 UNREAD = "the client did not read the change"
 SKIPPED = "the client skipped the change: it watched from a later revision, without a list"
 
@@ -36,15 +40,21 @@ MAX_OUR_SHARE = 0.5
 """If the client and the fake cluster take turns, the one that computes for more than this share is the bottleneck."""
 
 
-def build_client_result(plan: Plan, startup: Startup, measurement: Measurement, client: ClientProcess) -> Result:
-    """Returns the result of a measurement. An operation is a change, and its latency is the time until it was read."""
-    recorder, watches, requests = measurement.recorder, client.watches, client.requests
-    for message, count in ((UNREAD, watches.unread), (SKIPPED, watches.counts.skipped)):
+def build_client_result(machine: LoadMachine) -> Result:
+    """Returns the result of the last measurement. An operation is a change, and its latency is the time until it was read."""
+    measurement, startup, requests = machine.measurement, machine.startup, machine.requests
+    assert measurement is not None
+    plan, recorder = measurement.plan, measurement.recorder
+    watches, interrupted = machine.latest.watches, machine.latest.interrupted
+    # After a stop by the user, the client has had no time to read the last changes.
+    unread = 0 if interrupted == STOPPED_BY_USER else watches.unread
+    for message, count in ((UNREAD, unread), (SKIPPED, watches.skipped)):
         for _ in range(count):
             recorder.fail(message)
     recording = recorder.recording()
     lag, series = merge([recording]), merge_series([recording])
-    changes = max(measurement.changes, 1)
+    written = measurement.changes.total()
+    changes = max(written, 1)
 
     # The start.
     metrics: dict[str, float] = {}
@@ -56,19 +66,33 @@ def build_client_result(plan: Plan, startup: Startup, measurement: Measurement, 
 
     # The changes.
     metrics |= {
-        "changes": measurement.changes,
-        "relists": watches.counts.lists,
-        "resumes": watches.counts.resumes,
-        "terminated": watches.counts.terminated,
+        "changes": written,
+        "creates": measurement.changes["create"],
+        "deletes": measurement.changes["delete"],
+        "unselected": measurement.unselected,
+        "untied_writes": requests.untied,
+        "relists": watches.lists,
+        "resumes": watches.resumes,
+        "terminated": watches.terminated,
         "requests_per_change": requests.counts.total() / changes,
         "conflicts": requests.conflicts,
         "rejected_writes": requests.rejected,
         "our_cpu_us_per_change": measurement.our_side.cpu_s / changes * 1e6,
     }
-    if not watches.unread and not measurement.interrupted:
+    if not watches.unread and not interrupted:
         metrics["busy_after_ms"] = measurement.busy_after_s * 1e3
-    if measurement.catch_up_s is not None:
-        metrics["catch_up_ms"] = measurement.catch_up_s * 1e3
+    if measurement.catch_ups_s:
+        metrics["recoveries"] = len(measurement.catch_ups_s)
+    if measurement.catch_ups_s and measurement.has_recovered:
+        metrics["catch_up_ms"] = max(measurement.catch_ups_s) * 1e3
+
+    # The handling. A queue that has had no item says nothing about the changes: a predicate may have filtered them out.
+    queue = measurement.queue
+    is_queue_unused = queue.handled == 0 and not queue.max_depth
+    if queue.is_seen_after_reading and not is_queue_unused:
+        metrics["queue_depth_max"] = queue.max_depth
+        if queue.handled is not None:
+            metrics["handled"] = queue.handled
     if REACTIONS in series:
         reactions = series[REACTIONS].latency_ms
         metrics |= dict(zip(REACTION_METRICS, (reactions.p50, reactions.p99, reactions.max), strict=True))
@@ -76,9 +100,9 @@ def build_client_result(plan: Plan, startup: Startup, measurement: Measurement, 
         metrics["merged"] = requests.merged
 
     # The client's usage, which is known only on Linux.
-    if client.usage.peak_rss_bytes:
+    if machine.peak_rss_bytes:
         metrics["cpu_us_per_change"] = measurement.client_cpu_s / changes * 1e6
-        metrics["peak_rss_mb"] = client.usage.peak_rss_bytes / 1e6
+        metrics["peak_rss_mb"] = machine.peak_rss_bytes / 1e6
         if startup.sync_s is not None:  # a client that has not read the objects would seem to need nothing for them
             metrics["cpu_us_per_object"] = startup.cpu_s / plan.objects * 1e6
             metrics["kb_per_object"] = max(startup.added_rss_bytes, 0) / plan.objects / 1e3
@@ -91,7 +115,7 @@ def build_client_result(plan: Plan, startup: Startup, measurement: Measurement, 
     ours = measurement.our_side
     doubts = []
     is_saturated = ours.cpu_s + ours.waited_s > SATURATED * ours.span_s
-    is_late = measurement.changes < int(MIN_SENT_SHARE * plan.rate * plan.duration_s) and not measurement.interrupted
+    is_late = written + 1 <= MIN_SENT_SHARE * plan.rate * plan.duration_s and not interrupted
     # A client that waits for each response takes turns with the fake cluster, so neither of them is ever saturated.
     is_waiting_for_us = growth > MAX_GROWTH and requests.writes > 0 and ours.cpu_s > MAX_OUR_SHARE * ours.span_s
     if is_saturated or is_late or is_waiting_for_us:
@@ -100,8 +124,15 @@ def build_client_result(plan: Plan, startup: Startup, measurement: Measurement, 
         doubts.append(NOT_PROBED)
     if startup.idle_s is None:
         doubts.append(NOT_IDLE)
+    elif requests.has_uncaused_writes:
+        doubts.append(UNCAUSED_WRITES)
 
     notes = [WHAT_WAS_MEASURED]
+    reading = machine.latest.queue
+    if reading is not None and reading.error:
+        notes.append(f"The client's metrics could not be read: {reading.error}.")
+    elif is_queue_unused:
+        notes.append("The client's work queues have had no item. If it filters out our changes, use --change.")
     if requests.counts:
         most_frequent = ", ".join(f"{count:,} {kind}" for kind, count in requests.counts.most_common(5))
         notes.append(f"The client's most frequent requests during the changes: {most_frequent}.")
@@ -129,7 +160,7 @@ def build_client_result(plan: Plan, startup: Startup, measurement: Measurement, 
         metrics={name: round(value, 3) for name, value in metrics.items()},
         notes=notes,
         stated_doubts=doubts,
-        interrupted=measurement.interrupted,
+        interrupted=interrupted or None,
         histogram=recording.histogram,
         server_version="kvcluster",
     )
@@ -149,27 +180,16 @@ def is_sync_ours(result: Result) -> bool:
     return result.metrics.get("our_sync_cpu_ms", 0.0) > MAX_OUR_SHARE * result.metrics.get("sync_ms", 0.0)
 
 
-def judge_condition(condition: FailCondition, result: Result) -> Claim:
-    """Returns the claim of a --fail-if condition. It adds the doubts that concern only some metrics of a client."""
-    claim = condition.claim(result)
-    metric = condition.metric
-    reason = ""
-    if claim.outcome is Outcome.FAILED and metric in ("sync_ms", "idle_ms") and is_sync_ours(result):
-        reason = "most of that time is the fake cluster's"
-    elif claim.outcome is Outcome.PASSED and metric in REACTION_METRICS and result.metrics["unanswered"]:
-        reason = "some changes have no reaction"
-    elif claim.outcome is Outcome.PASSED and (is_latency(metric) or metric in REACTION_METRICS) and has_queue(result):
-        reason = "the client keeps events in a queue of its own"
-    if reason:
-        return claim._replace(violations=0, detail="", gap=f"{claim.detail or claim.statement}, but {reason}")
-    return claim
+def is_handling_measured(result: Result) -> bool:
+    """Returns whether the client's work queue, or a reaction to each change, shows when it had handled the changes."""
+    return "queue_depth_max" in result.metrics or result.metrics.get("unanswered") == 0
 
 
 def assert_sustained(result: Result, *slo: str) -> None:
     """Asserts that a client has kept up with its load, by the rules for a step of a sweep.
 
     The client must have read every change, built no backlog, and met the SLO. An inconclusive result fails too, because
-    it shows nothing.
+    it shows nothing. A backlog of handlers that only wait shows only with `metrics_url`, or as reaction time.
 
     Args:
         result: The result of `run_client_load`.

@@ -12,11 +12,12 @@ from pathlib import Path
 from apiserver.client import ManifestError, Object
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.errors import StatusError
+from apiserver.load.client.claims import list_claims
 from apiserver.load.client.copies import USER_AGENT, Copies, read_sample
-from apiserver.load.client.measurement import Measurement
-from apiserver.load.client.process import ClientProcess, Startup
+from apiserver.load.client.machine import Phase
+from apiserver.load.client.process import ClientProcess
 from apiserver.load.client.results import REACTION_METRICS, build_client_result
-from apiserver.load.client.settings import ClientLoad, parse_change, parse_incidents
+from apiserver.load.client.settings import ClientLoad, parse_change
 from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.aio import AsyncLocalCluster
 from apiserver.testing.operator.deployment import choose_deployment
@@ -122,6 +123,7 @@ async def _open_session(
                 await session.store_copies()
                 yield session
             finally:
+                await session.kill_client()
                 await session.save_log()
     finally:
         await cluster.stop()
@@ -166,11 +168,10 @@ class _Session:
         self._load = load
         self._cluster = cluster
         self._supervisor = supervisor
-        self._copies = Copies(cluster, sample, load.objects, parse_change(load))
+        self._copies = Copies(cluster, sample, load.objects, parse_change(load), load.churn)
         self._on_progress = on_progress
         self._stop = stop or asyncio.Event()
         self._client: ClientProcess | None = None
-        self._startup: Startup | None = None
 
     @property
     def plan(self) -> Plan:
@@ -189,48 +190,49 @@ class _Session:
                 needs_webhooks = True
         if needs_webhooks:
             client = await self._start_client()
-            await client.wait_for_webhooks()
+            await client.wait_for(Phase.SYNCING)
         await self._copies.admit()
-        await self._kill_client()
+        await self.kill_client()
         copies = self._copies
         self._on_progress(f"Storing {copies.count:,} {copies.resource.plural} of {copies.size_bytes:,} bytes.")
         await copies.create(self._stop)
 
     async def _start_client(self) -> ClientProcess:
-        self._client = ClientProcess(self._cluster, self._supervisor, self._copies, self._load.timeout_s, self._stop)
+        self._client = ClientProcess(self._cluster, self._supervisor, self._copies, self._load, self._stop)
         try:
             await self._client.start()
         except OperatorStartError as error:
             raise PlanError(str(error).replace("the operator cannot", "the client cannot")) from None
         return self._client
 
-    async def _kill_client(self) -> None:
+    async def kill_client(self) -> None:
         if self._client is not None:
             await self._client.kill()
-        self._client = self._startup = None
+        self._client = None
 
     async def measure(self, plan: Plan) -> Result:
         """Runs one measurement at the plan's rate. It starts the client if none is running."""
-        if self._client is None or self._startup is None:
+        if self._client is None:
             self._on_progress("Waiting until the client has read them, watches them, and is idle.")
             self._client = await self._start_client()
-            self._startup = await self._client.wait_for_sync()
+            await self._client.wait_for(Phase.READY)
             self._copies.drop_decoded(range(self._copies.count))
             self._on_progress("Changing them.")
-        client, startup = self._client, self._startup
+        machine = self._client.machine
 
         started_at = datetime.now(UTC).isoformat(timespec="seconds")
         host = describe_host()
-        host_usage = CpuUsage(client.usage.latest.pids, ())
-        faults = self._cluster.fault_injector.faults
-        measurement = Measurement(client, self._copies, faults, self._supervisor.processes, plan.rate, plan.duration_s)
-        await measurement.run(parse_incidents(self._load), on_written=host_usage.sample)
+        usage = machine.latest.client.usage
+        host_usage = CpuUsage(() if usage is None else usage.pids, ())
+        await self._client.measure(plan, on_written=host_usage.sample)
         host = host_usage.add_to(replace(host, load=[*host.load, *describe_host().load]))
 
-        result = build_client_result(plan, startup, measurement, client)
+        result = build_client_result(machine)
         result = replace(result, started_at=started_at, host=host, notes=[*result.notes, *self.notes])
-        if not measurement.is_idle:  # it would begin the next step of a sweep with a backlog
-            await self._kill_client()
+        result = replace(result, stated_claims=list_claims(result, len(self._load.incidents)))
+        assert machine.measurement is not None
+        if not machine.measurement.is_idle:  # it would begin the next step of a sweep with a backlog
+            await self.kill_client()
         return result
 
     async def save_log(self) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
@@ -18,8 +19,9 @@ MAX_OBJECTS = 1_000_000
 """The names of the copies have six digits. Kubernetes itself is designed for at most 150,000 pods."""
 
 
-ACTIONS: dict[str, Literal["drop", "relist"]] = {"drop": "drop", "expire": "relist"}
+ACTIONS: dict[str, Literal["drop", "relist", "restart"]] = {"drop": "drop", "expire": "relist", "restart": "restart"}
 """The action of the `Incident` for each name in `ClientLoad.incidents`."""
+_METRICS_URL = re.compile(r"http://(127\.0\.0\.1|localhost):(\d{1,5}|\{port\})(/[!-~]*)?")
 
 
 class FieldChange(NamedTuple):
@@ -27,6 +29,18 @@ class FieldChange(NamedTuple):
 
     path: tuple[str | int, ...]
     values: list[Any]
+
+
+class ReactionCondition(NamedTuple):
+    """What a write must have to be a reaction: a status condition of this `type`, or else a field at this `path`.
+
+    Attributes:
+        value: The status of that condition, or the value of that field. With None, the field may have any value.
+    """
+
+    type: str = ""
+    path: tuple[str, ...] = ()
+    value: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,8 +56,14 @@ class ClientLoad:
         duration_s: For how many seconds objects are changed; in a sweep, in each step.
         change: A field and the values that it takes in turn, such as "spec.replicas=1,2". By default, a change only
             raises the number in an annotation, and the generation of a custom resource.
-        incidents: What happens to the client's watches: "drop" or "expire", each optionally with its time in seconds,
-            as in "expire@2.5". The default time is the middle of the run.
+        churn: The share of the changes, from 0 to 1, that create a new object or delete one. The two alternate.
+        incidents: What happens to the client: "drop" or "expire" end its watches, and "restart" kills it and starts it
+            again. Each may have its time in seconds, as in "expire@2.5". The default time is the middle of the run.
+        reaction: What a write must have to be a reaction to a change: a field such as "status.lastSync", a field with
+            its value such as "status.phase=Done", or a status condition such as "condition=Ready". By default, the
+            write must have the change's observedGeneration, or the changed value.
+        metrics_url: Where the client publishes its `workqueue_*` metrics, such as "http://127.0.0.1:8080/metrics".
+            "{port}" stands for the first "{port}" of the command.
         timeout_s: The longest wait for the client to watch, to become idle, and to catch up. The wait for a client
             that does nothing ends after a quarter of this time.
         env: Additional environment variables of the client.
@@ -68,7 +88,10 @@ class ClientLoad:
     rate: float = 100.0
     duration_s: float = 10.0
     change: str = ""
+    churn: float = 0.0
     incidents: Sequence[str] = ()
+    reaction: str = ""
+    metrics_url: str = ""
     timeout_s: float = 120.0
     env: Mapping[str, str] = field(default_factory=dict, repr=False)
     log: str | os.PathLike[str] | None = None
@@ -87,6 +110,13 @@ class ClientLoad:
                 raise PlanError(f"the {name} must be above 0, not {value:g}")
         if isinstance(self.incidents, str):
             raise PlanError(f"incidents must be a list, such as [{self.incidents!r}]")
+        if not 0 <= self.churn <= 1:
+            raise PlanError(f"the churn must be a share from 0 to 1, not {self.churn:g}")
+        if self.metrics_url and not _METRICS_URL.fullmatch(self.metrics_url):
+            raise PlanError(
+                f"the URL of the metrics must be like http://127.0.0.1:8080/metrics, not {self.metrics_url!r}"
+            )
+        parse_reaction(self)
         parse_incidents(self)
         parse_change(self)
 
@@ -100,11 +130,29 @@ def parse_incidents(load: ClientLoad) -> list[Incident]:
             at_s = float(time.removesuffix("s")) if has_time else load.duration_s / 2
             incident = Incident(at=at_s, action=ACTIONS[name])
         except (KeyError, ValueError):
-            raise PlanError(f"the incident {text!r} must be drop or expire, or have a time, as in expire@5") from None
+            message = f"the incident {text!r} must be drop, expire or restart, or have a time, as in expire@5"
+            raise PlanError(message) from None
         if not 0 <= at_s < load.duration_s:
             raise PlanError(f"the incident {text!r} is outside the run, which takes {load.duration_s:g} s")
         incidents.append(incident)
     return sorted(incidents, key=lambda incident: incident.at)
+
+
+def parse_reaction(load: ClientLoad) -> ReactionCondition | None:
+    """Returns the condition that the user has named for a reaction, or None."""
+    if not load.reaction:
+        return None
+    name, has_value, value = load.reaction.partition("=")
+    if name == "condition":  # as in `kubectl wait --for`
+        condition_type, _, status = value.partition("=")
+        if condition_type:
+            return ReactionCondition(type=condition_type, value=status.capitalize() or "True")
+    elif all(name.split(".")):
+        path = tuple(step for step in name.split(".") if not step.isdecimal())
+        return ReactionCondition(path=path, value=value if has_value else None)
+    raise PlanError(
+        f"the reaction {load.reaction!r} must be like status.lastSync, status.phase=Done or condition=Ready"
+    )
 
 
 def parse_change(load: ClientLoad) -> FieldChange | None:

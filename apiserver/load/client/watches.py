@@ -18,9 +18,21 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from http import HTTPStatus
 from time import perf_counter
+from typing import NamedTuple
 
-from apiserver.load.client.copies import Copies
-from apiserver.server.http import BodyStream, Request, Response, Serve, StreamSink, parse_bool, parse_number
+from apiserver.load.client.copies import Copies, Written
+from apiserver.load.client.samples import WatchState
+from apiserver.server.http import (
+    BodyStream,
+    Request,
+    Response,
+    SelectionPredicate,
+    Serve,
+    StreamSink,
+    parse_bool,
+    parse_number,
+    parse_selection,
+)
 from apiserver.server.storage import EncodedLines
 from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.support.process.socket_probe import SocketProbe
@@ -36,6 +48,7 @@ class FollowedWatch:
     """One watch of the client. It is a BodyStream and a StreamSink, between the real stream and the connection.
 
     Attributes:
+        selection: The objects that it selects.
         opened_s: When the client has opened the watch.
         read_revision: The revision up to which the client has read all changes; 0 while it reads the initial events.
         sent_revision: The revision up to which the server has sent all changes.
@@ -45,8 +58,14 @@ class FollowedWatch:
     """
 
     def __init__(
-        self, stream: BodyStream, revision: int, probe: SocketProbe | None, on_overflow: Callable[[], None]
+        self,
+        stream: BodyStream,
+        selection: SelectionPredicate,
+        revision: int,
+        probe: SocketProbe | None,
+        on_overflow: Callable[[], None],
     ) -> None:
+        self.selection = selection
         self.opened_s = perf_counter()
         self.read_revision = self.sent_revision = revision
         self.is_closed = False
@@ -133,14 +152,7 @@ class FollowedWatch:
 
 @dataclass
 class WatchCounts:
-    """What has happened to the client's lists and watches of the copies.
-
-    Attributes:
-        lists: The lists that it has begun, and the watches that began with all objects.
-        resumes: The watches that continued after an earlier one, without a list in between.
-        terminated: The watches that the server has ended because the client did not read fast enough.
-        skipped: The changes that the client has left out: it went on at a later revision, without a list.
-    """
+    """The counts that `WatchState` documents."""
 
     lists: int = 0
     resumes: int = 0
@@ -148,59 +160,56 @@ class WatchCounts:
     skipped: int = 0
 
 
+class _Unread(NamedTuple):
+    """A change that the client has to read. The server does not send it to watches with the selections in `excluded`."""
+
+    revision: int
+    written_s: float
+    excluded: frozenset[tuple[str, str, str]]
+
+
 class WatchFollower:
     """Follows all lists and watches of the copies, as the inspector of the API server's fault injector.
 
+    Args:
+        on_first_request: Called before the client's first request for the copies is served.
+
     Attributes:
         counts: The counts since `begin`.
-        first_request_s: When the client has first asked for the copies, or None.
         listed_s: When it was last sent all copies, or None.
         unselected: The URL of a watch of the resource that does not select the copies, or "".
         in_flight: The lists and watches whose response the server is still preparing.
-        on_first_request: Called before that first request is served.
     """
 
-    def __init__(self, supervisor: Supervisor, copies: Copies) -> None:
+    def __init__(self, supervisor: Supervisor, copies: Copies, on_first_request: Callable[[], None]) -> None:
         self.counts = WatchCounts()
-        self.first_request_s: float | None = None
         self.listed_s: float | None = None
         self.unselected = ""
         self.in_flight = 0
-        self.on_first_request: Callable[[], None] = lambda: None
+        self._on_first_request: Callable[[], None] | None = on_first_request
+        self._synced_s: float | None = None
         self._supervisor = supervisor
         self._copies = copies
         self._watches: list[FollowedWatch] = []
         self._expected_watches = 1
         self._listed_objects = 0
-        self._unread: deque[tuple[int, float]] = deque()  # the revision and the time of each change
+        self._unread: deque[_Unread] = deque()
 
     @property
     def has_watched(self) -> bool:
         return bool(self._watches)
 
-    @property
-    def is_watching(self) -> bool:
-        return self.has_watched and not any(watch.is_closed for watch in self._watches)
-
-    @property
-    def is_synced(self) -> bool:
-        """Whether the client is watching, and has read the initial events of its watches."""
-        return self.is_watching and all(watch.read_revision for watch in self._watches)
-
-    @property
-    def is_probed(self) -> bool:
-        return all(watch.is_probed for watch in self._watches)
-
-    @property
-    def first_progress(self) -> int:
-        """A number that rises while the client is sent its first list, or the initial events of its watches."""
+    def describe(self) -> WatchState:
         listed = self._listed_objects if self.counts.lists == 1 else 0  # a client that polls makes no progress
-        return listed + sum(watch.sent_bytes for watch in self._watches)
-
-    @property
-    def unread(self) -> int:
-        """The number of changes that the client's slowest watch has not read."""
-        return len(self._unread)
+        return WatchState(
+            synced_s=self._synced_s,
+            listed_s=self.listed_s,
+            first_progress=listed + sum(watch.sent_bytes for watch in self._watches),
+            in_flight=self.in_flight,
+            unread=len(self._unread),
+            is_probed=all(watch.is_probed for watch in self._watches),
+            **vars(self.counts),
+        )
 
     def begin(self) -> None:
         """Resets the counts. From now on, the client must keep as many watches as it has now."""
@@ -208,9 +217,20 @@ class WatchFollower:
         self._watches = [watch for watch in self._watches if not watch.is_closed] or self._watches
         self._expected_watches = len(self._watches)
 
-    def add_change(self, revision: int, written_s: float) -> None:
-        """Records a change that the client has to read. The revisions must rise."""
-        self._unread.append((revision, written_s))
+    def add_change(self, written: Written) -> bool:
+        """Records a change, and returns whether one of the client's watches gets it. The revisions must rise."""
+        excluded = set()
+        is_selected = False
+        for watch in self._watches:
+            # An object that enters or leaves a selection is an event too.
+            accepts = watch.selection.namespace_filter
+            if accepts is None or any(map(accepts, written.versions)):
+                is_selected = True
+            else:
+                excluded.add(watch.selection.key)
+        if is_selected:
+            self._unread.append(_Unread(written.revision, written.change.written_s, frozenset(excluded)))
+        return is_selected
 
     def poll(self) -> list[float]:
         """Returns when each change was written that all watches have read since the last call."""
@@ -220,10 +240,18 @@ class WatchFollower:
                 self._watches.remove(watch)
         for watch in self._watches:
             watch.poll()
-        revision = min((watch.read_revision for watch in self._watches), default=0)
-        times_s = []
-        while self._unread and self._unread[0][0] <= revision:
-            times_s.append(self._unread.popleft()[1])
+        is_synced = self.has_watched and all(watch.read_revision and not watch.is_closed for watch in self._watches)
+        if is_synced and self._synced_s is None:
+            self._synced_s = perf_counter()
+
+        times_s: list[float] = []
+        while self._unread:
+            revision, written_s, excluded = self._unread[0]
+            for watch in self._watches:
+                if watch.read_revision < revision and watch.selection.key not in excluded:
+                    return times_s
+            self._unread.popleft()
+            times_s.append(written_s)
         return times_s
 
     async def __call__(self, request: Request, serve: Serve, probe: Serve) -> Response:
@@ -236,9 +264,9 @@ class WatchFollower:
                 self.unselected = request.url
             return await serve(request)
 
-        if self.first_request_s is None:
-            self.first_request_s = perf_counter()
-            self.on_first_request()
+        if self._on_first_request is not None:
+            self._on_first_request()
+            self._on_first_request = None
         self.in_flight += 1
         try:
             response = await serve(request)
@@ -288,7 +316,8 @@ class WatchFollower:
             addresses = request.transport.get_extra_info("peername"), request.transport.get_extra_info("sockname")
             if all(addresses):  # a connection that is already closed has none
                 socket_probe = self._supervisor.pod.probe_connection(*addresses)
-        watch = FollowedWatch(stream, revision, socket_probe, self._count_termination)
+        selection = parse_selection(self._copies.resource, request.info.namespace, request.info.name, query)
+        watch = FollowedWatch(stream, selection, revision, socket_probe, self._count_termination)
         self._watches.append(watch)
         return watch
 
@@ -296,7 +325,7 @@ class WatchFollower:
         """Counts the changes between the end of a watch and the start of the next one. They get no lag."""
         if next_revision <= sent_revision:
             return
-        kept = deque(change for change in self._unread if not sent_revision < change[0] <= next_revision)
+        kept = deque(change for change in self._unread if not sent_revision < change.revision <= next_revision)
         self.counts.skipped += len(self._unread) - len(kept)
         self._unread = kept
 

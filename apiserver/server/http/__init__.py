@@ -51,6 +51,7 @@ from apiserver.server.http.objects import Handlers
 from apiserver.server.http.pipeline import Extension, Interceptor, Pipeline, Serve
 from apiserver.server.http.query import (
     EXACT,
+    SelectionPredicate,
     collect_query,
     parse_bool,
     parse_number,

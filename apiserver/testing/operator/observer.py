@@ -11,6 +11,7 @@ from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.testing.operator.samples import ClientSample, ProcessUsage
 from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.support.timing.unpatched import monotonic
+from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
@@ -90,7 +91,9 @@ class Observer:
         )
 
     def _find_timer_s(self) -> float:
-        clock = self._cluster.clock
+        clock = self._cluster.timers
+        if not isinstance(clock, VirtualClock):  # a real clock does not know its timers
+            return inf
         due_s = clock.next_due_s()
         if clock.mode == "manual" or due_s is None:
             return inf

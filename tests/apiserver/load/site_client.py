@@ -6,17 +6,23 @@ stuck      opens its watch, and never reads from it
 skips      continues at the newest revision after a 410, without the objects
 tails      begins at the newest revision, without the objects
 queues     reads at once, and computes for 20 ms for each event in another thread
+waits      reads at once, waits for 50 ms for each event in another thread, and publishes the depth of that queue
+dawdles    writes each Site once, with a pause of 0.7 s before each, and ignores all events
+marks      watches the Sites with the label state=new, and marks each as done
+finalizes  is like `writes`, and also adds a finalizer, which it removes when the Site is deleted
 exits      exits at its first event
 polls      only lists
 """
 
 import base64
 import http.client
+import http.server
 import json
 import os
 import ssl
 import sys
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -52,26 +58,62 @@ def compute():
         pass
 
 
+def wait():
+    global started
+    started += 1
+    time.sleep(0.05)
+
+
+class Metrics(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(b'workqueue_depth{name="site"} %d\n' % (queued - started))
+        self.wfile.write(b'workqueue_work_duration_seconds_count{name="site"} %d\n' % started)
+
+
+def patch(site, content, subresource=""):
+    send("PATCH", f"{SITES}/{site['metadata']['name']}{subresource}", content).read()
+
+
+def write_once(sites):
+    for site in sites:
+        time.sleep(0.7)
+        patch(site, {"status": {"seen": "at the start"}}, "/status")
+
+
 def handle(site):
     metadata = site["metadata"]
-    if BEHAVIOR == "writes" and site.get("status", {}).get("seen") != metadata["generation"]:
-        send("PATCH", f"{SITES}/{metadata['name']}/status", {"status": {"seen": metadata["generation"]}}).read()
+    if BEHAVIOR == "marks":
+        patch(site, {"metadata": {"labels": {"state": "done"}}})
+    elif BEHAVIOR == "finalizes" and "deletionTimestamp" in metadata:
+        patch(site, {"metadata": {"finalizers": None}})
+    elif BEHAVIOR == "finalizes" and "finalizers" not in metadata:
+        patch(site, {"metadata": {"finalizers": ["example.com/cleanup"]}})
+    elif BEHAVIOR in ("writes", "finalizes") and site.get("status", {}).get("seen") != metadata["generation"]:
+        patch(site, {"status": {"seen": metadata["generation"]}}, "/status")
 
 
 def list_sites(query=""):
     listed = json.load(send("GET", SITES + query))
     for site in listed["items"]:
         handle(site)
+    if BEHAVIOR == "dawdles":
+        queue.submit(write_once, listed["items"])
     return listed["metadata"]["resourceVersion"]
 
 
 queue = ThreadPoolExecutor(1)
+queued = started = 0
+if BEHAVIOR == "waits":
+    threading.Thread(target=http.server.HTTPServer(("127.0.0.1", int(sys.argv[2])), Metrics).serve_forever).start()
+selector = "&labelSelector=state=new" if BEHAVIOR == "marks" else ""
 revision = list_sites("?limit=1" if BEHAVIOR == "tails" else "")
 while BEHAVIOR == "polls":
     time.sleep(0.2)
     list_sites()
 while True:
-    response = send("GET", f"{SITES}?watch=true&resourceVersion={revision}")
+    response = send("GET", f"{SITES}?watch=true&resourceVersion={revision}{selector}")
     if BEHAVIOR == "stuck":
         time.sleep(3600)
     try:
@@ -84,8 +126,12 @@ while True:
                 revision = list_sites("?limit=1" if BEHAVIOR == "skips" else "")
                 break
             revision = event["object"]["metadata"]["resourceVersion"]
-            handle(event["object"])
+            if event["type"] != "DELETED":
+                handle(event["object"])
             if BEHAVIOR == "queues":
                 queue.submit(compute)
+            if BEHAVIOR == "waits":
+                queued += 1
+                queue.submit(wait)
     except (OSError, http.client.HTTPException):
         continue

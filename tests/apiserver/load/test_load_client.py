@@ -15,19 +15,16 @@ import yaml
 
 from apiserver import AsyncLocalCluster, ClientLoad, assert_sustained, run_client_load, sweep_client_load
 from apiserver.load.client import format_client_report
-from apiserver.load.client.copies import ANNOTATION, Copies
-from apiserver.load.client.results import OUR_SIDE, SKIPPED, UNREAD, judge_condition
+from apiserver.load.client.copies import Copies, Turn
+from apiserver.load.client.results import OUR_SIDE, SKIPPED, UNREAD
+from apiserver.load.client.samples import ANNOTATION
 from apiserver.load.client.settings import parse_change
-from kvcluster.bench import LoadError, Plan, PlanError, Result, Sweep
-from kvcluster.bench.report import parse_condition, read_runs
+from kvcluster.bench import LoadError, PlanError, Sweep
+from kvcluster.bench.report import read_runs
+from tests.apiserver.load.recordings import CLIENT, CRD, EXAMPLES, SITE, SUBJECTS, build_load
 
 needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells what another process has read")
 
-CLIENT = str(Path(__file__).with_name("site_client.py"))
-EXAMPLES = Path(__file__).parents[3] / "examples"
-CRD = yaml.safe_load((EXAMPLES / "kopf_operator/site-crd.yaml").read_text())
-CRD["spec"]["versions"][0]["subresources"] = {"status": {}}
-SITE = {"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "blog"}, "spec": {"image": "nginx"}}
 SITES = "example.com/v1/sites"
 INSTALLATION = """
 {apiVersion: v1, kind: ServiceAccount, metadata: {name: operator, namespace: default}}
@@ -54,11 +51,6 @@ spec:
 """
 
 
-def build_load(behavior: str, **settings: Any) -> ClientLoad:
-    defaults = {"sample": SITE, "setup": [CRD], "objects": 20, "rate": 50, "duration_s": 0.4}
-    return ClientLoad(command=[sys.executable, CLIENT, behavior], **(defaults | settings))
-
-
 # ---- the objects ----
 
 
@@ -74,10 +66,10 @@ async def test_a_change_keeps_what_the_client_writes_at_the_same_time(change: st
             write = asyncio.create_task(client.patch(SITES, "blog-000001", patch, "default", subresource="status"))
             for _ in range(number):  # the change comes at each stage of the client's write
                 await asyncio.sleep(0)
-            await copies.change([1])
+            await copies.change([Turn(1)])
             await write
         await client.delete(SITES, "blog-000002", "default")
-        await copies.change([2])
+        await copies.change([Turn(2)])
         sites, _ = await client.list_all(SITES)
 
     assert len({site["metadata"]["uid"] for site in sites}) == 3
@@ -95,7 +87,7 @@ async def test_the_copies_of_a_pod_have_its_defaults_and_its_status() -> None:
         await copies.create()
         before = await cluster.client().get("pods", "checkout-000001", "shop")
         for _ in range(10):
-            [revision] = await copies.change([1])
+            [written] = await copies.change([Turn(1)])
         after = await cluster.client().get("pods", "checkout-000001", "shop")
 
         assert copies.are_selected("", "", {"fieldSelector": "spec.nodeName=node-17"})
@@ -104,8 +96,23 @@ async def test_the_copies_of_a_pod_have_its_defaults_and_its_status() -> None:
 
     assert (before["spec"]["dnsPolicy"], before["status"]["phase"]) == ("ClusterFirst", "Running")
     before["metadata"]["annotations"][ANNOTATION] = "10"
-    before["metadata"]["resourceVersion"] = str(revision)
+    before["metadata"]["resourceVersion"] = str(written.revision)
     assert after == before
+
+
+@pytest.mark.parametrize("finalizers", [[], ["example.com/cleanup"]])
+async def test_churn_replaces_copies_with_new_ones_and_respects_finalizers(finalizers: list[str]) -> None:
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
+        copies = Copies(cluster, {**SITE, "metadata": {"name": "blog", "finalizers": finalizers}}, 4, None, churn=0.5)
+        await copies.admit()
+        await copies.create()
+        verbs = [written.change.verb for _ in range(2) for written in await copies.change(copies.take_turns(4))]
+        sites, _ = await cluster.client().list_all(SITES)
+
+    assert verbs == ["update", "create", "update", "delete"] * 2
+    names = [site["metadata"]["name"][-1] for site in sites if "deletionTimestamp" not in site["metadata"]]
+    assert names == ["0", "1", "3", "5"]
+    assert len(sites) == (6 if finalizers else 4)
 
 
 @pytest.mark.pure
@@ -115,7 +122,7 @@ async def test_the_store_keeps_a_bounded_history(monkeypatch: pytest.MonkeyPatch
         copies = Copies(cluster, SITE, 30, None)
         await copies.admit()
         await copies.create()
-        revisions = await copies.change(range(30))
+        revisions = [written.revision for written in await copies.change(copies.take_turns(30))]
         await cluster.registry.catch_up()
         await copies.compact()
         assert await copies.cache.store.is_compacted(revisions[0])
@@ -137,7 +144,10 @@ async def test_the_store_keeps_a_bounded_history(monkeypatch: pytest.MonkeyPatch
         ({"change": "spec.servers=1,0"}, "the API server rejects the change of spec.servers to 0: "),
         ({"change": "spec.server=1,2"}, 'to 1: strict decoding error: unknown field "spec.server"'),
         ({"change": "spec.servers=1"}, "must be a field and different values"),
-        ({"incidents": ["compact"]}, "must be drop or expire"),
+        ({"incidents": ["compact"]}, "must be drop, expire or restart"),
+        ({"churn": 20}, "the churn must be a share from 0 to 1"),
+        ({"reaction": "condition="}, "must be like status.lastSync"),
+        ({"metrics_url": "https://example.com/metrics"}, "must be like http://127.0.0.1:8080/metrics"),
         ({"incidents": ["drop@9"]}, "is outside the run"),
         (
             {
@@ -160,7 +170,7 @@ async def test_bad_input_gets_one_sentence(settings: dict[str, Any], sentence: s
     [
         (["sleep", "3600"], 0.1, r"^the client has not watched sites within \d+ s: it has sent no request"),
         (["sh", "-c", "echo no config; exit 3"], 60, "^the client exited with code 3; its last output is: no config$"),
-        pytest.param([sys.executable, CLIENT, "polls"], 12, "it has only listed them$", marks=pytest.mark.slow),
+        pytest.param([sys.executable, CLIENT, "polls"], 12, "it has only listed them$", marks=pytest.mark.integration),
     ],
 )
 async def test_a_client_that_never_watches_gets_one_sentence(
@@ -200,6 +210,9 @@ def test_an_operator_in_its_pod_reacts_and_survives_both_incidents(tmp_path: Pat
     [result] = read_runs(tmp_path / "result.json")
     assert set(result.stated_doubts) <= {OUR_SIDE}  # as on a busy host
     assert done.returncode == (3 if result.stated_doubts else 0), done.stderr
+    content = json.loads((tmp_path / "result.json").read_text())
+    assert content["outcome"] == ("inconclusive" if result.stated_doubts else "passed")
+    assert content["claims"][-1]["statement"] == "errors > 0 is false"
     assert "read an event from its socket" in done.stdout
     assert (result.operations, result.errors, result.series["reactions"].operations) == (20, 0, 20)
     assert (result.metrics["relists"], result.metrics["unanswered"]) == (1, 0)
@@ -220,12 +233,17 @@ async def test_events_that_only_the_socket_has_accepted_are_not_read() -> None:
 
 @pytest.mark.integration
 @needs_linux
-async def test_a_client_with_a_queue_passes_no_limit_of_its_lag() -> None:
-    result = await run_client_load(build_load("queues", rate=250, duration_s=0.2))
-    assert (result.operations, result.errors) == (result.metrics["changes"], 0)
-    assert judge_condition(parse_condition("p99_ms > 60000"), result).outcome == "inconclusive"
-    with pytest.raises(AssertionError, match="backlog"):
-        assert_sustained(result)
+async def test_the_metrics_of_a_work_queue_are_read_again_after_a_restart() -> None:
+    load = replace(SUBJECTS["waits-with-metrics"], rate=10, duration_s=1, incidents=["restart@0"])
+    result = await run_client_load(load)
+    assert (result.operations, result.errors, result.metrics["relists"]) == (10, 0, 1)
+    assert not [note for note in result.notes if "could not be read" in note]
+
+
+@pytest.mark.integration
+async def test_a_change_outside_the_selector_of_the_client_is_not_missed() -> None:
+    result = await run_client_load(SUBJECTS["marks"])
+    assert (result.operations, result.errors, result.metrics["unselected"]) == (0, 0, result.metrics["changes"])
 
 
 @pytest.mark.integration
@@ -233,14 +251,6 @@ async def test_a_client_that_does_not_list_after_a_410_has_skipped_changes() -> 
     result = await run_client_load(build_load("skips", incidents=["expire@0.1"]))
     assert list(result.error_messages) == [SKIPPED]
     assert result.operations + result.errors == result.metrics["changes"]
-
-
-@pytest.mark.integration
-async def test_a_client_that_never_reads_the_objects_passes_no_limit_of_its_cost_per_object() -> None:
-    result = await run_client_load(build_load("tails", duration_s=0.1))
-    assert result.operations and not result.errors
-    for metric in ("sync_ms", "kb_per_object", "cpu_us_per_object"):
-        assert judge_condition(parse_condition(f"{metric} > 1e9"), result).outcome == "inconclusive"
 
 
 @pytest.mark.integration
@@ -252,22 +262,13 @@ async def test_a_client_that_exits_interrupts_the_run(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 async def test_a_sweep_that_reaches_the_limit_of_the_fake_cluster_is_inconclusive() -> None:
-    load = build_load("reads", objects=200, rate=1_000_000, duration_s=0.1)
+    load = build_load("reads", objects=200, rate=1_000_000_000, duration_s=0.1)
     curve = await sweep_client_load(load, Sweep(max_steps=2))
     assert [(step.verdict, step.reasons[0]) for step in curve.steps] == [("inconclusive", OUR_SIDE)] * 2
     assert curve.knee is None
 
 
-@pytest.mark.slow
-@needs_linux
-async def test_a_sweep_stays_below_the_rate_that_a_client_with_a_queue_can_handle() -> None:
-    curve = await sweep_client_load(
-        build_load("queues", rate=20, duration_s=2), Sweep(slo=["p99_ms < 1000"], precision=1)
-    )
-    assert curve.knee in (20, 40)  # it handles at most 50 events per second
-
-
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_the_webhooks_of_the_client_admit_the_sample() -> None:
     operator = EXAMPLES / "website_operator"
     load = ClientLoad(
@@ -276,25 +277,3 @@ async def test_the_webhooks_of_the_client_admit_the_sample() -> None:
     )  # fmt: skip
     result = await run_client_load(load)
     assert (result.operations, result.errors, result.metrics["unanswered"]) == (3, 0, 0)
-
-
-# ---- verdicts ----
-
-
-@pytest.mark.parametrize(
-    ("condition", "metrics", "outcome"),
-    [
-        ("sync_ms > 100", {"sync_ms": 200, "our_sync_cpu_ms": 20}, "failed"),
-        ("sync_ms > 100", {"sync_ms": 200, "our_sync_cpu_ms": 150}, "inconclusive"),
-        ("sync_ms > 300", {"sync_ms": 200, "our_sync_cpu_ms": 150}, "passed"),
-        ("reaction_p99_ms > 100", {"reaction_p99_ms": 5, "unanswered": 0}, "passed"),
-        ("reaction_p99_ms > 100", {"reaction_p99_ms": 5, "unanswered": 1}, "inconclusive"),
-        ("reaction_p99_ms > 100", {}, "inconclusive"),
-        ("p99_ms > 100", {"busy_after_ms": 100}, "passed"),
-        ("p99_ms > 100", {"busy_after_ms": 2000}, "inconclusive"),
-    ],
-)
-def test_a_gate_decides_only_what_was_measured(condition: str, metrics: dict[str, float], outcome: str) -> None:
-    plan = Plan(workload="client", rate=100, duration_s=10)
-    result = Result(plan=plan, throughput=100, operations=1000, metrics=metrics)
-    assert judge_condition(parse_condition(condition), result).outcome == outcome

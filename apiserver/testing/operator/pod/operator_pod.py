@@ -218,7 +218,7 @@ class OperatorPod:
                 self._client, self._cluster.timers, self._downward, choose_container(pod), self._directory / "volumes"
             )
             self._cleanup.push_async_callback(self._volumes.close)
-        self._services = PodServices(self._cluster, pod, self._address, self._dial)
+        self._services = PodServices(self._cluster, pod, self._address, self.dial)
         self._cleanup.callback(self._services.close)
         await self._services.open(self._directory)
         return self._services
@@ -363,7 +363,7 @@ class OperatorPod:
             interval_s *= WEBHOOK_BACKOFF
             self.webhook_problem = await services.find_webhook_problem()
 
-    async def _dial(self, port: int) -> socket.socket:
+    async def dial(self, port: int) -> socket.socket:
         """Connects to the process at the pod's address, or else at localhost, where a local command often listens."""
         if self._address != LOCALHOST:
             with suppress(ConnectionRefusedError):

@@ -47,6 +47,9 @@ class OperatorProcess:
         container_env: The variables of its container. They replace those of the host, and `env` replaces them.
         namespaces: The namespaces in which it runs, or None for those of the host.
 
+    Attributes:
+        ports: The port that each `{port}` has become, in order.
+
     Raises:
         OperatorStartError: The executable cannot be started.
     """
@@ -70,12 +73,12 @@ class OperatorProcess:
             variables = {name: value for name, value in variables.items() if not name.lower().endswith("_proxy")}
         variables |= {name: value for name, value in container_env.items() if name not in HOST_VARIABLES}
         kubeconfig_path = variables["KUBECONFIG"]
-        self._ports: list[int] = []
+        self.ports: list[int] = []
         with ExitStack() as reserved:  # the ports stay reserved until all are chosen, so that they differ
 
             def choose_port(_: object) -> str:
-                self._ports.append(reserved.enter_context(listen_tcp("127.0.0.1", 0)).getsockname()[1])
-                return str(self._ports[-1])
+                self.ports.append(reserved.enter_context(listen_tcp("127.0.0.1", 0)).getsockname()[1])
+                return str(self.ports[-1])
 
             def fill(value: str) -> str:
                 return re.sub(r"\{port\}", choose_port, value).replace("{kubeconfig}", kubeconfig_path)
@@ -100,7 +103,7 @@ class OperatorProcess:
     def has_lost_port(self) -> bool:
         """After an exit: whether another process holds one of the ports that were chosen for `{port}`."""
         try:
-            for port in self._ports:
+            for port in self.ports:
                 listen_tcp("127.0.0.1", port).close()
         except OSError:
             return True

@@ -135,6 +135,10 @@ class Copies:
         return f"{self._prefix}{index:0{INDEX_DIGITS}d}"
 
     @property
+    def is_admitted(self) -> bool:
+        return bool(self._template)
+
+    @property
     def cache(self) -> WatchCache:
         assert self._cache is not None, "the sample has not been admitted"
         return self._cache

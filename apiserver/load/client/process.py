@@ -140,6 +140,7 @@ class ClientProcess:
             )  # its last usage, and whether it has exited by itself
             if self.machine.phase is not Phase.CHANGING:
                 return
+            self._watches.note_kill()
             await supervisor.kill()
             try:
                 await supervisor.start()

@@ -131,7 +131,8 @@ class FollowedWatch:
     def deliver(self, lines: EncodedLines) -> bool:
         assert self._sink is not None
         if not self._sink.deliver(lines):
-            self._on_overflow()
+            if not self.is_closed:
+                self._on_overflow()
             return False
         self._count(lines)
         self._mark(lines.revision)
@@ -217,6 +218,11 @@ class WatchFollower:
         self._watches = [watch for watch in self._watches if not watch.is_closed] or self._watches
         self._expected_watches = len(self._watches)
 
+    def note_kill(self) -> None:
+        """Ends all watches of a client that we kill. The server learns of that later, and has not terminated them."""
+        for watch in self._watches:
+            watch.is_closed = True
+
     def add_change(self, written: Written) -> bool:
         """Records a change, and returns whether one of the client's watches gets it. The revisions must rise."""
         excluded = set()
@@ -258,6 +264,8 @@ class WatchFollower:
         info, resource = request.info, self._copies.resource
         is_read = info.verb in ("list", "watch") and (info.group, info.resource) == (resource.group, resource.plural)
         if not is_read or not fnmatchcase(request.process, self._supervisor.processes):
+            return await serve(request)
+        if not self._copies.is_admitted:  # the client runs only to serve its webhooks
             return await serve(request)
         if not self._copies.are_selected(info.namespace, info.name, request.query):
             if info.verb == "watch":

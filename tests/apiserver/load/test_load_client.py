@@ -8,6 +8,7 @@ import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,6 +20,7 @@ from apiserver.load.client.copies import Copies, Turn
 from apiserver.load.client.results import OUR_SIDE, SKIPPED, UNREAD
 from apiserver.load.client.samples import ANNOTATION
 from apiserver.load.client.settings import parse_change
+from apiserver.load.client.watches import WatchFollower
 from kvcluster.bench import LoadError, PlanError, Sweep
 from kvcluster.bench.report import read_runs
 from tests.apiserver.load.recordings import CLIENT, CRD, EXAMPLES, SITE, SUBJECTS, build_load
@@ -113,6 +115,13 @@ async def test_churn_replaces_copies_with_new_ones_and_respects_finalizers(final
     names = [site["metadata"]["name"][-1] for site in sites if "deletionTimestamp" not in site["metadata"]]
     assert names == ["0", "1", "3", "5"]
     assert len(sites) == (6 if finalizers else 4)
+
+
+async def test_a_list_before_the_sample_is_admitted_is_served() -> None:
+    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
+        everyone: Any = SimpleNamespace(processes="*")
+        cluster.fault_injector.inspector = WatchFollower(everyone, Copies(cluster, SITE, 3, None), lambda: None)
+        assert (await cluster.client().list(SITES))["items"] == []
 
 
 @pytest.mark.pure
@@ -237,6 +246,7 @@ async def test_the_metrics_of_a_work_queue_are_read_again_after_a_restart() -> N
     load = replace(SUBJECTS["waits-with-metrics"], rate=10, duration_s=1, incidents=["restart@0"])
     result = await run_client_load(load)
     assert (result.operations, result.errors, result.metrics["relists"]) == (10, 0, 1)
+    assert result.metrics["terminated"] == 0
     assert not [note for note in result.notes if "could not be read" in note]
 
 

@@ -27,7 +27,7 @@ from kvcluster.cli import bench, bench_sweep
 from kvcluster.cli.bench_compare import print_claims
 from kvcluster.cli.running import UsageError, run_command
 from kvcluster.errors import ConfigError
-from kvcluster.support.claims import Outcome, derive_outcome
+from kvcluster.support.claims import Outcome
 from kvcluster.support.configuration.settings import parse_duration, split_list
 from kvcluster.support.terminal import echo, log_to_terminal
 
@@ -103,7 +103,7 @@ async def _run(load: ClientLoad, conditions: Sequence[FailCondition], output: Ma
     unproven = [claim for claim in result.claims if claim.outcome is Outcome.INCONCLUSIVE]
     print_claims([*unproven, *gate], prog="apiserver")
     result = replace(result, stated_claims=[*result.stated_claims, *gate])
-    return bench.write_files(result, result, output) or derive_outcome(result.claims).exit_code
+    return bench.write_files(result, result, output) or result.outcome.exit_code
 
 
 async def _sweep(load: ClientLoad, sweep: Sweep, output: Mapping[str, Any]) -> int:

@@ -5,7 +5,7 @@ Upstream: pkg/scheduler/eventhandlers.go.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
 from apiserver.client import InformerFactory, Object
@@ -16,7 +16,7 @@ from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.permits import Permits
 from apiserver.scheduler.pod_info import PodInfo, PodKey, key_of, nomination_of, scheduler_of
 from apiserver.scheduler.profile import SchedulingProfile
-from apiserver.scheduler.queue import QueuedPod, SchedulingQueue
+from apiserver.scheduler.queue import MayHelp, SchedulingQueue
 from apiserver.scheduler.reports import Reporter
 
 
@@ -60,7 +60,7 @@ class EventHandlers:
             on_add=self._on_pod_added, on_update=self._on_pod_changed, on_delete=self._on_pod_deleted
         )
 
-    def on_event(self, event: str, may_help: Callable[[QueuedPod], bool] | None = None) -> None:
+    def on_event(self, event: str, may_help: MayHelp | None = None) -> None:
         """Handles a cluster event that may make a pod schedulable, such as "Node/Add"."""
         self._queue.on_event(event, may_help)
         self._wake()
@@ -113,7 +113,7 @@ class EventHandlers:
         if assumed is not None and (bound is None or bound.node_name != assumed.node_name):
             self._on_pod_event("Pod/Delete", assumed, None)
         if nomination_of(old):
-            self._on_nomination_ended(PodInfo(old))
+            self.on_nomination_ended(PodInfo(old))
 
     def _on_assigned_pod(self, event: str, pod: Object) -> None:
         info = PodInfo(pod)
@@ -157,15 +157,15 @@ class EventHandlers:
         else:
             self._cache.clear_nomination(pod.key)
         if old_node_name and old_node_name != node_name:
-            self._on_nomination_ended(pod, is_just_tried=is_just_tried)
+            self.on_nomination_ended(pod, is_just_tried=is_just_tried)
 
-    def _on_nomination_ended(self, pod: PodInfo, *, is_just_tried: bool = False) -> None:
+    def on_nomination_ended(self, pod: PodInfo, *, is_just_tried: bool = False) -> None:
         """For pods of the same or a lower priority, a nominated pod was on its node. So for them, it has been deleted."""
 
-        def may_help(queued: QueuedPod) -> bool:
-            if is_just_tried and queued.info.key == pod.key:
+        def may_help(waiting: PodInfo, rejected_by: Collection[str]) -> bool:
+            if is_just_tried and waiting.key == pod.key:
                 return False
-            return queued.info.priority <= pod.priority and self._may_help("Pod/Delete", pod, None, queued)
+            return waiting.priority <= pod.priority and self._may_help("Pod/Delete", pod, None, waiting, rejected_by)
 
         self.on_event("Pod/Delete", may_help)
 
@@ -188,10 +188,15 @@ class EventHandlers:
         self.on_event("Node/Delete")
 
     def _may_help(
-        self, event: str, old: PodInfo | NodeInfo | None, new: PodInfo | NodeInfo | None, queued: QueuedPod
+        self,
+        event: str,
+        old: PodInfo | NodeInfo | None,
+        new: PodInfo | NodeInfo | None,
+        waiting: PodInfo,
+        rejected_by: Collection[str],
     ) -> bool:
-        profile = self._profiles[queued.info.scheduler_name]
-        return profile.may_help(queued.info, queued.rejected_by, event, old, new)
+        profile = self._profiles[waiting.scheduler_name]
+        return profile.may_help(waiting, rejected_by, event, old, new)
 
     def _on_other(self, event: str, *objects: Object) -> None:
         if any(profile.queueing_hint(event, *objects) for profile in self._profiles.values()):

@@ -42,6 +42,9 @@ REPORT_EVERY_S = 10.0
 It equals the default maximum backoff. A reason may be out of date for this long.
 """
 
+MayHelp = Callable[[PodInfo, Collection[str]], bool]
+"""Returns whether an event may help a waiting pod, given the pod and the names of the plugins that have rejected it."""
+
 
 def _event_type(event: str) -> str:
     """Returns the event without its object key. The result still differs from an event that names no object."""
@@ -68,7 +71,6 @@ class QueuedPod:
         equivalence_key: A key that is equal for pods that fit on the same nodes.
         rejections: The number of attempts in which the pod was unschedulable.
         errors: The number of consecutive errors since the last rejection.
-        rejected_by: The plugins that rejected the pod in its last attempt.
         ungated_by: The events after which a gated pod is checked again.
     """
 
@@ -79,7 +81,6 @@ class QueuedPod:
         "attempts",
         "rejections",
         "errors",
-        "rejected_by",
         "equivalence_key",
         "ungated_by",
     )
@@ -89,7 +90,6 @@ class QueuedPod:
         self.added_s = now_s
         self.unschedulable_since_s = now_s
         self.attempts = self.rejections = self.errors = 0
-        self.rejected_by: Collection[str] = ()
         self.equivalence_key: Hashable = None
         self.ungated_by: Collection[str] = ()
 
@@ -99,15 +99,17 @@ class UnschedulableGroup:
 
     Attributes:
         queueing_hints: The events after which one of them is retried.
+        rejected_by: The plugins that have rejected the pod that was tried last. Their reasons apply to all of the pods.
         probe: The pod that is being retried.
         reported_s: When a new reason was last reported for one of them.
     """
 
-    __slots__ = ("pods", "queueing_hints", "tried_s", "probe", "reported_s")
+    __slots__ = ("pods", "queueing_hints", "rejected_by", "tried_s", "probe", "reported_s")
 
     def __init__(self) -> None:
         self.pods: dict[PodKey, QueuedPod] = {}
         self.queueing_hints: Collection[str] = ()
+        self.rejected_by: Collection[str] = ()
         self.tried_s = 0.0
         self.probe: PodKey | None = None
         self.reported_s = -REPORT_EVERY_S
@@ -152,9 +154,8 @@ class SchedulingQueue:
         # The pods that may skip their backoff, by the whole second at which it ends, and then by their sort key, as upstream.
         self._skippable: list[tuple[int, tuple[Any, ...], int, PodKey]] = []
         self._skippable_keys: dict[PodKey, int] = {}
-        self._preempting: dict[
-            PodKey, bool
-        ] = {}  # whether each of these pods is to be retried when its preemption ends
+        # For each pod whose victims are being deleted, whether it is to be retried afterwards.
+        self._preempting: dict[PodKey, bool] = {}
         self._waiting: OrderedDict[Hashable, UnschedulableGroup] = OrderedDict()  # ordered by tried_s
         self._waiting_by_event: dict[str, dict[Hashable, None]] = {}  # The keys in _waiting that each event may help.
         self._gated: dict[PodKey, QueuedPod] = {}
@@ -228,7 +229,7 @@ class SchedulingQueue:
         waiting = self._waiting.get(queued.equivalence_key)
         if waiting is not None and key in waiting.pods:
             del waiting.pods[key]
-            self._join_group(queued, key, waiting.queueing_hints)
+            self._join_group(queued, key, waiting.queueing_hints, waiting.rejected_by)
 
     def on_assumed(self, key: PodKey) -> None:
         """Activates the next equivalent pod of a pod that has got a node, before a pod of lower priority can take its room."""
@@ -323,12 +324,16 @@ class SchedulingQueue:
     # ---- unschedulable pods ----
 
     def add_unschedulable(
-        self, queued: QueuedPod, queueing_hints: Collection[str], equivalence_key: Hashable = None
+        self,
+        queued: QueuedPod,
+        queueing_hints: Collection[str],
+        equivalence_key: Hashable = None,
+        rejected_by: Collection[str] = (),
     ) -> bool:
         """Requeues an in-flight pod that could not be placed. Returns False if the pod was removed meanwhile.
 
         It is retried after one of the `queueing_hints`, or for {"*"} after its backoff. `equivalence_key` is equal for pods that
-        fit on the same nodes, and None for a pod without equivalents.
+        fit on the same nodes, and None for a pod without equivalents. `rejected_by` names the plugins that have rejected it.
         """
         key = queued.info.key
         popped = self._in_flight.pop(key, None)
@@ -349,16 +354,19 @@ class SchedulingQueue:
         if self._remove_from_group(queued) and group_key != queued.equivalence_key:
             # The probe has fared differently, for example by preempting pods. So it says nothing about the rest of its group.
             self._activate_probe(queued.equivalence_key)
-        self._join_group(queued, group_key, queueing_hints)
+        self._join_group(queued, group_key, queueing_hints, rejected_by)
         return True
 
-    def _join_group(self, queued: QueuedPod, group_key: Hashable, queueing_hints: Collection[str]) -> None:
+    def _join_group(
+        self, queued: QueuedPod, group_key: Hashable, queueing_hints: Collection[str], rejected_by: Collection[str]
+    ) -> None:
         queued.equivalence_key = group_key
         waiting = self._waiting.setdefault(group_key, UnschedulableGroup())
         waiting.pods[queued.info.key] = queued
         for event in waiting.queueing_hints:
             _discard(self._waiting_by_event, event, group_key)
         waiting.queueing_hints = queueing_hints
+        waiting.rejected_by = rejected_by
         if waiting.probe is None:
             self._wait_for_event(group_key)
 
@@ -375,7 +383,8 @@ class SchedulingQueue:
         queued = self._pods[key]
         if has_failed:
             queued.errors += 1
-            self._remove_from_group(queued)
+            if self._remove_from_group(queued):
+                self._activate_probe(queued.equivalence_key)
         if is_due or has_failed:
             self._activate_after_backoff(queued)
 
@@ -394,14 +403,14 @@ class SchedulingQueue:
         waiting.reported_s = now_s
         return True
 
-    def on_event(self, event: str, may_help: Callable[[QueuedPod], bool] | None = None) -> None:
+    def on_event(self, event: str, may_help: MayHelp | None = None) -> None:
         """Handles a cluster event such as "Node/Add": retries the pods that wait for it, unless `may_help` returns False."""
         self._events += 1
         self._last_events[_event_type(event)] = self._events
         for equivalence_key in list(self._waiting_by_event.get(event, ())):
-            # The newest pod of a group has the newest reasons.
-            newest = next(reversed(self._waiting[equivalence_key].pods.values()), None)
-            if newest is None or may_help is None or may_help(newest):
+            waiting = self._waiting[equivalence_key]
+            example = next(reversed(waiting.pods.values()), None)
+            if example is None or may_help is None or may_help(example.info, waiting.rejected_by):
                 self._activate_probe(equivalence_key)
         for key in list(self._gated_by_event.get(event, ())):
             gated = self._ungate(key)

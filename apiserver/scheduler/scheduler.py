@@ -256,6 +256,7 @@ class Scheduler:
         if decision.node_name is None:
             self._handle_unschedulable(queued, profile, decision)
             return
+        was_nominated = bool(self.cache.nominated_node(info.key))  # `assume` clears the nomination
         self.cache.assume(info, decision.node_name)
         self.queue.on_assumed(info.key)
         status, skip_pre_bind = self._reserve(profile, decision, info)
@@ -265,6 +266,8 @@ class Scheduler:
             self._recent[info.key] = self._clock.monotonic_s()
         else:
             self._unreserve(queued, profile, decision, status)
+            if was_nominated:
+                self._handlers.on_nomination_ended(info, is_just_tried=True)
             return
         task = asyncio.get_running_loop().create_task(self._bind(queued, profile, decision, status, skip_pre_bind))
         self._bindings[info.key] = task
@@ -335,7 +338,7 @@ class Scheduler:
         if not status.ok:
             self._unreserve(queued, profile, decision, status)
             # Other pods may have been rejected while this pod was assumed to be on the node.
-            self._handlers.on_event("Pod/Delete", lambda other: other is not queued)
+            self._handlers.on_event("Pod/Delete", lambda waiting, rejected_by: waiting.key != info.key)
             return
         self.queue.remove(info.key)
         message = f"Successfully assigned {info.name} to {node_name}"
@@ -406,8 +409,8 @@ class Scheduler:
             self.queue.start_preemption(info.key)
             self._preemptions.start(self._preempt(info, nomination))
         events = decision.queueing_hints or tuple(profile.events_of(decision.rejected_by))
-        queued.rejected_by = decision.rejected_by
-        self.queue.add_unschedulable(queued, (ANY_EVENT,) if decision.failed else events, decision.equivalence_key)
+        queueing_hints = (ANY_EVENT,) if decision.failed else events
+        self.queue.add_unschedulable(queued, queueing_hints, decision.equivalence_key, decision.rejected_by)
 
         if decision.failed:
             self._nominate(info, "", is_just_tried=True)

@@ -387,3 +387,42 @@ async def test_a_slow_report_does_not_mark_a_bound_pod_as_unschedulable(api, cli
     await eventually(lambda: node_of(api, "p"), step_s=0)
     await settle()
     assert find_condition(api.one("pods", "p"), "PodScheduled")["status"] == "True"
+
+
+async def test_a_pod_is_retried_for_the_reasons_of_an_equal_pod_that_was_deleted(api, client, run, eventually, settle):
+    await add_node(client, "small", cpu="50m")
+    await client.patch("nodes", "small", {"metadata": {"labels": {"disk": "ssd"}}})
+    run()
+    names = ["p0", "p1", "p2", "p3"]
+    for name in names:
+        await client.create("pods", pod_with_cpu(name, nodeSelector={"disk": "ssd"}))
+    await eventually(lambda: unscheduled_because(api, "p3"), step_s=0)
+    await add_node(client, "large")  # only the first pods are tried on it, and find that it lacks the label
+    await settle()
+    for name in names[:-1]:
+        await client.delete("pods", name, "default")
+    await settle()
+
+    await client.patch("nodes", "large", {"metadata": {"labels": {"disk": "ssd"}}})
+
+    await eventually(lambda: node_of(api, "p3") == "large", step_s=0)
+
+
+async def test_the_room_of_a_nominated_pod_that_permit_rejects_goes_to_another(api, client, run, eventually):
+    class Quota:
+        name = "Quota"
+        events = ()
+
+        def permit(self, state: dict, pod: Any, node_name: str) -> Status:
+            return Status(Code.UNSCHEDULABLE, "over quota") if pod.key.name == "nominated" else SUCCESS
+
+    await add_node(client, "a")
+    await client.create("pods", pod_with_cpu("nominated", cpu="1", schedulingGates=[{"name": "example.com/gate"}]))
+    await client.patch_status("pods", "nominated", {"status": {"nominatedNodeName": "a"}}, namespace="default")
+    run(Quota())
+    await client.create("pods", pod_with_cpu("other", cpu="1"))
+    await eventually(lambda: unscheduled_because(api, "other"), step_s=0)
+
+    await client.patch("pods", "nominated", {"spec": {"schedulingGates": None}}, namespace="default")
+
+    await eventually(lambda: node_of(api, "other") == "a", step_s=0)

@@ -298,6 +298,22 @@ def test_new_reasons_are_reported_for_one_of_many_equal_pods():
     assert reported[5:] == ["d"]
 
 
+def test_equivalent_pods_are_retried_when_the_preemption_of_their_probe_fails():
+    queue = make_queue(ManualClock())
+    for name in ("probe", "other"):
+        queue.add(queued_pod(name))
+        queue.add_unschedulable(queue.pop(), ("Node/Add",), equivalence_key="equal")
+    queue.on_event("Node/Add")
+    probe = queue.pop()
+    queue.on_event("Node/Add")  # while an extender chooses among the victims
+    queue.start_preemption(key("probe"))
+    queue.add_unschedulable(probe, ("Node/Add",))
+
+    queue.end_preemption(key("probe"), has_failed=True)
+
+    assert pop_all(queue) == ["other"]
+
+
 OPERATIONS = st.sampled_from(["add", "add", "fail", "fail", "place", "error", "remove", "update", "event", "wait"])
 
 

@@ -44,6 +44,7 @@ from kvcluster.apply import (
 )
 from kvcluster.auth import SYSTEM, AuthInfo
 from kvcluster.errors import (
+    AuthOldRevisionError,
     CorruptSnapshotError,
     EtcdError,
     InternalError,
@@ -302,8 +303,7 @@ class Member:
             auth_info: The user, if authentication is enabled.
         """
         if auth_info is not None and op == ops.LEASE_REVOKE:
-            # Here, and not when the entry is applied: members of all releases must decide alike on an entry, also in a replay.
-            auth_info = self.auth.exempt_admin(auth_info)
+            done = partial(self._on_revocation_applied, payload, done, parsed, auth_info)
         rejection: EtcdError | None = None
         if self._stopped is not None:
             rejection = self._stopped
@@ -329,6 +329,20 @@ class Member:
                 payload = encode_identity(auth_info) + payload
                 parsed = None if parsed is None else (auth_info, parsed)
             self._proposals.add(op, payload, done, parsed, self._timeout_tick + self.config.request_timeout_ticks)
+
+    def _on_revocation_applied(
+        self, payload: bytes, done: Done, parsed: Any, auth_info: AuthInfo, applied: Applied
+    ) -> None:
+        """Proposes an administrator's revocation of a lease again, if only changes of other users and roles have outdated it.
+
+        The first entry is not exempt, because a member that is behind may not know that the administrator's password has changed.
+        Nor is the exemption decided when an entry is applied: members of all releases must decide alike, also in a replay.
+        """
+        exempt = self.auth.exempt_admin(auth_info)
+        if isinstance(applied.error, AuthOldRevisionError) and exempt != auth_info:
+            self.propose(ops.LEASE_REVOKE, payload, done, parsed, exempt)
+        else:
+            done(applied)
 
     def _reject_or_propose(
         self, op: int, payload: bytes, done: Done, parsed: Any, auth_info: AuthInfo | None, error: EtcdError | None

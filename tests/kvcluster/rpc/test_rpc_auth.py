@@ -346,8 +346,9 @@ def test_lease_requests_of_root_accept_a_jwt_from_before_a_change_that_concerns_
     [
         ("admin", ops.ROLE_ADD, pb.AuthRoleAddRequest(name="other"), type(None)),
         ("admin", ops.USER_DELETE, pb.AuthUserDeleteRequest(name="alice"), type(None)),
-        ("admin", ops.USER_REVOKE_ROLE, pb.AuthUserRevokeRoleRequest(name="admin", role="root"), PermissionDeniedError),
-        ("admin", ops.USER_DELETE, pb.AuthUserDeleteRequest(name="admin"), PermissionDeniedError),
+        ("admin", ops.USER_REVOKE_ROLE, pb.AuthUserRevokeRoleRequest(name="admin", role="root"), AuthOldRevisionError),
+        ("admin", ops.USER_DELETE, pb.AuthUserDeleteRequest(name="admin"), AuthOldRevisionError),
+        ("admin", ops.USER_CHANGE_PASSWORD, pb.AuthUserChangePasswordRequest(name="admin"), AuthOldRevisionError),
         ("alice", ops.ROLE_ADD, pb.AuthRoleAddRequest(name="other"), AuthOldRevisionError),
     ],
 )

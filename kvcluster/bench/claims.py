@@ -48,6 +48,7 @@ def find_claims(run: Run) -> list[Claim]:
         has_syncs = model.protocol == "kubernetes" and any(group.since == "now" for group in groups)
         # Without writers, a Kubernetes test measures only the time to sync.
         needs_events = bool(groups) and not (has_syncs and not model.writers)
+        needs_lists = has_syncs or any(readers.request == "list" for readers in model.readers)
 
     wrong_events = watch.violations - watch.wrong_lists
     if wrong_events:
@@ -63,7 +64,7 @@ def _claim_completion(run: Run) -> Claim:
     """Single errors are no violation: an overloaded server may reject requests. `--fail-if 'errors > 0'` forbids them."""
     completed = run.operations
     if run.watch is not None and run.watch.watchers:  # the operations are the events
-        completed += run.watch.puts + run.watch.lists + (run.watch.sync_ms is not None)
+        completed += run.watch.puts + run.watch.lists
     claim = Claim(COMPLETES, completed, "operations")
 
     if run.interrupted == STOPPED_BY_USER or run.has_lost_worker:

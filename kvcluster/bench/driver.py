@@ -16,6 +16,7 @@ from typing import NamedTuple, Protocol
 
 from kvcluster.bench.engine.deliveries import Batch, Deliveries, Watcher
 from kvcluster.bench.engine.events import CREATE, DAMAGED, DELETE, FOREIGN, PUT, UPDATE, Event
+from kvcluster.bench.engine.lists import Listed
 from kvcluster.bench.model import Model, Readers, Watchers, Writers
 from kvcluster.bench.plan import Plan
 
@@ -32,6 +33,7 @@ __all__ = [
     "DriverContext",
     "Event",
     "Failure",
+    "Listed",
     "Put",
     "PutsDone",
     "PuttingDriver",
@@ -68,8 +70,8 @@ PutsDone = Callable[[Sequence[int], Sequence[int]], object]
 """Completes puts that have succeeded: (tickets, revisions)."""
 Read = Callable[[int, int], object]
 """Starts a read: (ticket, key). A list ignores the key, and is complete after its last page."""
-ReadDone = Callable[[int, str | None], object]
-"""Completes a read, exactly once: (ticket, error message or None)."""
+ReadDone = Callable[[int, str | None, Listed | None], object]
+"""Completes a read, exactly once: (ticket, error message or None, the response to a list or None)."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -123,8 +125,14 @@ class Driver(Protocol):
     async def set_up(self) -> None:
         """Checks that the test is possible and harmless, and prepares the server. It runs in the coordinator, first."""
 
-    async def open_writer(self, writers: Writers, done: WriteDone) -> Write:
-        """Connects. `writers` has this worker's share of the clients and connections. The preload has its own writer."""
+    async def open_writer(self, writers: Writers, done: WriteDone, *, is_preload: bool = False) -> Write:
+        """Connects. `writers` has this worker's share of the clients and connections.
+
+        The preload has its own writer. It is not measured, so it waits and retries if an overloaded server asks for that.
+        """
+
+    def take_lineages(self) -> list[tuple[int, int, int]]:
+        """Returns (revision, origin, version) for each write since the last call whose response has them (events.py)."""
 
     async def open_reader(self, readers: Readers, done: ReadDone) -> Read:
         """Connects. With `connections_of`, it is called after that group has connected, in the same worker."""
@@ -134,6 +142,12 @@ class Driver(Protocol):
 
     async def revision(self) -> int:
         """Returns the current revision, from a consistent read."""
+
+    async def has_key(self, key: int) -> bool:
+        """Returns whether a key exists, from a consistent read of that key alone."""
+
+    async def describe_flow_control(self) -> str:
+        """Returns what the report says about the limits that the server applies to this user, or ""."""
 
     async def prepare_compaction(self) -> int:
         """Returns the current revision. Raises LoadError if a compaction at it would harm other users of the server."""

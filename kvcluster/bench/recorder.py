@@ -56,7 +56,10 @@ EVENT_SERIES = (HEALTHY_EVENTS, SLOW_EVENTS)
 
 
 class Row(NamedTuple):
-    """What one worker recorded between two ticks. `counts[i]` operations had a latency of at most `latencies_us[i]`."""
+    """What one worker recorded between two ticks. `counts[i]` operations had a latency of at most `latencies_us[i]`.
+
+    `ops` also has the operations without a latency.
+    """
 
     s: float
     span_s: float
@@ -85,6 +88,8 @@ class Recorder:
 
     Attributes:
         counts: The operations of the current second, by latency in µs. Each tick replaces the object.
+        untimed: The operations of the current second that have no latency, such as events from the history. They count only
+            in the timeline.
         moved_bytes: The bytes transferred by all operations.
         trend: The latencies over time of an open loop, which sends for `sending_s`. None for a closed loop.
         headline: The series that also count in this recorder.
@@ -101,6 +106,7 @@ class Recorder:
     def begin(self) -> None:
         """Resets all counts at the end of the warm-up."""
         self.counts: defaultdict[int, int] = defaultdict(int)
+        self.untimed = 0
         self.moved_bytes = 0
         self.trend = LatencyTrend(self._sending_s) if self._sending_s else None
         self.operations = 0
@@ -153,6 +159,7 @@ class Recorder:
         for name, series in self._series.items():
             if name in self.headline:
                 _add_counts(self.counts, series.counts)
+                self.untimed += series.untimed
             series.tick()
 
         counts, self.counts = self.counts, defaultdict(int)
@@ -175,18 +182,20 @@ class Recorder:
         row = Row(
             s=round(since_s - self._begun_s, 3),
             span_s=round(self._ticked_s - since_s, 3),
-            ops=sum(bucket_counts),
+            ops=sum(bucket_counts) + self.untimed,
             errors=self._second_errors,
             latencies_us=latencies_us,
             counts=bucket_counts,
         )
         self.timeline.append(row)
-        self.operations += row.ops
+        self.operations += sum(bucket_counts)
+        self.untimed = 0
         self._second_errors = 0
 
     def recording(self) -> Recording:
         """Flushes the current second, and returns the recorded data."""
-        if self.counts or self._second_errors or any(series.counts for series in self._series.values()):
+        recorders = (self, *self._series.values())
+        if self._second_errors or any(recorder.counts or recorder.untimed for recorder in recorders):
             self.tick()
         histogram = Histogram()
         for latency_us, count in self._totals.items():
@@ -253,13 +262,13 @@ class _Second:
         """Adds a portion of a worker's row: `ops` of its operations, with the latencies of the whole row."""
         self._ops += ops
         self._errors += errors
-        if not ops:
+        if not ops or not row.counts:
             return
         counts: dict[int, float] = dict(zip(row.latencies_us, row.counts, strict=True))
         share = ops / row.ops
         # A tick that is a little late must not repeat a spike in the next second.
         if row.s < self.start_s - EARLY_S and row.s + row.span_s - self.start_s < MIN_OVERLAP_S:
-            counts = {int(Percentiles.of(counts).p50): row.ops}
+            counts = {int(Percentiles.of(counts).p50): sum(row.counts)}
         for latency_us, count in counts.items():
             self._counts[latency_us] = self._counts.get(latency_us, 0.0) + count * share
 

@@ -56,6 +56,7 @@ DECIDING = [
     "kvcluster/bench/doubts.py",
     "kvcluster/bench/engine/checker.py",
     "kvcluster/bench/engine/history.py",
+    "kvcluster/bench/engine/lists.py",
     "kvcluster/bench/report/gate.py",
     "kvcluster/bench/sweep/search.py",
     "kvcluster/bench/sweep/steps.py",

@@ -118,11 +118,12 @@ def test_the_tutorial_about_the_store(tmp_path: Path):
     assert all(f" became {role} at term " in output for role in ("pre-candidate", "candidate", "leader", "follower"))
 
 
-# Later flags override earlier ones. On a busy host no step may be sustained, which gives exit code 1.
+# Later flags override earlier ones. A sweep of one step does not finish (exit code 3), or does not sustain that step (1).
 SHORTEN_LOAD_TESTS = """
 kvcluster() {
     case "$1 $2" in
-        "bench sweep") command kvcluster "$@" --streams 2 --start 20 --max-steps 1 --duration 0.2 --warm-up 0 || [ $? = 3 ] ;;
+        "bench sweep") command kvcluster "$@" --streams 2 --start 20 --max-steps 1 --duration 0.2 --warm-up 0 ||
+            [ $? = 1 -o $? = 3 ] ;;
         "bench watch") command kvcluster "$@" --put-total 5 --warm-up 0 ;;
         *) command kvcluster "$@" ;;
     esac

@@ -2,82 +2,26 @@
 
 A load generator must need less CPU time than its server. aiohttp wakes a task for each read of a watch, and needs several
 hundred microseconds for a request. With 100 watchers, that doubled the generator's CPU time. Here the event loop
-calls the receiver directly. Only what API servers and their proxies send is supported: there are no redirects, no
-compression and no interim responses.
-
-Upstream: RFC 9112, sections 6 (the length of a body) and 7.1 (chunked transfer coding).
+calls the receiver directly, and httptools (llhttp) parses the responses. There are no redirects and no compression.
 """
 
 from __future__ import annotations
 
 import asyncio
-import math
-import re
 from collections.abc import Callable
 from http import HTTPStatus
 from typing import cast
 
+import httptools
+
 MAX_HEAD_BYTES = 64 * 1024
-"""The limit of the response's headers, and of the line before a chunk. Beyond it, the request fails."""
+"""The most bytes in a row that are no part of a body, such as headers. llhttp has no limit. Beyond it, the request fails."""
 CLOSED = "the server closed the connection"
-_STATUS = re.compile(rb"http/1\.[01] (\d{3})")
-_HEADER = re.compile(rb"\n(content-length|transfer-encoding|connection):[ \t]*([a-z0-9-]{0,18})")
+_OK = HTTPStatus.OK.value
 
 
 class StreamError(Exception):
     """The server has not followed HTTP, or has exceeded one of our limits."""
-
-
-class Dechunker:
-    """Removes the chunked transfer coding from a body that arrives in arbitrary pieces."""
-
-    __slots__ = ("_pending", "_remaining", "is_complete")
-
-    def __init__(self) -> None:
-        self._pending = b""
-        """The beginning of a line with a chunk's size."""
-        self._remaining = 0
-        """The bytes of the current chunk that have not arrived, including the CRLF at its end."""
-        self.is_complete = False
-
-    def feed(self, data: bytes) -> bytes:
-        """Returns the bytes of the body that `data` contains. Raises StreamError."""
-        if self._pending:
-            data = self._pending + data
-            self._pending = b""
-        elif not self._remaining:
-            # The usual read of a watch is exactly one chunk.
-            size_line, _, rest = data.partition(b"\r\n")
-            if len(rest) > 2 and size_line == b"%x" % (len(rest) - 2):
-                return rest[:-2]
-        pieces = []
-        at = 0
-        end = len(data)
-        remaining = self._remaining
-        while at < end:
-            if not remaining:
-                line_end = data.find(b"\r\n", at)
-                if line_end < 0:
-                    if end - at > MAX_HEAD_BYTES:
-                        raise StreamError("the response is not chunked, although its headers say so")
-                    self._pending = data[at:]
-                    break
-                try:
-                    size = int(data[at:line_end], 16)
-                except ValueError:
-                    raise StreamError(f"{data[at:line_end][:20]!r} is not the size of a chunk") from None
-                if size <= 0:  # the last chunk; an empty line ends its trailers
-                    self.is_complete = data.endswith(b"\r\n\r\n", line_end)
-                    self._pending = data[at:line_end] + data[line_end:][-MAX_HEAD_BYTES:]
-                    break
-                at = line_end + 2
-                remaining = size + 2
-            if remaining > 2:
-                pieces.append(data[at : at + remaining - 2])
-            at += remaining
-            remaining = at - end if at > end else 0
-        self._remaining = remaining
-        return b"".join(pieces)
 
 
 class Response:
@@ -85,16 +29,18 @@ class Response:
 
     Attributes:
         status: The HTTP status, or 0 until the headers have arrived.
+        headers: The values by their names in lower case.
         pieces: The body so far, unless it goes to a receiver.
         begun: Resolves when the headers have arrived, or the connection was lost.
         ended: Resolves to "" when the body is complete, or to the reason why it never will be.
     """
 
-    __slots__ = ("status", "pieces", "begun", "ended")
+    __slots__ = ("status", "headers", "pieces", "begun", "ended")
 
     def __init__(self) -> None:
         loop = asyncio.get_running_loop()
         self.status = 0
+        self.headers: dict[bytes, bytes] = {}
         self.pieces: list[bytes] = []
         self.begun: asyncio.Future[None] = loop.create_future()
         self.ended: asyncio.Future[str] = loop.create_future()
@@ -111,13 +57,15 @@ class Connection(asyncio.Protocol):
         self.is_open = False
         self._transport: asyncio.Transport
         self._response: Response | None = None
-        self._on_body: Callable[[bytes], None]
-        self._head: bytes | None = None
-        """The headers so far, or None when they are complete."""
-        self._dechunker: Dechunker | None = None
-        self._remaining: float = 0
-        """The bytes that a body without chunks still lacks. It is infinite if only the end of the connection ends the body."""
-        self._closes_after = False
+        self._receiver: Callable[[bytes], None] | None = None
+        self._is_complete = False
+        self._keeps_alive = False
+        self._bytes_without_body = 0
+        self._pieces: list[bytes] = []
+        """The parts of the body in the current read."""
+        # The parser calls the methods whose names begin with `on_`. This one runs for each chunk, so it is no Python code.
+        self.on_body = self._pieces.append
+        self._parser = httptools.HttpResponseParser(self)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -127,9 +75,9 @@ class Connection(asyncio.Protocol):
         """Sends a request. If the status is 200, `on_body` gets the body as it arrives. It may raise StreamError."""
         assert self._response is None
         response = self._response = Response()
-        self._on_body = on_body or response.pieces.append
-        self._head = b""
-        self._dechunker = None
+        self._receiver = on_body
+        self._is_complete = False
+        self._bytes_without_body = 0
         if self.is_open:
             self._transport.write(request)
         else:
@@ -141,21 +89,25 @@ class Connection(asyncio.Protocol):
         try:
             if response is None:
                 raise StreamError("the server has sent bytes without a request")
-            if self._head is not None:
-                data = self._read_head(response, self._head + data)
-            dechunker = self._dechunker
-            if dechunker is not None:
-                data = dechunker.feed(data)
-                is_complete = dechunker.is_complete
+            self._parser.feed_data(data)
+            if self._pieces:
+                body = b"".join(self._pieces)
+                self._pieces.clear()
+                self._bytes_without_body = 0
+                if self._receiver is not None and response.status == _OK:
+                    self._receiver(body)
+                else:
+                    response.pieces.append(body)
             else:
-                self._remaining -= len(data)
-                is_complete = self._head is None and self._remaining <= 0
-            if data:
-                self._on_body(data)
-            if is_complete and self._closes_after:
-                self.close("")
-            elif is_complete:
+                self._bytes_without_body += len(data)
+                if self._bytes_without_body > MAX_HEAD_BYTES:
+                    raise StreamError("the headers of the response are too large")
+            if self._is_complete and self._keeps_alive:
                 self._end("")
+            elif self._is_complete:
+                self.close("")
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+            self.close(f"the response is not HTTP/1.1: {error.__context__ or error}")
         except StreamError as error:
             self.close(str(error))
         except Exception as error:  # a bug of ours, which must not look like a watch that the server has terminated
@@ -163,36 +115,38 @@ class Connection(asyncio.Protocol):
             response.ended.set_exception(error)
             self.close()
 
-    def _read_head(self, response: Response, data: bytes) -> bytes:
-        """Parses the status and the headers if they are complete. Returns the bytes that follow them."""
-        head, separator, body = data.partition(b"\r\n\r\n")
-        if not separator:
-            if len(data) > MAX_HEAD_BYTES:
-                raise StreamError("the response is not HTTP")
-            self._head = data
-            return b""
-        self._head = None
-        head = head.lower()
-        status = _STATUS.match(head)
-        if status is None:
-            raise StreamError("the response is not HTTP/1.1")
-        headers = dict(_HEADER.findall(head))
-        length = headers.get(b"content-length", b"")
-        self._closes_after = headers.get(b"connection") == b"close" or head.startswith(b"http/1.0")
-        if headers.get(b"transfer-encoding") == b"chunked":
-            self._dechunker = Dechunker()
-        else:
-            self._remaining = int(length) if length.isdigit() else math.inf
-        response.status = int(status[1])
-        if response.status != HTTPStatus.OK:
-            self._on_body = response.pieces.append
+    def on_message_begin(self) -> None:
+        if self._is_complete:
+            raise StreamError("the server has sent bytes without a request")
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        assert self._response is not None
+        self._response.headers[name.lower()] = value
+
+    def on_headers_complete(self) -> None:
+        response = self._response
+        assert response is not None
+        status = self._parser.get_status_code()
+        if status < HTTPStatus.OK:  # an interim response, which the final one follows
+            response.headers.clear()
+            return
+        response.status = status
+        self._keeps_alive = self._parser.should_keep_alive()
         if not response.begun.done():
             response.begun.set_result(None)
-        return body
+
+    def on_message_complete(self) -> None:
+        assert self._response is not None
+        self._is_complete = self._response.status != 0
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_open = False
-        ends_with_connection = self._head is None and self._dechunker is None and self._remaining == math.inf
+        # httptools cannot be told that the connection has ended. That ends a body without a length (RFC 9112, section 6.3).
+        response = self._response
+        ends_with_connection = False
+        if response is not None and response.status:
+            has_length = b"content-length" in response.headers or b"transfer-encoding" in response.headers
+            ends_with_connection = not has_length
         if exc is None and ends_with_connection:
             self._end("")
         else:

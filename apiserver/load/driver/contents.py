@@ -1,6 +1,7 @@
 """Turns the frames of a watch into the engine's events, and checks the contents of their objects. This module is pure.
 
-The engine compares the name, the type, the resourceVersion and the stamp of an event with its write. Here the rest is checked:
+The engine compares the name, the type, the resourceVersion and the stamp of an event with its write, and the metadata that
+the server has set with the response to that write (`find_lineage`). Here the rest is checked:
 
 - The object has every field that we wrote, with our value. The reference is a dry run of a create, so a field that the server
   drops or changes in every object does not count.
@@ -24,12 +25,26 @@ from apiserver.load.driver.objects import STAMP_ANNOTATION, RunObjects
 from kvcluster.bench.driver import CREATE, DAMAGED, DELETE, FOREIGN, UPDATE, Event
 
 VERBS = {"ADDED": CREATE, "MODIFIED": UPDATE, "DELETED": DELETE}
+ORIGIN_FIELDS = ("uid", "creationTimestamp")
+"""The metadata that stays the same for as long as an object exists."""
+VERSION_FIELDS = (
+    "generation",
+    "generateName",
+    "deletionTimestamp",
+    "deletionGracePeriodSeconds",
+    "finalizers",
+    "ownerReferences",
+    "managedFields",
+)
+"""The other metadata that we do not write."""
 MAX_CACHED_FRAMES = 1024
 """For the frames that are not in the engine's cache: bookmarks, and initial events. An evicted frame is decoded again."""
 
 
 class EventParser:
-    """Parses the frames of one group of watchers. The engine calls `parse` once for all watchers that get the same bytes.
+    """Parses the frames and the lists of one group of clients.
+
+    The engine calls `parse` once for all watchers that get the same bytes.
 
     Args:
         admitted: The server's response, in this encoding, to a dry run of `objects.build(0, 0)`.
@@ -38,6 +53,7 @@ class EventParser:
     def __init__(self, objects: RunObjects, encoding: Encoding, admitted: Object) -> None:
         self.decode_frame = lru_cache(MAX_CACHED_FRAMES)(encoding.decode_frame)
         self.decode_added_name = lru_cache(MAX_CACHED_FRAMES)(encoding.decode_added_name)
+        self._encoding = encoding
         self._objects = objects
         self._admitted = admitted
         self._kept = _find_kept(objects.build(0, 0), admitted)
@@ -59,15 +75,42 @@ class EventParser:
         name = str(metadata.get("name"))
         key = self._objects.find_key(name)
         if key is None:
-            return [(revision, name, verb, FOREIGN, 0, 0)]
+            return [(revision, name, verb, FOREIGN, 0, 0, 0, 0)]
 
         checksum = zlib.crc32(orjson.dumps(obj, option=orjson.OPT_SORT_KEYS))
         is_same_for_all = self._checksums.setdefault((revision, key, verb), checksum) == checksum
+        stamp = self._read_stamp(obj, key) if is_same_for_all else DAMAGED
+        origin, version = find_lineage(metadata)
+        if verb == DELETE and metadata.get("deletionTimestamp"):  # a graceful deletion changes the metadata
+            version = 0
+        return [(revision, key, verb, stamp, 0, 0, origin, version)]
+
+    def parse_item(self, key: int, item: bytes) -> Event:
+        """Returns an item of a list in the form of an event."""
         try:
-            stamp = self._check(obj, key) if is_same_for_all else DAMAGED
+            obj = self._encoding.decode_item(item, self._admitted["apiVersion"], self._admitted["kind"])
+            return self._describe_listed(key, obj)
+        except DecodeError:
+            return (0, key, UPDATE, DAMAGED, 0, 0, 0, 0)
+
+    def parse_initial_event(self, key: int, frame: bytes) -> Event:
+        """Like `parse_item`, for an initial event of a watch-list."""
+        try:
+            return self._describe_listed(key, self._encoding.decode_frame(frame).object)
+        except DecodeError:
+            return (0, key, UPDATE, DAMAGED, 0, 0, 0, 0)
+
+    def _describe_listed(self, key: int, obj: Object) -> Event:
+        metadata = obj["metadata"]
+        return (revision_of(metadata), key, UPDATE, self._read_stamp(obj, key), 0, 0, *find_lineage(metadata))
+
+    def _read_stamp(self, obj: Object, key: int) -> int:
+        if any(obj.get(name) != self._admitted.get(name) for name in ("apiVersion", "kind")):
+            return DAMAGED
+        try:
+            return self._check(obj, key)
         except (AttributeError, TypeError):  # a field has the wrong type
-            stamp = DAMAGED
-        return [(revision, key, verb, stamp, 0, 0)]
+            return DAMAGED
 
     def _check(self, obj: Object, key: int) -> int:
         """Returns the stamp of one of our objects, DAMAGED, or FOREIGN if another client has removed the stamp."""
@@ -81,6 +124,17 @@ class EventParser:
         if not _matches(obj, self._objects.build(key, stamp), self._kept) or _list_entries(obj) != self._entries:
             return DAMAGED
         return stamp
+
+
+def find_lineage(metadata: Object) -> tuple[int, int]:
+    """Returns the origin and the version of an Event: checksums of ORIGIN_FIELDS and of VERSION_FIELDS, which are never 0."""
+
+    def checksum(names: tuple[str, ...]) -> int:
+        # Protobuf does not tell an empty field from an absent one.
+        values = [metadata.get(name) or None for name in names]
+        return zlib.crc32(orjson.dumps(values, option=orjson.OPT_SORT_KEYS)) + 1
+
+    return checksum(ORIGIN_FIELDS), checksum(VERSION_FIELDS)
 
 
 def _is_last_step_of_pod(event_type: str, obj: Object) -> bool:

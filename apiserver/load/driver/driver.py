@@ -17,7 +17,7 @@ from apiserver.load.driver.objects import RunObjects
 from apiserver.load.driver.pods import find_way_to_node, may_create_pods
 from apiserver.load.driver.reflector import Reflectors
 from apiserver.load.driver.requests import DELETE_AT_ONCE, DELETE_POLL_S, Collection, ObjectReader, ObjectWriter
-from apiserver.load.driver.servers import RequestError, Servers
+from apiserver.load.driver.servers import MAX_RETRIES, RequestError, Servers
 from kvcluster.bench import LoadError
 from kvcluster.bench.driver import Deliveries, DriverContext, Read, ReadDone, Watcher, Write, WriteDone
 from kvcluster.bench.model import Readers, Watchers, Writers
@@ -25,6 +25,9 @@ from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.terminal import echo
 
 METADATA_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json"
+PRIORITY_LEVELS = "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations"
+PRIORITY_LEVEL_HEADER = b"x-kubernetes-pf-prioritylevel-uid"
+"""A server with API Priority and Fairness names the priority level of each request in this header of the response."""
 SLOW_CLEANUP_S = 0.5
 """A cleanup that takes longer says what it is doing, and how to finish it by hand if it is aborted."""
 
@@ -43,6 +46,7 @@ class KubernetesDriver:
         self._namespace: str | None = None
         self._may_have_written = False
         self._uids: dict[int, str] = {}
+        self._lineages: list[tuple[int, int, int]] = []
         self._tasks = Tasks()
         self._groups: list[Reflectors] = []
 
@@ -148,12 +152,24 @@ class KubernetesDriver:
 
     # -- the run -------------------------------------------------------------------------------------------------------
 
-    async def open_writer(self, writers: Writers, done: WriteDone) -> Write:
+    async def open_writer(self, writers: Writers, done: WriteDone, *, is_preload: bool = False) -> Write:
         collection = await self._find_collection()
-        return ObjectWriter(self._context, collection, writers, done, self._tasks, self._uids).write
+        retries = MAX_RETRIES if is_preload else 0
+        return ObjectWriter(
+            self._context, collection, writers, done, self._tasks, self._uids, self._lineages, retries
+        ).write
+
+    def take_lineages(self) -> list[tuple[int, int, int]]:
+        lineages = self._lineages.copy()
+        self._lineages.clear()
+        return lineages
 
     async def open_reader(self, readers: Readers, done: ReadDone) -> Read:
-        return ObjectReader(self._context, await self._find_collection(), readers, done, self._tasks).read
+        collection = await self._find_collection()
+        parser = None
+        if readers.request == "list":
+            parser = await collection.make_parser(ENCODINGS[readers.encoding])
+        return ObjectReader(self._context, collection, readers, done, self._tasks, parser).read
 
     def open_watchers(self, group: Watchers, watchers: Sequence[Watcher], deliveries: Deliveries) -> Reflectors:
         self._groups.append(Reflectors(self._context, group, watchers, deliveries, self._find_collection))
@@ -162,11 +178,44 @@ class KubernetesDriver:
     async def revision(self) -> int:
         """Returns the revision of a consistent list, which selects no object that exists."""
         collection = await self._find_collection()
-        query = {"fieldSelector": f"metadata.name={self._objects.name(0)}-none"}
         try:
-            return JSON.decode_page(await self._servers.request("GET", collection.path, query)).revision
+            return JSON.decode_page(
+                await self._servers.request("GET", collection.path, self._select_nothing())
+            ).revision
         except DecodeError as error:
             raise LoadError(str(error)) from error
+
+    def _select_nothing(self) -> dict[str, str]:
+        return {"fieldSelector": f"metadata.name={self._objects.name(0)}-none"}
+
+    async def has_key(self, key: int) -> bool:
+        collection = await self._find_collection()
+        try:
+            await self._servers.request("GET", f"{collection.path}/{self._objects.name(key)}")
+        except RequestError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return False
+        return True
+
+    async def describe_flow_control(self) -> str:
+        collection = await self._find_collection()
+        headers = await self._servers.read_headers(collection.path, self._select_nothing())
+        if PRIORITY_LEVEL_HEADER not in headers:
+            return "the server's responses name no priority level, so it does not limit this test"
+        uid = headers[PRIORITY_LEVEL_HEADER].decode(errors="replace").strip()
+        try:
+            levels = (await self._get(PRIORITY_LEVELS)).get("items") or ()
+        except LoadError as error:
+            return f"it is unknown whether this user is exempt, because the priority levels cannot be read: {error}"
+        for level in levels:
+            if level["metadata"].get("uid") != uid:
+                continue
+            name = level["metadata"]["name"]
+            if level["spec"]["type"] == "Exempt":
+                return f"this user is exempt (priority level {name}), so other clients may be queued or rejected at a lower load"
+            return f"this user is not exempt (priority level {name})"
+        return f"it is unknown whether this user is exempt, because no priority level has the UID {uid}"
 
     async def prepare_compaction(self) -> int:
         raise NotImplementedError("set_up rejects this incident")

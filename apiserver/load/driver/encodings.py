@@ -1,7 +1,7 @@
 """The two encodings of watches and lists, JSON and protobuf.
 
-The object of an event is decoded in full, because its contents are checked. Of the objects in a list, only the names are read,
-so that the time to sync is that of the server, and not that of the load generator.
+The object of an event is decoded in full, because its contents are checked. Of the items of a list, only the names are read
+at once, so that the time to sync is that of the server, and not that of the load generator. The items are decoded later.
 
 Upstream: apimachinery/pkg/runtime/serializer.
 """
@@ -37,9 +37,10 @@ class Frame(NamedTuple):
 
 
 class Page(NamedTuple):
-    """The response to a list request."""
+    """The response to a list request. `items` has the object for each of the names, for `Encoding.decode_item`."""
 
     names: list[str]
+    items: list[bytes]
     revision: int
     continue_token: str
 
@@ -58,6 +59,9 @@ class Encoding(Protocol):
         """Returns the name of the object if the frame is an event of the type ADDED."""
 
     def decode_page(self, body: bytes) -> Page: ...
+
+    def decode_item(self, item: bytes, api_version: str, kind: str) -> Object:
+        """Decodes an item of a page. Unlike other objects, it need not name its own apiVersion and kind."""
 
     def decode_object(self, body: bytes) -> Object: ...
 
@@ -87,7 +91,13 @@ class Json:
     def decode_page(self, body: bytes) -> Page:
         with _decoding("a list", body):
             page = orjson.loads(body)
-            return _build_page([obj["metadata"]["name"] for obj in page.get("items") or ()], page["metadata"])
+            objects = page.get("items") or ()
+            names = [str(obj["metadata"]["name"]) for obj in objects]
+            # Bytes need a fraction of the memory, and are faster to compare with the items of the previous list.
+            return _build_page(names, [orjson.dumps(obj) for obj in objects], page["metadata"])
+
+    def decode_item(self, item: bytes, api_version: str, kind: str) -> Object:
+        return {"apiVersion": api_version, "kind": kind, **self.decode_object(item)}
 
     def decode_object(self, body: bytes) -> Object:
         with _decoding("an object", body):
@@ -122,20 +132,24 @@ class Protobuf:
 
     def decode_page(self, body: bytes) -> Page:
         with _decoding("a list", body):
-            names = []
+            items = []
             metadata: Object = {}
             for number, value in _read_fields(protobuf.open_envelope(body).message):
                 if number == 1:
                     metadata = self._decode_message("v1", "ListMeta", value)
                 elif number == 2:
-                    names.append(self._read_name(value))
-            return _build_page(names, metadata)
+                    items.append(value)
+            return _build_page([self._read_name(item) for item in items], items, metadata)
+
+    def decode_item(self, item: bytes, api_version: str, kind: str) -> Object:
+        with _decoding("an object", item):
+            obj = self._decode_message(api_version, kind, item)
+            return _with_metadata({"apiVersion": api_version, "kind": kind, **obj})
 
     def decode_object(self, body: bytes) -> Object:
         with _decoding("an object", body):
             api_version, kind, message = protobuf.open_envelope(body)
-            obj = self._decode_message(api_version, kind, message)
-            return _with_metadata({"apiVersion": api_version, "kind": kind, **obj})
+        return self.decode_item(message, api_version, kind)
 
     @staticmethod
     def _decode_message(api_version: str, kind: str, message: bytes) -> Object:
@@ -190,8 +204,8 @@ def _with_metadata(obj: Object) -> Object:
     return obj
 
 
-def _build_page(names: list[str], metadata: Object) -> Page:
-    return Page(names, revision_of(metadata), metadata.get("continue") or "")
+def _build_page(names: list[str], items: list[bytes], metadata: Object) -> Page:
+    return Page(names, items, revision_of(metadata), metadata.get("continue") or "")
 
 
 def _read_fields(message: bytes) -> Iterator[tuple[int, bytes]]:

@@ -50,17 +50,24 @@ class RunObjects:
                 raise LoadError(f"field_path must not be in the {self.field_path[0]}; `watched: key` selects by name")
         self._data = data
         self._prefix = f"bench-{run_id[:8]}-"
+        self._keys_by_name: dict[str, int] = {}
+        """A cache, because each list has all names again."""
 
     def name(self, key: int) -> str:
         return f"{self._prefix}{key}"
 
     def find_key(self, name: str) -> int | None:
         """Returns the key of an object of this run, and None for any other name."""
+        if name in self._keys_by_name:
+            return self._keys_by_name[name]
         number = name.removeprefix(self._prefix)
         if not (number.isascii() and number.isdigit() and len(number) < 20):
             return None
         key = int(number)
-        return key if key < self._data.keys and self.name(key) == name else None
+        if key >= self._data.keys or self.name(key) != name:
+            return None
+        self._keys_by_name[name] = key
+        return key
 
     def build(self, key: int, stamp: int) -> Object:
         """Returns the object to create. It shares its unchanged parts with the template."""

@@ -16,7 +16,6 @@ Upstream: client-go's tools/cache/reflector.go and tools/pager.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import random
 import time
 from collections import deque
@@ -27,11 +26,11 @@ from apiserver.client import INITIAL_EVENTS_END, LoopClock
 from apiserver.client.reflector import SHORT_WATCH_S, WATCH_TIMEOUT_S, ReflectorBackoff
 from apiserver.load.driver.connection import Connection, StreamError
 from apiserver.load.driver.contents import VERBS, EventParser
-from apiserver.load.driver.encodings import ENCODINGS, JSON, DecodeError, revision_of
+from apiserver.load.driver.encodings import ENCODINGS, DecodeError, revision_of
 from apiserver.load.driver.requests import Collection
 from apiserver.load.driver.servers import RequestError
 from kvcluster.bench import LoadError
-from kvcluster.bench.driver import Batch, Deliveries, DriverContext, Watcher
+from kvcluster.bench.driver import Batch, Deliveries, DriverContext, Listed, Watcher
 from kvcluster.bench.model import Watchers
 from kvcluster.support.process.tasks import Tasks
 
@@ -83,11 +82,7 @@ class Reflectors:
     async def connect(self) -> None:
         if not self._reflectors:
             self.collection = await self._find_collection()
-            try:
-                admitted = await self.collection.try_create(self.encoding)
-            except DecodeError as error:
-                raise LoadError(str(error)) from error
-            self.parser = EventParser(self.collection.objects, self.encoding, admitted)
+            self.parser = await self.collection.make_parser(self.encoding)
             self._reflectors = [Reflector(self, watcher) for watcher in self._watchers]
         slots = asyncio.Semaphore(MAX_STARTING if self.is_before_test else len(self._reflectors))
 
@@ -144,16 +139,16 @@ class Reflector:
         self._connection: Connection | None = None
         self._must_sync = False
         self._sync_began_s = 0.0
-        self._absent: int | None = None
-        """A preloaded key that the first sync lacks."""
+        self._list_began_ns = 0
+        """When the current list or watch-list was requested. It must have all writes that were acknowledged until then."""
         self._backlog: deque[bytes] = deque()
         """The frames that a slow watcher has received but not read. The socket is not read until they are gone."""
         self._backlog_read = asyncio.Event()
 
         # The state of the current watch.
         self._partial = b""
-        self._initial_names: list[str] | None = None
-        """The objects of a watch-list so far, or None after its initial events."""
+        self._initial_events: list[tuple[str, bytes]] | None = None
+        """The names and the frames of a watch-list so far, or None after its initial events."""
         self._error: RequestError | None = None
 
     async def start(self, *, must_relist: bool) -> None:
@@ -162,9 +157,6 @@ class Reflector:
         self._established = asyncio.get_running_loop().create_future()
         self._shared.tasks.start(self._run()).add_done_callback(self._on_exit)
         await self._established
-        if self._absent is not None:
-            await self._check_absent(self._absent, self._watcher.since)
-            self._absent = None
 
     def stop(self) -> None:
         self._watcher.is_confirmed = False
@@ -207,6 +199,7 @@ class Reflector:
         shared = self._shared
         if not self._sync_began_s:  # the time to sync includes the retries
             self._sync_began_s = time.monotonic()
+        self._list_began_ns = shared.deliveries.now_ns()
         if shared.group.sync == "watch-list":
             await self._watch(with_initial_events=True)
             return
@@ -219,56 +212,24 @@ class Reflector:
 
     async def _list(self, page_size: int) -> None:
         shared = self._shared
-        names: list[str] = []
-        revision = 0
-        pages = shared.collection.list_pages(
+        page = await shared.collection.read_list(
             self._selector, shared.encoding, page_size=page_size, server=self._watcher.number
         )
-        async for page in pages:
-            names += page.names
-            revision = page.revision
-        self._finish_sync(names, revision)
+        items = shared.collection.select_ours(zip(page.names, page.items, strict=True))
+        self._finish_sync(Listed(page.revision, items, shared.parser.parse_item))
 
-    def _finish_sync(self, names: list[str], revision: int) -> None:
+    def _finish_sync(self, listed: Listed) -> None:
         shared, watcher = self._shared, self._watcher
         shared.deliveries.record_sync(time.monotonic() - self._sync_began_s)
         self._sync_began_s = 0.0
         self._must_sync = False
         if watcher.since:
             shared.context.count("relists")
-            watcher.skip_to(revision)
+            watcher.skip_to(listed.revision)
         else:
-            watcher.start_after(revision)
-        listed = self._check_listed(names)
-        # Only before the test is it known which objects must exist.
-        if shared.is_before_test:
-            preloaded = range(
-                watcher.keys.start, min(watcher.keys.stop, shared.context.model.data.preloaded), watcher.keys.step
-            )
-            self._absent = next((key for key in preloaded if key not in listed), None)
-
-    def _check_listed(self, names: list[str]) -> set[int]:
-        """Reports the objects that a sync has repeated, or that the watcher has not selected. Returns the listed keys."""
-        shared = self._shared
-        keys: set[int] = set()
-        for name in names:
-            key = shared.collection.objects.find_key(name)
-            if key is None:
-                continue
-            if key in keys:
-                shared.deliveries.reject(f"a list or a watch-list has the object {name} twice")
-            elif key not in self._watcher.keys:
-                shared.deliveries.reject(f"a list or a watch-list has the object {name}, which was not selected")
-            keys.add(key)
-        return keys
-
-    async def _check_absent(self, key: int, revision: int) -> None:
-        """Reports an object that a sync lacks, if the server has had it all along. Another client may have deleted it."""
-        servers, path, objects = self._shared.collection
-        with contextlib.suppress(RequestError, DecodeError):
-            metadata = JSON.decode_object(await servers.request("GET", f"{path}/{objects.name(key)}"))["metadata"]
-            if revision_of(metadata) <= revision:
-                self._shared.deliveries.reject(f"a list or a watch-list lacks the object {objects.name(key)}")
+            watcher.start_after(listed.revision)
+        owner = f"{watcher.number} of {shared.group.name}"
+        shared.deliveries.lists.record(owner, watcher.keys, self._list_began_ns, listed)
 
     async def _watch(self, *, with_initial_events: bool = False) -> None:
         """Runs one watch to its end. Raises RequestError if a backoff must follow."""
@@ -280,7 +241,7 @@ class Reflector:
         else:
             query["resourceVersion"] = str(watcher.revision)
         self._partial = b""
-        self._initial_names = [] if with_initial_events else None
+        self._initial_events = [] if with_initial_events else None
         self._error = None
         opened_s = time.monotonic()
         opened_revision = watcher.revision
@@ -307,7 +268,7 @@ class Reflector:
             shared.context.count("terminated")
         if self._error is not None:
             raise self._error
-        if self._initial_names is not None:
+        if self._initial_events is not None:
             raise RequestError("the watch-list ended before its initial events were complete")
         if lasted_s < SHORT_WATCH_S and watcher.revision == opened_revision:
             self._must_sync = True
@@ -324,7 +285,7 @@ class Reflector:
         deliveries = shared.deliveries
         is_first_of_turn = not deliveries.touched
         recent = shared.recent_reads.get(len(data))
-        if recent is not None and recent[0] == data and not self._partial and self._initial_names is None:
+        if recent is not None and recent[0] == data and not self._partial and self._initial_events is None:
             for batch in recent[1]:
                 self._watcher.deliver(batch)
         else:
@@ -334,13 +295,13 @@ class Reflector:
 
     def _split_and_read(self, data: bytes) -> None:
         shared = self._shared
-        is_whole = not self._partial and self._initial_names is None
+        is_whole = not self._partial and self._initial_events is None
         if len(self._partial) > MAX_FRAME_BYTES:
             raise StreamError("a watch event is too large")
         frames = shared.encoding.split(self._partial + data)
         self._partial = frames.pop()
-        if self._initial_names is not None:
-            frames = self._read_initial(frames, self._initial_names)
+        if self._initial_events is not None:
+            frames = self._read_initial(frames, self._initial_events)
         if shared.read_rate is None:
             batches = self._read(frames)
             if is_whole and not self._partial and batches is not None:
@@ -376,24 +337,28 @@ class Reflector:
             if self._connection is not None:
                 self._connection.resume()
 
-    def _read_initial(self, frames: list[bytes], names: list[str]) -> list[bytes]:
+    def _read_initial(self, frames: list[bytes], initial: list[tuple[str, bytes]]) -> list[bytes]:
         """Reads initial events of a watch-list. Returns the frames that follow the bookmark at their end."""
         parser = self._shared.parser
         for index, frame in enumerate(frames):
             try:
                 name = parser.decode_added_name(frame)
                 if name is not None:
-                    names.append(name)
+                    initial.append((name, frame))
                     continue
                 event_type, obj = parser.decode_frame(frame)
                 metadata = obj["metadata"]
                 if event_type == "BOOKMARK" and INITIAL_EVENTS_END in (metadata.get("annotations") or {}):
-                    self._finish_sync(names, revision_of(metadata))
-                    self._initial_names = None
+                    items = self._shared.collection.select_ours(initial)
+                    self._finish_sync(Listed(revision_of(metadata), items, parser.parse_initial_event))
+                    self._initial_events = None
                     self._confirm()
                     return frames[index + 1 :]
-                if event_type == "DELETED" and metadata.get("name") in names:
-                    names.remove(metadata["name"])
+                if event_type in ("MODIFIED", "DELETED"):  # a change before the revision of the bookmark
+                    name = str(metadata.get("name"))
+                    initial[:] = [entry for entry in initial if entry[0] != name]
+                    if event_type == "MODIFIED":
+                        initial.append((name, frame))
                 elif event_type == "ERROR":
                     self._read_other(frame)
             except DecodeError as error:

@@ -8,15 +8,18 @@ moment when it was due.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import Iterable
+from functools import partial
 from http import HTTPStatus
 from typing import NamedTuple
 
 from apiserver.client import Object
+from apiserver.load.driver.contents import EventParser, find_lineage
 from apiserver.load.driver.encodings import ENCODINGS, JSON, DecodeError, Encoding, Page, revision_of
 from apiserver.load.driver.objects import RunObjects
-from apiserver.load.driver.servers import Query, RequestError, Servers
-from kvcluster.bench.driver import CREATE, UPDATE, DriverContext, Failure, ReadDone, WriteDone
+from apiserver.load.driver.servers import MAX_RETRIES, Query, RequestError, Servers
+from kvcluster.bench import LoadError
+from kvcluster.bench.driver import CREATE, UPDATE, DriverContext, Failure, Listed, ReadDone, WriteDone
 from kvcluster.bench.model import Readers, Writers
 from kvcluster.support.process.tasks import Tasks
 
@@ -38,19 +41,37 @@ class Collection(NamedTuple):
     path: str
     objects: RunObjects
 
-    async def list_pages(self, query: Query, encoding: Encoding, *, page_size: int, server: int) -> AsyncIterator[Page]:
-        """Yields the pages of one list. Raises RequestError and DecodeError."""
+    async def read_list(
+        self, query: Query, encoding: Encoding, *, page_size: int, server: int, retries: int = MAX_RETRIES
+    ) -> Page:
+        """Returns all pages of a list as one, with the revision of the first. Raises RequestError and DecodeError."""
         parameters = dict(query)
         if page_size:
             parameters["limit"] = page_size
-        while True:
-            body = await self.servers.request("GET", self.path, parameters, accept=encoding.media_type, server=server)
-            page = encoding.decode_page(body)
-            yield page
-            if not page.continue_token:
-                return
-            parameters.pop("resourceVersion", None)
-            parameters["continue"] = page.continue_token
+        pages: list[Page] = []
+        while not pages or pages[-1].continue_token:
+            if pages:
+                parameters.pop("resourceVersion", None)
+                parameters["continue"] = pages[-1].continue_token
+            body = await self.servers.request(
+                "GET", self.path, parameters, accept=encoding.media_type, server=server, retries=retries
+            )
+            pages.append(encoding.decode_page(body))
+        names = [name for page in pages for name in page.names]
+        items = [item for page in pages for item in page.items]
+        return Page(names, items, pages[0].revision, "")
+
+    def select_ours(self, named_items: Iterable[tuple[str, bytes]]) -> list[tuple[int, bytes]]:
+        """Returns the key and the item for each object of this run."""
+        find_key = self.objects.find_key
+        return [(key, item) for name, item in named_items if (key := find_key(name)) is not None]
+
+    async def make_parser(self, encoding: Encoding) -> EventParser:
+        """Returns a parser that knows what the server makes of our objects. Raises LoadError."""
+        try:
+            return EventParser(self.objects, encoding, await self.try_create(encoding))
+        except DecodeError as error:
+            raise LoadError(str(error)) from error
 
     async def try_create(self, encoding: Encoding) -> Object:
         """Returns the object that the server would store for key 0, without storing it. Raises RequestError, DecodeError."""
@@ -70,7 +91,11 @@ class ObjectWriter:
     """Creates, updates and deletes the objects. `write` is the engine's `Write`.
 
     Another client may create an object with one of our names. So each update and each deletion has a precondition.
-    `uids` has the UID of each key's object. The writers of one worker share it.
+
+    Args:
+        uids: The UID of each key's object. The writers of one worker share it.
+        lineages: Gets (revision, origin, version) from the response to each create and update.
+        retries: How often a write obeys Retry-After.
     """
 
     def __init__(
@@ -81,7 +106,11 @@ class ObjectWriter:
         done: WriteDone,
         tasks: Tasks,
         uids: dict[int, str],
+        lineages: list[tuple[int, int, int]],
+        retries: int,
     ) -> None:
+        self._lineages = lineages
+        self._retries = retries
         self._uids = uids
         self._context = context
         self._collection = collection
@@ -113,19 +142,22 @@ class ObjectWriter:
         preconditions = (
             {"uid": self._uids[key]} if key in self._uids else {"resourceVersion": str(max(last_revision, 1))}
         )
+        send = partial(servers.request, server=server, retries=self._retries)
         if verb == CREATE:
-            body = await servers.request("POST", collection_path, body=objects.build(key, stamp), server=server)
+            body = await send("POST", collection_path, body=objects.build(key, stamp))
         elif verb == UPDATE:
-            body = await servers.request("PATCH", path, body=objects.build_patch(stamp, preconditions), server=server)
+            body = await send("PATCH", path, body=objects.build_patch(stamp, preconditions))
         else:
             options = {**DELETE_AT_ONCE, "preconditions": preconditions}
-            body = await servers.request("DELETE", path, body=options, server=server)
+            body = await send("DELETE", path, body=options)
             if JSON.decode_object(body)["metadata"].get("finalizers"):
                 await self._wait_until_gone(path, server)
             return 0
         metadata = JSON.decode_object(body)["metadata"]
         self._uids[key] = str(metadata.get("uid"))
-        return revision_of(metadata)
+        revision = revision_of(metadata)
+        self._lineages.append((revision, *find_lineage(metadata)))
+        return revision
 
     async def _wait_until_gone(self, path: str, server: int) -> None:
         """A deletion has its event only when the object's controllers have removed their finalizers."""
@@ -169,11 +201,18 @@ class ObjectWriter:
 
 
 class ObjectReader:
-    """Gets or lists the objects. `read` is the engine's `Read`."""
+    """Gets or lists the objects. `read` is the engine's `Read`. A reader of lists needs a `parser`."""
 
     def __init__(
-        self, context: DriverContext, collection: Collection, settings: Readers, done: ReadDone, tasks: Tasks
+        self,
+        context: DriverContext,
+        collection: Collection,
+        settings: Readers,
+        done: ReadDone,
+        tasks: Tasks,
+        parser: EventParser | None,
     ) -> None:
+        self._parser = parser
         self._context = context
         self._collection = collection
         self._settings = settings
@@ -187,29 +226,28 @@ class ObjectReader:
     async def _read(self, ticket: int, key: int) -> None:
         try:
             async with self._pool:
-                await self._send(key, server=ticket)
+                listed = await self._send(key, server=ticket)
         except DecodeError as error:
-            self._done(ticket, str(error))
+            self._done(ticket, str(error), None)
         except RequestError as error:
             if error.is_unreachable:
                 self._context.interrupt(str(error))
             # As in etcd, the read of a key that does not exist at the moment is no error.
             is_absent = self._settings.request == "get" and error.status == HTTPStatus.NOT_FOUND
-            self._done(ticket, None if is_absent else str(error))
+            self._done(ticket, None if is_absent else str(error), None)
         else:
-            self._done(ticket, None)
+            self._done(ticket, None, listed)
 
-    async def _send(self, key: int, server: int) -> None:
+    async def _send(self, key: int, server: int) -> Listed | None:
         settings = self._settings
         servers, path, objects = self._collection
         encoding = ENCODINGS[settings.encoding]
         query = {} if settings.consistent else {"resourceVersion": "0"}
         if settings.request == "get":
-            await servers.request(
-                "GET", f"{path}/{objects.name(key)}", query, accept=encoding.media_type, server=server
-            )
-        elif not settings.page_size:  # nothing of the response is needed, so it is not decoded
-            await servers.request("GET", path, query, accept=encoding.media_type, server=server)
-        else:
-            async for _ in self._collection.list_pages(query, encoding, page_size=settings.page_size, server=server):
-                pass
+            path = f"{path}/{objects.name(key)}"
+            await servers.request("GET", path, query, accept=encoding.media_type, server=server, retries=0)
+            return None
+        assert self._parser is not None
+        page = await self._collection.read_list(query, encoding, page_size=settings.page_size, server=server, retries=0)
+        items = self._collection.select_ours(zip(page.names, page.items, strict=True))
+        return Listed(page.revision, items, self._parser.parse_item)

@@ -25,6 +25,10 @@ USER_AGENT = "kvcluster-load"
 """It is also the name of our field manager, which a server derives from it."""
 MAX_IDLE_S = 15.0
 """An older idle connection is not used again, because a proxy may be about to close it. It is aiohttp's default."""
+MAX_RETRIES = 10
+"""How often a request is repeated after a response with Retry-After, as in client-go."""
+RETRIED_STATUSES = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
+"""With these, the server has not executed the request. After any other status, a repeated write might be applied twice."""
 
 Query = Mapping[str, str | int]
 
@@ -87,25 +91,55 @@ class Servers:
         *,
         accept: str = JSON.media_type,
         server: int = 0,
+        retries: int = MAX_RETRIES,
     ) -> bytes:
-        """Sends a request on an idle or a new connection, and returns the response's body. Raises RequestError."""
+        """Sends a request on an idle or a new connection, and returns the response's body. Raises RequestError.
+
+        Args:
+            retries: How often to obey Retry-After. A request that is measured has 0, so that its rejection is counted.
+        """
         endpoint = self._endpoints[server % len(self._endpoints)]
         request = endpoint.build_request(method, path, query, accept, body)
-        connection, response = await self._exchange(endpoint, request, None)
+        connection, response = await self._exchange(endpoint, request, None, retries)
         endpoint.release(connection)
         return b"".join(response.pieces)
+
+    async def read_headers(self, path: str, query: Query) -> dict[bytes, bytes]:
+        """Returns the headers of the first server's response to a GET. Raises RequestError."""
+        endpoint = self._endpoints[0]
+        request = endpoint.build_request("GET", path, query, JSON.media_type, None)
+        connection, response = await self._exchange(endpoint, request, None, MAX_RETRIES)
+        endpoint.release(connection)
+        return response.headers
 
     async def open_watch(
         self, path: str, query: Query, on_body: Callable[[bytes], None], *, accept: str, server: int
     ) -> tuple[Connection, Response]:
         """Returns when the server has accepted the watch. The caller must close its connection. Raises RequestError."""
         endpoint = self._endpoints[server % len(self._endpoints)]
-        return await self._exchange(endpoint, endpoint.build_request("GET", path, query, accept, None), on_body)
+        request = endpoint.build_request("GET", path, query, accept, None)
+        return await self._exchange(endpoint, request, on_body, MAX_RETRIES)
 
     async def _exchange(
-        self, endpoint: _Endpoint, request: bytes, on_body: Callable[[bytes], None] | None
+        self, endpoint: _Endpoint, request: bytes, on_body: Callable[[bytes], None] | None, retries: int
     ) -> tuple[Connection, Response]:
         """Waits for a whole successful response, or with `on_body` only for its headers."""
+        while True:
+            connection, response = await self._send(endpoint, request, on_body)
+            if response.status == HTTPStatus.OK or (on_body is None and response.status < HTTPStatus.MULTIPLE_CHOICES):
+                return connection, response
+            endpoint.release(connection)
+            retry_after = response.headers.get(b"retry-after", b"").strip()
+            may_retry = retries > 0 and response.status in RETRIED_STATUSES and retry_after.isdigit()
+            if not may_retry or float(retry_after) > self._timeout_s:
+                raise RequestError(describe_failure(response.status, b"".join(response.pieces)), response.status)
+            retries -= 1
+            await asyncio.sleep(float(retry_after))
+
+    async def _send(
+        self, endpoint: _Endpoint, request: bytes, on_body: Callable[[bytes], None] | None
+    ) -> tuple[Connection, Response]:
+        """Waits for a whole response, or only for its headers if `on_body` gets its body."""
         connection = None
         try:
             async with asyncio.timeout(self._timeout_s):
@@ -123,9 +157,6 @@ class Servers:
             if isinstance(error, TimeoutError):
                 raise RequestError(f"{endpoint.url} did not respond in time") from None
             raise
-        if on_body is not None or response.status >= HTTPStatus.MULTIPLE_CHOICES:
-            endpoint.release(connection)
-            raise RequestError(describe_failure(response.status, b"".join(response.pieces)), response.status)
         return connection, response
 
     def close(self) -> None:
@@ -198,7 +229,7 @@ async def open_readers(plan: Plan, path: str) -> AsyncIterator[dict[str, Callabl
     servers = Servers(plan)
 
     async def read(server: int) -> str:
-        return (await servers.request("GET", path, accept="*/*", server=server)).decode("utf-8", "replace")
+        return (await servers.request("GET", path, accept="*/*", server=server, retries=0)).decode("utf-8", "replace")
 
     try:
         yield {url: partial(read, server) for server, url in enumerate(servers.urls)}

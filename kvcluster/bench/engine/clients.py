@@ -9,9 +9,10 @@ from collections.abc import Callable, Sequence
 from itertools import count, cycle, islice
 from typing import cast
 
-from kvcluster.bench.driver import Driver, Failure, PuttingDriver, Read
+from kvcluster.bench.driver import Driver, Failure, Listed, PuttingDriver, Read
 from kvcluster.bench.engine.events import CREATE, DELETE, PUT, UPDATE
 from kvcluster.bench.engine.history import AMBIGUOUS, REJECTED, WriteLog
+from kvcluster.bench.engine.lists import ListLog
 from kvcluster.bench.engine.phases import PhaseRunner
 from kvcluster.bench.model import Readers, Writers
 from kvcluster.bench.recorder import Recorder
@@ -21,6 +22,9 @@ MAX_CONFLICTS = 5
 """A write is retried after this many conflicts, and then fails. One conflict is usual for a key that an earlier run has left."""
 MAX_WRITES = 10_000_000
 """The most writes of one worker, after which the run ends. The check needs about 600 bytes for each write and group."""
+
+MARK_INTERVAL_NS = 1_000_000
+"""The resolution of `Writer.marks`. A list that is stale by less than this may go unnoticed."""
 
 
 class Writer(ABC):
@@ -33,6 +37,8 @@ class Writer(ABC):
     Attributes:
         log: All writes so far. A write's ticket is its index.
         highest_revision: The highest revision that was acknowledged.
+        marks: (time in ns, `highest_revision` at that time), by which a stale list is recognized.
+        is_preload: Whether the writer only prepares the test.
         on_success: If set, it is called with the highest ticket of writes that have succeeded.
     """
 
@@ -47,6 +53,8 @@ class Writer(ABC):
     ) -> None:
         self.log = WriteLog([], [], [], [])
         self.highest_revision = 0
+        self.marks: list[tuple[int, int]] = []
+        self.is_preload = False
         self.on_success: Callable[[int], object] | None = None
         self.runner = PhaseRunner(
             context, recorder, self._send, rate=settings.rate, clients=settings.clients, offset_s=offset_s
@@ -86,6 +94,9 @@ class Writer(ABC):
         for ticket, revision in zip(tickets, revisions, strict=True):
             logged[ticket] = revision
         self.highest_revision = max(self.highest_revision, *revisions)
+        now_ns = self._context.now_ns()
+        if not self.marks or now_ns - self.marks[-1][0] >= MARK_INTERVAL_NS:
+            self.marks.append((now_ns, self.highest_revision))
         if self.on_success is not None:
             self.on_success(max(tickets))
         self.runner.succeed([stamps[ticket] for ticket in tickets])
@@ -129,7 +140,7 @@ class ConditionalWriter(Writer):
         self._updates = {key: key % lifetime for key in self._revisions}
         self._conflicts: dict[int, int] = {}
         await super().connect(driver, preload)
-        self._write = await driver.open_writer(self._settings, self._on_done)
+        self._write = await driver.open_writer(self._settings, self._on_done, is_preload=self.is_preload)
 
     def _send(self, due_times_ns: range) -> None:
         for due_ns in due_times_ns:
@@ -179,10 +190,20 @@ class ConditionalWriter(Writer):
 
 
 class Reader:
-    """Reads its keys one after the other, or lists them. The responses are timed, and their contents are not checked."""
+    """Reads its keys one after the other, or lists `all_keys`. The response to a read of one key is timed, but not checked.
+
+    Attributes:
+        lists: What it has listed.
+    """
 
     def __init__(
-        self, context: WorkerContext, recorder: Recorder, settings: Readers, keys: Sequence[int], offset_s: float = 0.0
+        self,
+        context: WorkerContext,
+        recorder: Recorder,
+        settings: Readers,
+        keys: Sequence[int],
+        all_keys: range,
+        offset_s: float = 0.0,
     ) -> None:
         self.runner = PhaseRunner(
             context, recorder, self._send, rate=settings.rate, clients=settings.clients, offset_s=offset_s
@@ -190,21 +211,28 @@ class Reader:
         self._settings = settings
         self._keys = cycle(keys)
         self._tickets = count()
-        self._due_ns: dict[int, int] = {}
+        self.lists = ListLog()
+        self._context = context
+        self._all_keys = all_keys
+        self._times_ns: dict[int, tuple[int, int]] = {}
+        """When each read in flight was due, and when it was sent."""
         self._read: Read
 
     async def connect(self, driver: Driver) -> None:
         self._read = await driver.open_reader(self._settings, self._on_done)
 
     def _send(self, due_times_ns: range) -> None:
+        sent_ns = self._context.now_ns()
         for due_ns in due_times_ns:
             ticket = next(self._tickets)
-            self._due_ns[ticket] = due_ns
+            self._times_ns[ticket] = (due_ns, sent_ns)
             self._read(ticket, next(self._keys))
 
-    def _on_done(self, ticket: int, error: str | None) -> None:
-        due_ns = self._due_ns.pop(ticket)
+    def _on_done(self, ticket: int, error: str | None, listed: Listed | None) -> None:
+        due_ns, sent_ns = self._times_ns.pop(ticket)
         if error is None:
             self.runner.succeed([due_ns])
         else:
             self.runner.fail(error)
+        if listed is not None:
+            self.lists.record("reader", self._all_keys, sent_ns if self._settings.consistent else 0, listed)

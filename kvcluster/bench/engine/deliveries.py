@@ -16,7 +16,8 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 
-from kvcluster.bench.engine.events import DELETE, Event
+from kvcluster.bench.engine.events import DELETE, FOREIGN, Event
+from kvcluster.bench.engine.lists import ListLog
 from kvcluster.bench.measurements import HEALTHY_EVENTS
 from kvcluster.bench.recorder import LATENCY_MASKS, Recorder
 
@@ -44,11 +45,23 @@ class Batch:
         stop: The position after the last event.
         revision: The highest revision.
         stamps: The stamps of the events that have a latency.
+        untimed: The number of our events that have no latency: deletions, and writes from before the test.
         sampled: The revisions whose skew is measured.
         pending: The number of deliveries in the current turn.
     """
 
-    __slots__ = ("positions", "count", "start", "stop", "revision", "stamps", "sampled", "size_bytes", "pending")
+    __slots__ = (
+        "positions",
+        "count",
+        "start",
+        "stop",
+        "revision",
+        "stamps",
+        "untimed",
+        "sampled",
+        "size_bytes",
+        "pending",
+    )
 
     def __init__(
         self,
@@ -56,6 +69,7 @@ class Batch:
         start: int,
         revision: int,
         stamps: list[int],
+        untimed: int,
         sampled: list[int],
         size_bytes: int,
     ) -> None:
@@ -65,6 +79,7 @@ class Batch:
         self.stop = start + self.count
         self.revision = revision
         self.stamps = stamps
+        self.untimed = untimed
         self.sampled = sampled
         self.size_bytes = size_bytes
         self.pending = 0
@@ -170,6 +185,7 @@ class Deliveries:
         series: The recorder's series for the latencies. Only those of healthy watchers can show a backlog of the server.
 
     Attributes:
+        lists: What the watchers have listed.
         strays: The number of calls of `reject`.
         preloaded_ns: Events with a stamp up to this one were written before the test, and have no latency.
         parses: The number of messages that were parsed, because they were not in the cache.
@@ -182,6 +198,7 @@ class Deliveries:
     def __init__(
         self, recorder: Recorder, now_ns: Callable[[], int], *, keeps_stamps: bool = False, series: str = HEALTHY_EVENTS
     ) -> None:
+        self.lists = ListLog()
         self.strays = 0
         self.first_stray = ""
         self._series = recorder.series(series)
@@ -252,9 +269,10 @@ class Deliveries:
         stamps: list[int] = []
         sampled: list[int] = []
         start, highest = len(tape), 0
+        untimed = 0
         is_new = True
         for event in events:
-            revision, _, verb, stamp, _, _ = event
+            revision, key, verb, stamp, _, _, _, _ = event
             if revision > self._highest:  # the usual case: the event is newer than all on the tape, so it is not there
                 self._highest = highest = revision
                 position = len(tape)
@@ -269,12 +287,14 @@ class Deliveries:
             is_first_with_stamp = first_revisions is None or first_revisions.setdefault(stamp, revision) == revision
             if stamp > self.preloaded_ns and verb != DELETE and is_first_with_stamp:
                 stamps.append(stamp)
+            elif isinstance(key, int) and (verb == DELETE or (stamp != FOREIGN and is_first_with_stamp)):
+                untimed += 1
             if not revision % sampling:
                 sampled.append(revision)
         if not is_new:
             is_adjacent = positions == list(range(positions[0], positions[0] + len(positions)))
             start = positions[0] if is_adjacent else -1
-        return Batch(positions, start, highest, stamps, sampled, size_bytes)
+        return Batch(positions, start, highest, stamps, untimed, sampled, size_bytes)
 
     def _place(self, event: Event) -> int:
         """Returns the position of an event on the tape, and appends the event if it is new."""
@@ -296,12 +316,13 @@ class Deliveries:
             self.first_seen_ns = now_ns
         recorder, lags, highest = self._recorder, self.lags, self._highest
         counts = self._series.counts
-        responses = events = moved_bytes = 0
+        responses = events = untimed = moved_bytes = 0
         for batch in touched:
             deliveries = batch.pending
             batch.pending = 0
             responses += deliveries
             events += deliveries * batch.count
+            untimed += deliveries * batch.untimed
             moved_bytes += deliveries * batch.size_bytes
             lags[highest - batch.revision] += deliveries
             for stamp in batch.stamps:
@@ -312,6 +333,7 @@ class Deliveries:
                 self._sample(batch.sampled, now_ns, deliveries)
         self.responses += responses
         self.events += events
+        self._series.untimed += untimed
         recorder.moved_bytes += moved_bytes
         # The event in the middle of a turn stands for all of them in the growth of the latency.
         stamps = touched[len(touched) // 2].stamps

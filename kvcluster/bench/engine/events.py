@@ -15,9 +15,18 @@ FOREIGN = 0
 DAMAGED = -1
 """The stamp of a value that has the id of this run, but differs from what the run writes."""
 
-Event = tuple[int, int | str, int, int, int, int]
-"""(revision, key, verb, stamp, previous revision, previous stamp). It is a plain tuple, because one is made for each write.
+Event = tuple[int, int | str, int, int, int, int, int, int]
+"""(revision, key, verb, stamp, previous revision, previous stamp, origin, version).
 
-The key is its number in the data set. A key outside the data set is its name, such as "bench/other". The last two fields
-describe etcd's `prev_kv`, and are 0 without one.
+It is a plain tuple, because one is made for each write. An item of a list has the same form, with the verb UPDATE.
+
+The key is its number in the data set. A key outside the data set is its name, such as "bench/other". The previous revision
+and stamp describe etcd's `prev_kv`, and are 0 without one.
+
+The origin and the version are the *lineage*: what the server has added to the write. The origin stays the same for as long
+as the key exists. In etcd they are `create_revision` and `version`; a deletion has those of its `prev_kv`, or 0. In
+Kubernetes they are checksums of metadata such as the `uid` and the `generation`.
 """
+
+Lineage = tuple[int, int]
+"""(origin, version)"""

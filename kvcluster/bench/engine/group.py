@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -14,6 +14,7 @@ from kvcluster.bench.driver import Driver
 from kvcluster.bench.engine.catch_up import POLL_S, CatchUp, CatchUpReport
 from kvcluster.bench.engine.checker import Tally, check_watchers
 from kvcluster.bench.engine.deliveries import Deliveries, Watcher
+from kvcluster.bench.engine.events import Lineage
 from kvcluster.bench.engine.history import History, Rules, WriteLog
 from kvcluster.bench.engine.results import GroupReport
 from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, Violation
@@ -33,10 +34,20 @@ STOPPED_QUIET_S = 1.0
 
 
 class Group:
-    """The watchers with the given numbers in one group of the model."""
+    """The watchers with the given numbers in one group of the model. `lineages` is that of `Rules`, and grows with the run.
+
+    Attributes:
+        history: The history of the last check, or None if the current phase has not been checked.
+    """
 
     def __init__(
-        self, context: WorkerContext, model: Model, settings: Watchers, numbers: range, driver: Driver
+        self,
+        context: WorkerContext,
+        model: Model,
+        settings: Watchers,
+        numbers: range,
+        driver: Driver,
+        lineages: Mapping[int, Lineage] | None,
     ) -> None:
         actions = {incident.action for incident in model.incidents if incident.affects(settings)}
         self._must_catch_up = bool(actions & {"catch-up", "drop", "relist"})
@@ -45,6 +56,7 @@ class Group:
         self._model = model
         self._settings = settings
         self._driver = driver
+        self._lineages = lineages
         self._series = SLOW_EVENTS if self._is_slow else HEALTHY_EVENTS
         self.deliveries = Deliveries(
             context.recorder, context.now_ns, keeps_stamps=driver.keeps_stamps, series=self._series
@@ -58,7 +70,7 @@ class Group:
         self._connecting: asyncio.Task[None] | None = None
         self._catch_ups: list[CatchUp] = []
         self._tasks = Tasks()
-        self._history: History | None = None
+        self.history: History | None = None
         self._first_violation: Violation | None = None
         self._tally = Tally()
         self._warm_up_tally = Tally()
@@ -78,7 +90,7 @@ class Group:
     def begin(self, revision: int) -> None:
         """Starts the measurement. `revision` is the last one before it."""
         self._warm_up_tally = self._tally
-        self._history = None
+        self.history = None
         self.deliveries.begin()
         if self._settings.since == "start":
             for watcher in self._watchers:
@@ -141,14 +153,14 @@ class Group:
         delivered = tally.received + tally.duplicates - warm_up.duplicates
         catch_up = None
         if self._must_catch_up or self._catch_ups:
-            catch_up = CatchUpReport(behind=0 if self._catch_ups and self._history else len(self._watchers))
+            catch_up = CatchUpReport(behind=0 if self._catch_ups and self.history else len(self._watchers))
             for measured in self._catch_ups:
-                if self._history is not None:
-                    measured.evaluate(self._history, catch_up)
+                if self.history is not None:
+                    measured.evaluate(self.history, catch_up)
         unchecked = ""
-        if self._history is not None and self._history.uncheckable:
+        if self.history is not None and self.history.uncheckable:
             unchecked = (
-                f"the server has acknowledged {self._history.uncheckable:,} writes without a revision of their own, "
+                f"the server has acknowledged {self.history.uncheckable:,} writes without a revision of their own, "
                 "so their events cannot be checked"
             )
         return GroupReport(
@@ -156,12 +168,12 @@ class Group:
             watchers=len(self._watchers),
             streams=len(self._watchers) // self._settings.per_stream,
             is_slow=self._is_slow,
-            is_checked=self._history is not None,
+            is_checked=self.history is not None,
             unchecked=unchecked,
             is_complete=self._is_complete,
             tally=tally,
             first_violation=self._first_violation,
-            delivered=deliveries.events if self._history is None else delivered,
+            delivered=deliveries.events if self.history is None else delivered,
             responses=deliveries.responses,
             last_seen_ns=deliveries.last_seen_ns,
             sampling=deliveries.sampling,
@@ -233,11 +245,12 @@ class Group:
             compacted=max([compacted, *gaps]),
             newest=newest,
             precedes_writers=self._settings.connected,
+            lineages=self._lineages,
         )
         self._is_complete = is_complete
-        self._history = History(logs, self.deliveries.tape, rules)
+        self.history = History(logs, self.deliveries.tape, rules)
         self._tally, self._first_violation = check_watchers(
-            self._history, self._watchers, self._settings.name, may_be_behind=not is_complete
+            self.history, self._watchers, self._settings.name, may_be_behind=not is_complete
         )
         if self.deliveries.strays:
             self._tally.wrong += self.deliveries.strays

@@ -13,14 +13,14 @@ Once one watcher has received such an event, all watchers of its key in the same
 from __future__ import annotations
 
 import math
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import NamedTuple
 
-from kvcluster.bench.engine.events import CREATE, DAMAGED, DELETE, FOREIGN, PUT, UPDATE, VERB_NAMES, Event
+from kvcluster.bench.engine.events import CREATE, DAMAGED, DELETE, FOREIGN, PUT, UPDATE, VERB_NAMES, Event, Lineage
 
 # What a log has instead of a revision.
 APPLIED = 0
@@ -48,6 +48,7 @@ class UnplacedDeletion:
     """A deletion whose revision is only known to be above `after` and below `before`."""
 
     key: int
+    stamp: int
     is_certain: bool
     after: int
     before: float = math.inf
@@ -63,6 +64,8 @@ class Rules:
         compacted: The highest revision of a compaction or of an announced gap. Up to it, etcd may omit `prev_kv`.
         newest: The server's revision after the last delivery, if it is known.
         precedes_writers: Whether the watchers have started before the first write after the preload.
+        lineages: By revision, the lineages in the responses to the writes. None if they follow from the order of the
+            writes instead, as in etcd.
     """
 
     has_prev_kv: bool = False
@@ -70,6 +73,7 @@ class Rules:
     compacted: int = 0
     newest: float = math.inf
     precedes_writers: bool = False
+    lineages: Mapping[int, Lineage] | None = None
 
 
 @dataclass
@@ -112,7 +116,10 @@ class History:
         for position, revision in enumerate(self.tape_revisions):
             if revision not in self._own:
                 self._explain(position)
+        self._own_revisions = sorted(self._own)
         self._check_contents()
+        self._lineages = self._find_lineages()
+        self._check_lineages()
         deletions = chain.from_iterable(self._pending_deletions.values())
         self.unplaced = [deletion for deletion in deletions if deletion.is_certain]
 
@@ -127,6 +134,109 @@ class History:
         """Returns the key that this run has changed at a revision."""
         change = self._own.get(revision)
         return None if change is None else change[1]
+
+    def own_change_at(self, revision: int) -> Change | None:
+        """Returns the change that this run has made at a revision."""
+        return self._own.get(revision)
+
+    def find_changes_around(self, key: int, revision: int) -> tuple[Change | None, Change | None]:
+        """Returns the last known change of a key up to a revision, and the first one after it."""
+        revisions = self._revisions_by_key.get(key, [])
+        index = bisect_right(revisions, revision)
+        last = self._change_of(key, revisions[index - 1]) if index else None
+        following = self._change_of(key, revisions[index]) if index < len(revisions) else None
+        return last, following
+
+    def find_changed_keys(self, keys: range, after: int, until: int) -> Iterable[int]:
+        """Returns at least those of the keys that have a known change in these revisions."""
+        start, stop = bisect_right(self._own_revisions, after), bisect_right(self._own_revisions, until)
+        if stop - start + len(self._foreign) >= len(keys):
+            return keys
+        changed = [self._own[revision][1] for revision in self._own_revisions[start:stop]]
+        changed += [key for revision, key in self._foreign if after < revision <= until]
+        return [key for key in changed if key in keys]
+
+    def has_unknown_revision(self, after: int, until: int) -> bool:
+        """Returns whether one of these revisions is not known to be ours, so that it may have changed any key."""
+        own_count = bisect_right(self._own_revisions, until) - bisect_right(self._own_revisions, after)
+        return own_count < until - after
+
+    def find_unplaced_deletions(self, key: int) -> Sequence[UnplacedDeletion]:
+        """Returns our deletions of a key whose revision is unknown, including those that may have had no effect."""
+        return self._pending_deletions.get(key, ())
+
+    def may_have_stamp(self, key: int, revision: int, stamp: int) -> bool:
+        """Returns whether a key may have this stamp at a revision that is in no log."""
+        if stamp in self._pending_by_stamp:
+            return self._pending_by_stamp[stamp][1] == key
+        return stamp == FOREIGN or (self.rules.keeps_stamps and self._was_written_before(stamp, key, revision))
+
+    def compare_lineage(self, event: Event, reported: tuple[bool, bool]) -> str | None:
+        """Returns how the lineage of an event or a listed item is wrong. `reported` is from `find_reported_fields`."""
+        revision, _, verb, _, previous_revision, _, origin, version = event
+        expected = self._lineages.get(revision)
+        if expected is None or expected == (origin, version):
+            return None
+        has_origin, has_version = reported
+        if verb == DELETE and not previous_revision:  # it need not have a lineage
+            has_origin, has_version = origin != 0, version != 0
+        is_derived = self.rules.lineages is None
+        if has_origin and origin != expected[0]:
+            if is_derived:
+                return f"its create_revision is {origin}, and not {expected[0]}"
+            return "its uid or creationTimestamp is not that of the object that was written"
+        if has_version and version != expected[1]:
+            if is_derived:
+                return f"its version is {version}, and not {expected[1]}"
+            return "its metadata, such as generation or managedFields, is not that of the response to its write"
+        return None
+
+    def _change_of(self, key: int, revision: int) -> Change:
+        return self._own.get(revision) or self._foreign[revision, key]
+
+    def _find_lineages(self) -> dict[int, Lineage]:
+        """Returns the lineage of each of our changes, as far as it is known. A deletion has that of the change before it."""
+        events = {event[0]: event for event in reversed(self.tape)}
+        lineages: dict[int, Lineage] = {}
+        own = self._own_revisions
+        has_unknown_revisions = bool(own) and self.has_unknown_revision(own[0], own[-1])
+        for revisions in self._revisions_by_key.values():
+            lineage: Lineage | None = None
+            previous = 0
+            for revision in revisions:
+                # The lineage carries over only if no change of the key can be hidden since its previous one.
+                was_watched = previous in events and previous >= self.rules.compacted
+                if not was_watched and has_unknown_revisions and self.has_unknown_revision(previous, revision):
+                    lineage = None
+                previous = revision
+
+                change, event = self._own.get(revision), events.get(revision)
+                if change is None:
+                    lineage = None
+                elif change[2] == DELETE:
+                    pass
+                elif self.rules.lineages is not None:
+                    lineage = self.rules.lineages.get(revision)
+                elif change[2] == CREATE:
+                    lineage = (revision, 1)
+                elif lineage is not None:
+                    lineage = (lineage[0], lineage[1] + 1)
+                elif event is not None and event[2] == CREATE:
+                    lineage = (revision, 1)
+                elif event is not None:  # the key is older than the run, so its first event is all that is known
+                    lineage = (event[6], event[7])
+
+                if lineage is not None:
+                    lineages[revision] = lineage
+                if change is not None and change[2] == DELETE:
+                    lineage = None
+        return lineages
+
+    def _check_lineages(self) -> None:
+        reported = find_reported_fields(self.tape)
+        for position, event in enumerate(self.tape):
+            if problem := self.compare_lineage(event, reported):
+                self.judgement.wrong.setdefault(position, problem)
 
     def _read_logs(self, logs: Sequence[WriteLog]) -> None:
         changes = list(chain.from_iterable(zip(*log, strict=True) for log in logs))
@@ -146,7 +256,7 @@ class History:
                     if deletion.is_certain:
                         deletion.before = revision
             elif revision != REJECTED and verb == DELETE:
-                deletion = UnplacedDeletion(key, revision == APPLIED, last_revisions.get(key, 0))
+                deletion = UnplacedDeletion(key, stamp, revision == APPLIED, last_revisions.get(key, 0))
                 self._pending_deletions.setdefault(key, []).append(deletion)
             elif revision != REJECTED:
                 self._pending_by_stamp[stamp] = change
@@ -228,10 +338,10 @@ class History:
         index = bisect_left(revisions, revision)
         if not index:
             return None
-        return self._own.get(revisions[index - 1]) or self._foreign[revisions[index - 1], key]
+        return self._change_of(key, revisions[index - 1])
 
     def _compare_prev_kv(self, event: Event, before: Change | None, *, is_adjacent: bool) -> str | None:
-        revision, _, verb, _, previous_revision, previous_stamp = event
+        revision, _, verb, _, previous_revision, previous_stamp = event[:6]
         if verb == CREATE:
             return "it creates its key, but has a prev_kv" if previous_revision else None
         if not previous_revision:
@@ -244,6 +354,11 @@ class History:
         if is_unseen and not is_adjacent and (previous_stamp == FOREIGN or previous_stamp in self._pending_by_stamp):
             return None
         return "its prev_kv is not the previous value of the key"
+
+
+def find_reported_fields(events: Sequence[Event]) -> tuple[bool, bool]:
+    """Returns whether the server reports origins, and whether it reports versions. Some servers leave a field 0 throughout."""
+    return any(event[6] for event in events), any(event[7] for event in events)
 
 
 def _compare(event: Event, change: Change, before: Change | None) -> str | None:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from kvcluster.bench import recorder
 from kvcluster.bench.engine.catch_up import CatchUpReport
 from kvcluster.bench.engine.checker import Tally
+from kvcluster.bench.engine.lists import ListTally
 from kvcluster.bench.measurements import (
     GroupResult,
     Percentiles,
@@ -76,10 +77,12 @@ class WorkerReport:
     puts: int = 0
     writing_s: float = 0.0
     group: GroupReport | None = None
+    lists: ListTally = field(default_factory=ListTally)
     steps: list[ScenarioStep] = field(default_factory=list)
     durations_ms: dict[str, float] = field(default_factory=dict)
     counters: Counter[str] = field(default_factory=Counter)
     transport: str = ""
+    flow_control: str = ""
 
 
 def merge(workers: Sequence[WorkerReport]) -> WatchResult:
@@ -93,6 +96,7 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
         lags.update(group.lags)
         syncs_ms.update(sync_us / 1e3 for sync_us in group.syncs_us)
     violations = [group.first_violation for group in groups if group.first_violation is not None]
+    violations += [worker.lists.first_violation for worker in workers if worker.lists.first_violation is not None]
     delivered = sum(group.delivered for group in groups)
     responses = sum(group.responses for group in groups)
     puts = sum(worker.puts for worker in workers)
@@ -113,6 +117,8 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
         wrong=tally.wrong,
         undelivered=sum(group.tally.undelivered for group in groups if group.is_complete),
         first_violation=min(violations, key=lambda violation: violation.revision, default=None),
+        lists=sum(worker.lists.checked for worker in workers),
+        wrong_lists=sum(worker.lists.wrong for worker in workers),
         foreign_events=tally.foreign,
         compacted=tally.gaps,
         compacted_events=tally.compacted,
@@ -126,6 +132,7 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
         lag_revisions=Percentiles.of(lags),
         groups=_merge_groups(workers),
         scenario=_merge_scenario(workers, groups),
+        flow_control=max(worker.flow_control for worker in workers),  # only one worker has asked
         transport=workers[0].transport,
         unchecked=max((group.unchecked if group.is_checked else NOT_CHECKED for group in groups), default=""),
     )

@@ -2,7 +2,7 @@
 
     prepare   the first writer preloads the data set ─▶ all workers connect
     run       the warm-up, and then the measurement. Each of the two phases has these steps:
-              all workers are ready ─▶ writers and readers send ─▶ the writers send their logs ─▶ the watchers are checked
+              all workers are ready ─▶ writers and readers send ─▶ the writers send their logs ─▶ events and lists are checked
 
 A phase ends only when the watchers have its events. So no event of the warm-up is measured, even if it is delivered late.
 """
@@ -10,6 +10,7 @@ A phase ends only when the watchers have its events. So no event of the warm-up 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 from collections import Counter
 from typing import Any
@@ -17,9 +18,11 @@ from typing import Any
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.driver import DriverContext
 from kvcluster.bench.engine.clients import ConditionalWriter, PutWriter, Reader, Writer
-from kvcluster.bench.engine.group import Group
-from kvcluster.bench.engine.history import WriteLog
+from kvcluster.bench.engine.events import Lineage
+from kvcluster.bench.engine.group import STOPPED_QUIET_S, Group
+from kvcluster.bench.engine.history import History, Rules, WriteLog
 from kvcluster.bench.engine.incidents import INCIDENT, MEMBER_FAILED, Conductor
+from kvcluster.bench.engine.lists import Acknowledgments, ListTally, check_lists
 from kvcluster.bench.engine.peers import Peers
 from kvcluster.bench.engine.preparation import make_driver
 from kvcluster.bench.engine.results import WorkerReport, merge
@@ -62,6 +65,11 @@ class ModelWorkload(BenchWorkload):
         self._counters: Counter[str] = Counter()
         self._logs: list[WriteLog] = []
         """The writes of all workers, in the preload and in the phases that have ended."""
+        self._marks: list[list[int]] = []
+        """The `Writer.marks` for those writes."""
+        self._lineages: dict[int, Lineage] | None = None if model.protocol == "etcd" else {}
+        self._list_tally = ListTally()
+        self._flow_control = ""
         self._revision = 0
         """The highest revision in `_logs`, or the server's revision before the preload."""
         self._begun_ns = 0
@@ -82,11 +90,12 @@ class ModelWorkload(BenchWorkload):
 
         self._group: Group | None = None
         if role.group is not None:
-            self._group = Group(context, model, role.group, role.watcher_numbers, self._driver)
+            self._group = Group(context, model, role.group, role.watcher_numbers, self._driver, self._lineages)
             self._peers.handlers[INCIDENT] = self._group.on_incident
         keys = range(model.data.preloaded or model.data.keys)
         self._readers = [
-            Reader(context, context.recorder.series(READS), readers, keys, role.offset_s) for readers in role.readers
+            Reader(context, context.recorder.series(READS), readers, keys, range(model.data.keys), role.offset_s)
+            for readers in role.readers
         ]
         self._writer: Writer | None = None
         if role.writers is not None:
@@ -100,15 +109,15 @@ class ModelWorkload(BenchWorkload):
 
     async def prepare(self) -> None:
         if self._conductor is not None:
+            self._flow_control = await self._driver.describe_flow_control()
             revision = await self._driver.revision()
-            self._peers.send("preloaded", [revision, list(await self._preload())])
+            self._peers.send("preloaded", [revision, await self._preload()])
         messages = await self._peers.gather("preloaded", 1)
         if messages is None:
             raise LoadError(self._context.interrupted or "the run was stopped before it began")
-        revision_before, columns = messages[0]
-        preload = WriteLog(*columns)
-        self._logs.append(preload)
-        self._revision = max([revision_before, *preload.revisions])
+        revision_before, message = messages[0]
+        self._revision = revision_before
+        preload = self._add_writes(message)
         if self._group is not None:
             await self._group.prepare(revision_before, max(preload.stamps, default=0))
         for reader in self._readers:
@@ -116,22 +125,45 @@ class ModelWorkload(BenchWorkload):
         if self._writer is not None:
             await self._writer.connect(self._driver, preload)
 
-    async def _preload(self) -> WriteLog:
-        """Writes the preloaded keys and their history. Raises LoadError if a write fails."""
+    async def _preload(self) -> dict[str, Any]:
+        """Writes the preloaded keys and their history, and returns the message about them. Raises LoadError if a write fails."""
         data = self._model.data
         if not data.preloaded:
-            return WriteLog([], [], [], [])
+            return self._describe_writes(None, 0)
         # A store that only serves Kubernetes, such as kine, may have transactions but no puts.
         transactions = any(writers.transactions for writers in self._model.writers)
         settings = Writers(clients=PRELOAD_CLIENTS, transactions=transactions)
         writer_class = ConditionalWriter if self._model.is_conditional(settings) else PutWriter
         recorder = Recorder(self._context.now)
         writer = writer_class(self._context, recorder, settings, range(data.preloaded))
+        writer.is_preload = True
         await writer.connect(self._driver, WriteLog([], [], [], []))
         await writer.runner.run(total=data.preloaded + data.history, until_failure=True)
         if recorder.errors:
             raise LoadError(f"the data set could not be preloaded: {next(iter(recorder.error_messages))}")
-        return writer.log
+        return self._describe_writes(writer, 0)
+
+    def _describe_writes(self, writer: Writer | None, first_ticket: int) -> dict[str, Any]:
+        """Returns the message that tells the other workers about the writes of a phase."""
+        if writer is None:
+            return {"log": [[], [], [], []], "marks": [], "lineages": []}
+        marks = [*writer.marks, (self._context.now_ns(), writer.highest_revision)]
+        writer.marks.clear()
+        log = [column[first_ticket:] for column in writer.log]
+        return {"log": log, "marks": marks, "lineages": self._driver.take_lineages()}
+
+    def _add_writes(self, message: dict[str, Any]) -> WriteLog:
+        """Takes note of a message from `_describe_writes`, and returns its log."""
+        log = WriteLog(*message["log"])
+        self._logs.append(log)
+        self._revision = max([self._revision, *log.revisions])
+        if (
+            self._context.plan.clock == "perf_counter"
+        ):  # the clocks of several hosts cannot tell what has happened first
+            self._marks += message["marks"]
+        if self._lineages is not None:
+            self._lineages.update((revision, (origin, version)) for revision, origin, version in message["lineages"])
+        return log
 
     async def run(self) -> None:
         context, plan = self._context, self._context.plan
@@ -168,12 +200,49 @@ class ModelWorkload(BenchWorkload):
             for reader in self._readers:
                 reader.runner.finish()
         await asyncio.gather(*reading)
-        if messages is None or self._group is None:
+        has_lists = any(readers.request == "list" for readers in self._role.readers)
+        if messages is None or (self._group is None and not has_lists):
             return
-        logs = [WriteLog(*message["log"]) for message in messages]
-        self._logs += logs
-        self._revision = max([self._revision, *(max(log.revisions, default=0) for log in logs)])
-        await self._group.finish_phase(self._logs, max(message["compacted"] for message in messages))
+        for message in messages:
+            self._add_writes(message)
+        if self._group is not None:
+            await self._group.finish_phase(self._logs, max(message["compacted"] for message in messages))
+        await self._check_lists()
+
+    async def _check_lists(self) -> None:
+        """Checks all lists of this worker so far. The server answers what the logs leave open."""
+        logs = [reader.lists for reader in self._readers]
+        history = None
+        if self._group is not None:
+            logs.append(self._group.deliveries.lists)
+            history = self._group.history
+        highest = max((listing.revision for log in logs for listing in log.listings()), default=None)
+        if highest is None:
+            return
+        if history is None:
+            history = History(self._logs, [], Rules(keeps_stamps=self._driver.keeps_stamps, lineages=self._lineages))
+        acknowledgments = Acknowledgments(self._marks)
+        timeout_s = STOPPED_QUIET_S if self._context.stop.is_set() else None
+
+        # A revision above all of our writes may be another client's, or invented.
+        newest = math.inf
+        if highest > self._revision:
+            with contextlib.suppress(LoadError, TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    newest = await self._driver.revision()
+            if newest >= highest:  # a watcher may have listed again since the server's response
+                newest = math.inf
+        tally = check_lists(logs, history, acknowledgments, newest)
+
+        # A key that a list lacks may have been deleted by another client. One key that still exists proves a violation.
+        gone: set[int] = set()
+        with contextlib.suppress(LoadError, TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                for key in sorted(tally.unexplained):
+                    if await self._driver.has_key(key):
+                        break
+                    gone.add(key)
+        self._list_tally = check_lists(logs, history, acknowledgments, newest, gone) if gone else tally
 
     async def _write(self, phase: str, total: float, seconds: float) -> dict[str, Any]:
         """Sends this worker's writes of a phase, runs the incidents, and returns the message with the log."""
@@ -184,21 +253,22 @@ class ModelWorkload(BenchWorkload):
             incidents = self._tasks.start(conductor.run(self._role.total, self._revision))
             incidents.add_done_callback(lambda task: incidents_done.set())
 
-        log = WriteLog([], [], [], [])
+        first_ticket = 0
         if writer is not None:
-            first = len(writer.log.keys)
+            first_ticket = len(writer.log.keys)
             await writer.runner.run(total=total, seconds=seconds)
-            log = WriteLog(*(column[first:] for column in writer.log))
         else:
             time_is_up = asyncio.Event()
             asyncio.get_running_loop().call_later(seconds, time_is_up.set)
             await wait_any(time_is_up, context.stop)
 
+        message = self._describe_writes(writer, first_ticket)
+
         if conductor is not None and incidents is not None:
             await wait_any(incidents_done, context.stop)
             incidents.cancel()
             conductor.check_recovery()
-        return {"log": list(log), "compacted": conductor.compacted if conductor else 0}
+        return {**message, "compacted": conductor.compacted if conductor else 0}
 
     def last_operation_s(self) -> float:
         runners = [client.runner for client in (*self._readers, self._writer) if client is not None]
@@ -213,9 +283,11 @@ class ModelWorkload(BenchWorkload):
             puts=runner.sent - runner.failed if runner else 0,
             writing_s=runner.duration_s() if runner else 0.0,
             group=self._group.report() if self._group else None,
+            lists=self._list_tally,
             steps=self._conductor.steps if self._conductor else [],
             durations_ms=self._conductor.durations_ms if self._conductor else {},
             counters=self._counters,
+            flow_control=self._flow_control,
             transport=self._driver.transport,
         )
 

@@ -100,11 +100,12 @@ class Codec:
             kv = event.kv
             name, revision, value = kv.key, kv.mod_revision, kv.value
             key: int | str | None = self._numbers.get(name)
-            if event.type == _DELETE_EVENT:
-                verb, stamp = DELETE, DAMAGED if value else FOREIGN
+            origin, version = kv.create_revision, kv.version
+            if event.type == _DELETE_EVENT:  # it has only a key and a revision
+                verb, stamp = DELETE, DAMAGED if value or origin or version or kv.lease else FOREIGN
             else:
-                verb = CREATE if kv.create_revision == revision else UPDATE
-                stamp = self._read_stamp(value)
+                verb = CREATE if origin == revision else UPDATE
+                stamp = self._read_stamp(value, kv.lease)
             if key is None:
                 key = name.decode(errors="backslashreplace")
                 if not name.startswith(self.prefix):  # no watcher has asked for it
@@ -113,11 +114,34 @@ class Codec:
             if event.HasField("prev_kv"):
                 previous = event.prev_kv
                 previous_revision = previous.mod_revision or -1  # 0 would mean that there is no prev_kv
-                previous_stamp = self._read_stamp(previous.value) if previous.key == name else DAMAGED
-            converted.append((revision, key, verb, stamp, previous_revision, previous_stamp))
+                previous_stamp = self._read_stamp(previous.value, previous.lease) if previous.key == name else DAMAGED
+                if verb == DELETE:
+                    origin, version = previous.create_revision, previous.version
+                elif previous.create_revision != origin or previous.version != max(version - 1, 0):
+                    previous_stamp = DAMAGED
+            converted.append((revision, key, verb, stamp, previous_revision, previous_stamp, origin, version))
         return converted
 
-    def _read_stamp(self, value: bytes) -> int:
-        if value[STAMP_BYTES:] == self.value_tail:
+    def select_items(self, kvs: Sequence[Any]) -> list[tuple[int, bytes]]:
+        """Returns the number and the bytes of each KeyValue whose key is in the data set."""
+        numbers = self._numbers
+        return [(key, kv.SerializeToString()) for kv in kvs if (key := numbers.get(kv.key)) is not None]
+
+    def parse_item(self, key: int, item: bytes) -> Event:
+        """Returns an item of `select_items` in the form of an event."""
+        kv = pb.KeyValue.FromString(item)
+        return (
+            kv.mod_revision,
+            key,
+            UPDATE,
+            self._read_stamp(kv.value, kv.lease),
+            0,
+            0,
+            kv.create_revision,
+            kv.version,
+        )
+
+    def _read_stamp(self, value: bytes, lease: int) -> int:
+        if value[STAMP_BYTES:] == self.value_tail and not lease:  # our writes have no lease
             return int.from_bytes(value[:STAMP_BYTES]) or DAMAGED
         return DAMAGED if value[STAMP_BYTES:HEADER_BYTES] == self._run_id else FOREIGN

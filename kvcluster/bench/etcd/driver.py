@@ -12,6 +12,7 @@ from kvcluster.bench.driver import (
     Deliveries,
     DriverContext,
     Failure,
+    Listed,
     Put,
     PutsDone,
     Read,
@@ -64,11 +65,14 @@ class EtcdDriver:
             async with self._connect_to_all() as channels:
                 await self._find_transfer(channels)
 
-    async def open_writer(self, writers: Writers, done: WriteDone) -> Write:
+    async def open_writer(self, writers: Writers, done: WriteDone, *, is_preload: bool = False) -> Write:
         writer = TransactionWriter(self._context, writers, self._codec, done)
         self._writers.append(writer)
         await writer.connect()
         return writer.write
+
+    def take_lineages(self) -> list[tuple[int, int, int]]:
+        return []
 
     async def open_putter(self, writers: Writers, done: PutsDone, failed: Callable[[int, Failure], object]) -> Put:
         putter = Putter(self._context, writers, self._codec, done, failed)
@@ -86,20 +90,28 @@ class EtcdDriver:
             for channel in channels:
                 channel.channel.on_lost = self._context.interrupt
 
-        def send(ticket: int, request: pb.RangeRequest) -> None:
+        def send(ticket: int, request: pb.RangeRequest, items: list[tuple[int, bytes]]) -> None:
             connection = channels[ticket % len(channels)].connection
-            connection.call_unary(RANGE, request.SerializeToString(), partial(on_response, ticket, request))
+            connection.call_unary(RANGE, request.SerializeToString(), partial(on_response, ticket, request, items))
 
-        def on_response(ticket: int, request: pb.RangeRequest, outcome: Outcome) -> None:
+        def on_response(
+            ticket: int, request: pb.RangeRequest, items: list[tuple[int, bytes]], outcome: Outcome
+        ) -> None:
             if outcome.code:
-                done(ticket, f"{outcome.details or 'no message'} (code {outcome.code})")
-            elif request.limit and (page := pb.RangeResponse.FromString(outcome.payload)).more and page.kvs:
-                # As in an API server, the next page begins after the last key, at the revision of the first page.
+                done(ticket, f"{outcome.details or 'no message'} (code {outcome.code})", None)
+                return
+            if readers.request == "get":
+                done(ticket, None, None)
+                return
+            page = pb.RangeResponse.FromString(outcome.payload)
+            items += self._codec.select_items(page.kvs)
+            # As in an API server, the next page begins after the last key, at the revision of the first page.
+            request.revision = request.revision or page.header.revision
+            if request.limit and page.more and page.kvs:
                 request.key = page.kvs[-1].key + b"\0"
-                request.revision = request.revision or page.header.revision
-                send(ticket, request)
+                send(ticket, request, items)
             else:
-                done(ticket, None)
+                done(ticket, None, Listed(request.revision, items, self._codec.parse_item))
 
         def read(ticket: int, key: int) -> None:
             request = pb.RangeRequest(key=self._codec.keys[key], serializable=not readers.consistent)
@@ -107,7 +119,7 @@ class EtcdDriver:
                 request.key = self._codec.prefix
                 request.range_end = prefix_end(self._codec.prefix)
                 request.limit = readers.page_size
-            send(ticket, request)
+            send(ticket, request, [])
 
         return read
 
@@ -121,6 +133,15 @@ class EtcdDriver:
         async with self._connect() as channel:
             response = await self._call(channel, RANGE, request, "reading the revision")
         return int(pb.RangeResponse.FromString(response).header.revision)
+
+    async def has_key(self, key: int) -> bool:
+        request = pb.RangeRequest(key=self._codec.keys[key]).SerializeToString()
+        async with self._connect() as channel:
+            response = await self._call(channel, RANGE, request, "reading a key")
+        return bool(pb.RangeResponse.FromString(response).kvs)
+
+    async def describe_flow_control(self) -> str:
+        return ""
 
     async def prepare_compaction(self) -> int:
         # Another client may have written a key since the set-up. What it writes after this revision keeps its history.

@@ -121,7 +121,7 @@ def plot_latency(axes: Any, result: Result) -> None:
     timeline = _timeline(result)
     seconds = _midpoints(timeline)
     for name, color in (("p50_ms", BLUE), ("p99_ms", ORANGE), ("max_ms", RED)):
-        values = [max(row[name], 1e-3) if row.ops else math.nan for row in timeline]  # no operation, no latency
+        values = [max(row[name], 1e-3) if row.max_ms else math.nan for row in timeline]
         axes.plot(seconds, values, color=color, marker="o", markersize=3, label=name.removesuffix("_ms"))
     axes.set_title("latency per second, ms", loc="left")
     axes.set_yscale("log")
@@ -131,7 +131,7 @@ def plot_latency(axes: Any, result: Result) -> None:
 
 def plot_series(axes: Any, result: Result) -> None:
     for (title, series), color in zip(titled_series(result).items(), cycle(COLORS)):
-        values = [max(row.p99_ms, 1e-3) if row.ops else math.nan for row in series.timeline]
+        values = [max(row.p99_ms, 1e-3) if row.max_ms else math.nan for row in series.timeline]
         axes.plot(_midpoints(series.timeline), values, color=color, marker="o", markersize=3, label=title)
     axes.set_title("p99 latency per second, ms", loc="left")
     axes.set_yscale("log")

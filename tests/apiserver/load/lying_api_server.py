@@ -1,6 +1,6 @@
-"""An HTTP proxy in front of an API server, which passes the events of one watch of ConfigMaps through a Liar.
+"""An HTTP proxy in front of an API server, which passes the events of one watch of ConfigMaps, or their lists, through a liar.
 
-An event is {"type": ..., "object": ...} in both encodings. The proxy decodes and encodes only the watch that it lies to.
+An event is {"type": ..., "object": ...} in both encodings. The proxy decodes and encodes only what it may change.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.protobuf.envelope import decode_object, encode_object, watch_frame
-from tests.kvcluster.bench.lies import Dialect, Liar, Message, Progress, flip_a_bit, forgery
+from tests.kvcluster.bench.lies import Dialect, Liar, ListLiar, Message, Progress, Snapshot, flip_a_bit, forgery
 
 CONFIG_MAP = "core.v1.ConfigMap"
 FORWARDED_HEADERS = ("Accept", "Content-Type", "Authorization")
@@ -76,6 +76,22 @@ def _change_the_revision(event: Any, earlier: Sequence[Any], random: Random) -> 
     _add_to_revision(event, random.choice([-1, 1, 1000]))
 
 
+OTHER_METADATA = {
+    "uid": "00000000-0000-0000-0000-000000000000",
+    "creationTimestamp": "2001-02-03T04:05:06Z",
+    "generation": 7,
+    "generateName": "other-",
+    "finalizers": ["example.com/other"],
+    "ownerReferences": [{"apiVersion": "v1", "kind": "Secret", "name": "other", "uid": "1"}],
+    "managedFields": [{"manager": "other", "operation": "Update"}],
+}
+"""A wrong value for each field of the metadata that the load tester does not write."""
+
+
+def _set_metadata(name: str) -> Any:
+    return forgery(lambda event, earlier, random: event["object"]["metadata"].update({name: OTHER_METADATA[name]}))
+
+
 def _invent_an_update(event: Any, earlier: Sequence[Any], random: Random) -> None:
     event["type"] = "MODIFIED"
     _add_to_revision(event, 1)
@@ -103,12 +119,17 @@ KUBERNETES = Dialect(
         "missing field": forgery(_remove_a_field),
         "wrong type": forgery(_change_the_type),
         "wrong revision": forgery(_change_the_revision),
+        **{f"wrong {name}": _set_metadata(name) for name in OTHER_METADATA},
     },
     inventions={
         "invented update": forgery(_invent_an_update),
         "invented deletion": forgery(_invent_a_deletion),
         "invented object": forgery(_invent_an_object),
     },
+    item_forgeries=[
+        *("another name", "another object", "damaged name or namespace", "damaged data", "damaged label or annotation"),
+        *("missing field", "wrong revision", *(f"wrong {name}" for name in OTHER_METADATA)),
+    ],
 )
 
 
@@ -136,8 +157,17 @@ def _encode(message: Message, is_protobuf: bool) -> bytes:
     return b"".join(json.dumps(event).encode() + b"\n" for event in message)
 
 
+def _lie_about_list(liar: ListLiar, body: bytes, is_protobuf: bool) -> bytes:
+    page = decode_object(f"{CONFIG_MAP}List", body) if is_protobuf else json.loads(body)
+    events = [{"type": "ADDED", "object": item} for item in page["items"]]
+    revision, events = liar.pass_on(Snapshot(int(page["metadata"]["resourceVersion"]), events))
+    page["metadata"]["resourceVersion"] = str(revision)
+    page["items"] = [event["object"] for event in events]
+    return encode_object(f"{CONFIG_MAP}List", page) if is_protobuf else json.dumps(page).encode()
+
+
 class _Proxy:
-    def __init__(self, session: aiohttp.ClientSession, liar: Liar, victim: int) -> None:
+    def __init__(self, session: aiohttp.ClientSession, liar: Liar | ListLiar, victim: int) -> None:
         self._session = session
         self._liar = liar
         self._watches_before_victim = victim
@@ -145,12 +175,22 @@ class _Proxy:
     async def forward(self, request: web.Request) -> web.StreamResponse:
         headers = {name: request.headers[name] for name in FORWARDED_HEADERS if name in request.headers}
         body = await request.read()
+        is_ours = "/configmaps" in request.path and not {"dryRun", "fieldSelector", "labelSelector"} & set(
+            request.query
+        )
+        list_liar = self._liar if isinstance(self._liar, ListLiar) and is_ours else None
+        if list_liar is not None and request.method != "GET":
+            await list_liar.hold_write()
         async with self._session.request(
             request.method, request.rel_url, headers=headers, data=body or None
         ) as upstream:
             content_type = {"Content-Type": upstream.headers.get("Content-Type", "text/plain")}
             if "watch" not in request.query or not upstream.ok:
-                return web.Response(status=upstream.status, headers=content_type, body=await upstream.read())
+                content = await upstream.read()
+                if list_liar is not None and request.method == "GET" and request.path.endswith("/configmaps"):
+                    with using_features(find_features(DEFAULT_VERSION)):
+                        content = _lie_about_list(list_liar, content, "protobuf" in upstream.content_type)
+                return web.Response(status=upstream.status, headers=content_type, body=content)
             self._watches_before_victim -= 1
             is_victim = self._watches_before_victim == -1
             response = web.StreamResponse(headers=content_type)
@@ -164,11 +204,18 @@ class _Proxy:
     async def _lie(self, request: web.Request, upstream: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
         is_protobuf = "protobuf" in upstream.content_type
         is_initial = request.query.get("sendInitialEvents") == "true"
+        initial = []
         async for event in _read_events(upstream.content, is_protobuf):
             is_bookmark = event["type"] == "BOOKMARK"
-            if is_initial:  # these events have no order, and the first bookmark ends them
-                is_initial = not is_bookmark
-                yield _encode([event], is_protobuf)
+            if is_initial and not is_bookmark:  # these events have no order, and the first bookmark ends them
+                initial.append(event)
+                continue
+            if is_initial and isinstance(self._liar, ListLiar):
+                revision, initial = self._liar.pass_on(Snapshot(_revision_of(event), initial))
+                event["object"]["metadata"]["resourceVersion"] = str(revision)
+            if is_initial or isinstance(self._liar, ListLiar):
+                yield _encode([*initial, event], is_protobuf)
+                is_initial, initial = False, []
                 continue
             for message in self._liar.pass_on(Progress(_revision_of(event)) if is_bookmark else [event]):
                 data = _encode(message, is_protobuf)
@@ -179,7 +226,7 @@ class _Proxy:
 
 
 @contextlib.asynccontextmanager
-async def lying_api_server(url: str, liar: Liar, victim: int) -> AsyncIterator[str]:
+async def lying_api_server(url: str, liar: Liar | ListLiar, victim: int) -> AsyncIterator[str]:
     """Serves a proxy of the API server at `url`, and yields the proxy's URL. It lies to the watch with the number `victim`."""
     async with aiohttp.ClientSession(url) as session:
         app = web.Application()

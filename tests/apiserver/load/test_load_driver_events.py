@@ -6,11 +6,12 @@ import json
 import random
 from copy import deepcopy
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
-from apiserver.load.driver.connection import Dechunker, StreamError
+from apiserver.load.driver.connection import MAX_HEAD_BYTES, Connection
 from apiserver.load.driver.contents import EventParser
 from apiserver.load.driver.encodings import ENCODINGS, DecodeError
 from apiserver.load.driver.objects import RunObjects
@@ -25,6 +26,15 @@ RUN_ID = "0123456789abcdef"
 CONFIG_MAP = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"labels": {"app": "a"}}, "data": {"a": "1"}}
 POD_SPEC = {"nodeName": "worker-1", "schedulerName": "default-scheduler", "containers": [{"name": "a", "image": "a"}]}
 OUR_FIELDS = {"manager": "kvcluster-load", "operation": "Update", "fieldsV1": {"f:data": {"f:a": {}}}}
+
+
+CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+
+
+def connect() -> Connection:
+    connection = Connection()
+    connection.connection_made(mock.Mock())
+    return connection
 
 
 def make_objects(manifest: dict[str, Any], watched: Any = "prefix") -> RunObjects:
@@ -59,7 +69,9 @@ class Watch:
         return frame
 
     def parse(self, event_type: str, obj: dict[str, Any]) -> Any:
-        return self.parser.parse(self.frame(event_type, obj))
+        """Returns the events without their lineage."""
+        events = self.parser.parse(self.frame(event_type, obj))
+        return events and [event[:6] for event in events]
 
 
 @pytest.fixture(params=ENCODINGS)
@@ -69,7 +81,7 @@ def watch(request: pytest.FixtureRequest) -> Watch:
 
 @pytest.mark.parametrize("encoding", ENCODINGS)
 @pytest.mark.parametrize("seed", range(10))
-def test_frames_survive_any_division_into_chunks_and_reads(encoding: str, seed: int):
+async def test_frames_survive_any_division_into_chunks_and_reads(encoding: str, seed: int):
     chooser = random.Random(seed)
 
     def divide(data: bytes) -> list[bytes]:
@@ -79,23 +91,46 @@ def test_frames_survive_any_division_into_chunks_and_reads(encoding: str, seed: 
     sent = [as_stored(make_objects(CONFIG_MAP).build(key, key), key + 1) for key in range(3)]
     body = b"".join(encode(encoding, "ADDED", obj) for obj in sent)
     chunked = b"".join(b"%x\r\n%b\r\n" % (len(chunk), chunk) for chunk in divide(body)) + b"0\r\n\r\n"
-    dechunker = Dechunker()
-    frames: list[bytes] = []
-    rest = b""
-    for data in divide(chunked):
-        assert not dechunker.is_complete
-        *complete, rest = ENCODINGS[encoding].split(rest + dechunker.feed(data))
-        frames += complete
-    assert dechunker.is_complete and rest == b""
+    frames = [b""]
+
+    def on_body(data: bytes) -> None:
+        frames.extend(ENCODINGS[encoding].split(frames.pop() + data))
+
+    connection = connect()
+    response = connection.send(b"request", on_body)
+    for data in divide(CHUNKED + chunked):
+        assert not response.ended.done()
+        connection.data_received(data)
+    assert response.ended.result() == "" and connection.is_open and frames.pop() == b""
     assert [ENCODINGS[encoding].decode_frame(frame).object for frame in frames] == sent
     assert [ENCODINGS[encoding].decode_added_name(frame) for frame in frames] == [
         obj["metadata"]["name"] for obj in sent
     ]
 
 
-def test_body_that_is_not_chunked_is_an_error():
-    with pytest.raises(StreamError, match="is not the size of a chunk"):
-        Dechunker().feed(b"<html>\r\n")
+@pytest.mark.parametrize(
+    ("data", "reason", "is_reusable"),
+    [
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}", "", True),
+        (b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}", "", True),
+        (b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{}", "", False),
+        (b"HTTP/1.0 200 OK\r\n\r\n{}", "", True),  # only the end of the connection ends the body
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{}", "the server closed the connection", True),
+        (CHUNKED + b"<html>\r\n", "the response is not HTTP/1.1", False),
+        (b"SSH-2.0\r\n", "the response is not HTTP/1.1", False),
+        pytest.param(b"HTTP/1.1 200 OK\r\nA: " + b"a" * MAX_HEAD_BYTES, "the headers of", False, id="long header"),
+    ],
+)
+async def test_response_ends_with_its_body_or_with_a_reason(data: bytes, reason: str, is_reusable: bool):
+    connection = connect()
+    response = connection.send(b"request")
+    connection.data_received(data)
+    assert connection.is_open == is_reusable
+    connection.connection_lost(None)
+    if reason:
+        assert response.ended.result().startswith(reason)
+    else:
+        assert (response.ended.result(), response.status, response.pieces) == ("", 200, [b"{}"])
 
 
 @pytest.mark.parametrize(("event_type", "verb"), [("ADDED", CREATE), ("MODIFIED", UPDATE), ("DELETED", DELETE)])

@@ -14,7 +14,6 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.load.driver import make_driver
 from apiserver.load.driver.connection import Connection
-from apiserver.load.driver.servers import Servers
 from kvcluster.bench import LoadError, Plan
 from kvcluster.bench.driver import CREATE, DELETE, UPDATE, Deliveries, DriverContext, Failure, Watcher
 from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watchers, Writers
@@ -201,32 +200,6 @@ async def test_incidents_disconnect_relist_and_throttle_the_watchers(start: Any)
     assert [key for key, _, _ in run.received()] == [0, 2, 3, 4]
 
 
-@pytest.mark.parametrize(
-    ("change", "text"), [(lambda items: items[1:], "lacks the object"), (lambda items: items + items[:1], "twice")]
-)
-async def test_wrong_list_is_reported(start: Any, monkeypatch: pytest.MonkeyPatch, change: Any, text: str):
-    run = await start(data=replace(DATA, preloaded=2))
-    await run.write((CREATE, 0), (CREATE, 1))
-    request = Servers.request
-
-    async def lie(*arguments: Any, **options: Any) -> bytes:
-        body = json.loads(await request(*arguments, **options))
-        if "items" in body:
-            body["items"] = change(body["items"])
-        return json.dumps(body).encode()
-
-    monkeypatch.setattr(Servers, "request", lie)
-    await run.group.connect()
-    assert text in run.deliveries.first_stray
-
-
-async def test_preloaded_object_that_another_client_has_deleted_is_not_missed(start: Any):
-    run = await start(data=replace(DATA, preloaded=2))
-    await run.write((CREATE, 0))
-    await run.group.connect()
-    assert not run.deliveries.strays
-
-
 async def test_changes_by_other_clients_are_not_damage(start: Any, cluster: Any):
     run = await start(data=replace(DATA, manifest={"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": "1"}}))
     await run.group.connect()
@@ -265,7 +238,7 @@ async def test_readers_get_and_list(start: Any, cluster: Any, readers: Readers, 
     run = await start()
     await run.write((CREATE, 0), (CREATE, 1), (CREATE, 2))
     done: asyncio.Queue[str | None] = asyncio.Queue()
-    read = await run.driver.open_reader(readers, lambda ticket, error: done.put_nowait(error))
+    read = await run.driver.open_reader(readers, lambda ticket, error, listed: done.put_nowait(error))
     read(0, 1)
     assert await done.get() is None
     assert cluster.requests.count(verb=verb, resource="configmaps", user_agent="kvcluster-load") == count

@@ -11,12 +11,15 @@ import sys
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
-from aiohttp import web
+from aiohttp import ClientSession, web
+from aiohttp.test_utils import TestServer
 
 from apiserver import AsyncLocalCluster, LocalCluster
-from kvcluster.bench import BenchProgress, LoadError, Plan, run_plan
+from kvcluster.bench import BenchProgress, DataSet, LoadError, Model, Plan, Readers, Watchers, Writers, run_plan
+from tests.kvcluster.bench.stub import run_workers
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration
@@ -132,6 +135,69 @@ async def test_run_survives_expired_watches_and_counts_other_clients_apart():
     assert (watch.terminated, watch.relists, watch.compacted, watch.foreign_events) == (3, 3, 3, 3)
     assert watch.delivered + watch.compacted_events == 3 * 60
     assert watch.sync_ms is not None and "HTTP/1.1" in watch.transport
+
+
+@pytest.mark.parametrize(
+    ("level", "text"),
+    [
+        (None, "name no priority level"),
+        ("Exempt", "this user is exempt (priority level ours)"),
+        ("Limited", "this user is not exempt (priority level ours)"),
+        ("forbidden", "it is unknown whether this user is exempt"),
+    ],
+)
+async def test_set_up_obeys_retry_after_and_reports_the_priority_level(url: str, level: str | None, text: str):
+    """A proxy rejects every other request with 429. Only the measured writes, which are patches, count as errors."""
+    rejected: set[tuple[str, str, bytes]] = set()
+
+    async def forward(request: web.Request) -> web.Response:
+        identity = (request.method, request.path_qs, await request.read())
+        if identity not in rejected:
+            rejected.add(identity)
+            return web.Response(status=429, headers={"Retry-After": "0"})
+        if request.path.endswith("/prioritylevelconfigurations"):
+            item = {"metadata": {"name": "ours", "uid": "1"}, "spec": {"type": level}}
+            return web.json_response({"items": [item]}, status=403 if level == "forbidden" else 200)
+        headers = {"Content-Type": request.content_type}
+        async with session.request(
+            request.method, request.rel_url, data=identity[2] or None, headers=headers
+        ) as response:
+            level_header = {"X-Kubernetes-PF-PriorityLevel-UID": "1"} if level else {}
+            return web.Response(status=response.status, body=await response.read(), headers=level_header)
+
+    app = web.Application()
+    app.router.add_route("*", "/{path:.*}", forward)
+    model = Model(protocol="kubernetes", data=DataSet(keys=3, preloaded=3), writers=(Writers(),))
+    async with ClientSession(url) as session, TestServer(app) as proxy:
+        endpoints = [f"http://{proxy.host}:{proxy.port}"]
+        result = await run_workers(
+            Plan(workload="kube-watch", endpoints=endpoints, model=model, put_total=2, warm_up_s=0)
+        )
+    assert result.error_messages == {"429": 2}
+    assert result.watch is not None and text in result.watch.flow_control
+
+
+@pytest.mark.parametrize("encoding", ["json", "protobuf"])
+async def test_lists_are_right_under_churn_although_another_client_deletes_an_object(encoding: Any):
+    model = Model(
+        protocol="kubernetes",
+        data=DataSet(keys=8, preloaded=8, resource="pods"),
+        writers=(Writers(clients=3, keys=7, delete_after=1),),
+        readers=(Readers(request="list", page_size=3, encoding=encoding),),
+        watchers=(Watchers(encoding=encoding),),
+    )
+    async with LocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+        cluster.delay(0.02, verb="patch")
+        plan = Plan(
+            workload="kube-watch", endpoints=[cluster.url], model=model, put_total=60, warm_up_s=0, timeout_s=WAIT_S
+        )
+        run = asyncio.ensure_future(run_workers(plan))
+        await asyncio.to_thread(cluster.requests.wait, 1, WAIT_S, verb="patch", resource="pods")
+        name = max(pod["metadata"]["name"] for pod in cluster.list("pods", namespace="bench"))
+        cluster.delete(f"pods/{name}", namespace="bench")
+        result = await run
+    assert result.watch is not None and result.watch.lists > 1
+    assert (result.watch.wrong_lists, result.errors) == (0, 0), result.watch.first_violation
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

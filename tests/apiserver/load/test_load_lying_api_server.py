@@ -1,4 +1,4 @@
-"""A proxy makes one random change to a Kubernetes watch. The run fails if, and only if, the change breaks a guarantee."""
+"""A proxy makes one random change to a Kubernetes watch or list. The run fails if, and only if, the change breaks a guarantee."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ import pytest
 
 from apiserver import AsyncLocalCluster
 from kvcluster.bench import Plan
-from kvcluster.bench.model import DataSet, Model, Watchers, Writers
+from kvcluster.bench.model import DataSet, Model, Readers, Watchers, Writers
 from tests.apiserver.load.lying_api_server import KUBERNETES, lying_api_server
-from tests.kvcluster.bench.lies import Liar
-from tests.kvcluster.bench.lying_runs import SEEDS, check_all_changes
+from tests.kvcluster.bench.lies import Liar, ListLiar
+from tests.kvcluster.bench.lying_runs import PRELOADED, SEEDS, check_all_changes, check_all_list_changes
 
 pytestmark = pytest.mark.integration
 
@@ -54,3 +54,26 @@ async def test_every_lie_is_reported_and_no_honest_run_fails(seed: int):
 
     async with api_server() as shared:
         await check_all_changes(KUBERNETES, seed, open_proxy)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_every_wrong_list_is_reported_and_no_honest_run_fails(seed: int):
+    """The runs take turns, so that no revision between their writes could be the change of another client."""
+
+    @contextlib.asynccontextmanager
+    async def open_proxy(liar: ListLiar, random: Random) -> AsyncIterator[Plan]:
+        encoding = random.choice(["json", "protobuf"])
+        watchers = (Watchers(encoding=encoding, sync=random.choice(["list", "watch-list"])),)
+        model = Model(
+            protocol="kubernetes",
+            data=DataSet(keys=PRELOADED, preloaded=PRELOADED, manifest=CONFIG_MAP),
+            writers=(Writers(),),
+            readers=(Readers(request="list", encoding=encoding),),
+            # The items of a watch-list differ from those of a list, so the liar could not tell which have changed.
+            watchers=watchers if liar.acts_at_once and random.random() < 0.7 else (),
+        )
+        async with lying_api_server(cluster.url, liar, victim=0) as url:
+            yield Plan(workload="kube-watch", endpoints=[url], model=model)
+
+    async with api_server() as cluster:
+        await check_all_list_changes(KUBERNETES, seed, open_proxy)

@@ -1,6 +1,7 @@
 """Makes one random change to the stream of one watcher, and judges whether the stream still keeps the guarantees of a watch.
 
-The lying proxies of both protocols use it. It imports nothing of the load tester, and it knows the honest stream, which the
+A ListLiar does the same with one list. The lying proxies of both protocols use this module.
+It imports nothing of the load tester, and it knows the honest stream, which the
 load tester does not. So it is an independent oracle for the load tester's checks.
 
     server ─▶ proxy ─▶ Liar.pass_on(message) ─▶ proxy ─▶ watcher          afterwards: Liar.has_broken_a_guarantee()
@@ -8,6 +9,7 @@ load tester does not. So it is an independent oracle for the load tester's check
 
 from __future__ import annotations
 
+import asyncio
 import copy
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -36,20 +38,35 @@ class Dialect:
     Attributes:
         forgeries: The ways to falsify an event, by name.
         inventions: The ways to make up an event that follows the given one.
+        item_forgeries: The names of the forgeries that also apply to an item of a list.
     """
 
     revision_of: Callable[[Event], int]
     forgeries: Mapping[str, Forgery]
     inventions: Mapping[str, Forgery]
+    item_forgeries: Sequence[str]
 
     def changes(self) -> list[str]:
         """Returns the names of all changes."""
         return [*HARMLESS_CHANGES, *STREAM_LIES, *self.forgeries, *self.inventions]
 
+    def list_changes(self) -> list[str]:
+        """Returns the names of all changes of a list."""
+        return ["nothing", *LIST_LIES, *self.item_forgeries]
+
 
 HARMLESS_CHANGES = ("nothing", "split", "merge", "true progress")
 STREAM_LIES = ("drop", "drop the first", "drop the last", "drop the rest", "duplicate", "repeat an old event", "reorder",
                "progress overtakes", "progress overtakes by far")  # fmt: skip
+LIST_LIES = (
+    "empty list",
+    "missing item",
+    "repeated item",
+    "future revision",
+    "earlier revision",
+    "stale item",
+    "stale list",
+)
 _NEED_THE_NEXT_EVENT = ("merge", "reorder", "progress overtakes by far")
 
 
@@ -149,6 +166,78 @@ class Liar:
             else:
                 events += message
         return events != self._honest
+
+
+class Snapshot(NamedTuple):
+    """The response to a list. Each item has the form of an event."""
+
+    revision: int
+    items: list[Event]
+
+
+class ListLiar:
+    """Changes one list of a run that has `preloaded` keys, one writer, and one reader in a closed loop.
+
+    Until it has acted, each write after the preload waits for a list. So it gets its chance however busy the host is.
+    """
+
+    def __init__(self, dialect: Dialect, change: str, preloaded: int, random: Random) -> None:
+        self.change = change
+        self.has_acted = False
+        self.has_lied = False
+        self._dialect = dialect
+        self._random = random
+        self._free_writes = preloaded
+        self._honest: list[Snapshot] = []
+        self._listed = asyncio.Event()
+        # The first list may be that of a watcher.
+        self.acts_at_once = not change.startswith("stale") and random.random() < 0.5
+
+    async def hold_write(self) -> None:
+        self._free_writes -= 1
+        if self._free_writes < 0 and not self.has_acted:
+            self._listed.clear()
+            await self._listed.wait()
+
+    def pass_on(self, honest: Snapshot) -> Snapshot:
+        """Returns the list that the client receives."""
+        self._listed.set()
+        earlier = self._honest.copy()
+        self._honest.append(honest)
+        # If the previous list had two changes, the first of them was acknowledged before this list was requested.
+        has_past = bool(earlier) and sum(item not in earlier[0].items for item in earlier[-1].items) >= 2
+        if self.has_acted or not (has_past or self.acts_at_once):
+            return honest
+        self.has_acted = True
+        changed = self._change(honest, self._honest[0])
+        self.has_lied = changed != honest
+        return changed
+
+    def _change(self, honest: Snapshot, first: Snapshot) -> Snapshot:
+        change, (revision, items) = self.change, honest
+        if change == "nothing":
+            return honest
+        if change == "stale list":
+            return first
+        if change == "empty list":
+            return Snapshot(revision, [])
+        if change == "future revision":
+            return Snapshot(revision + 1_000_000, items)
+        if change == "earlier revision":
+            return Snapshot(max(map(self._dialect.revision_of, items)) - 1, items)
+
+        index = self._random.randrange(len(items))
+        if change == "missing item":
+            replacement = []
+        elif change == "repeated item":
+            replacement = [items[index], items[index]]
+        elif change == "stale item":
+            index = self._random.choice([index for index, item in enumerate(items) if item != first.items[index]])
+            replacement = [first.items[index]]
+        else:
+            others = items[:index] + items[index + 1 :]
+            replacement = [self._dialect.forgeries[change](items[index], others, self._random)]
+        return Snapshot(revision, [*items[:index], *replacement, *items[index + 1 :]])
 
 
 def forgery(edit: Callable[[Any, Sequence[Any], Random], object]) -> Forgery:

@@ -1,7 +1,4 @@
-"""A gRPC proxy in front of an etcd, which passes the responses for one watcher through a Liar (lies.py).
-
-It leaves the fields `version`, `lease` and `create_revision` alone, which the load tester does not claim to check.
-"""
+"""A gRPC proxy in front of an etcd, which passes the events of one watcher, or the lists, through a liar (lies.py)."""
 
 from __future__ import annotations
 
@@ -13,7 +10,8 @@ from typing import Any
 import grpc
 
 from kvcluster import pb
-from tests.kvcluster.bench.lies import Dialect, Liar, Message, Progress, flip_a_bit, forgery
+from kvcluster.bench.ownership import MARK
+from tests.kvcluster.bench.lies import Dialect, Liar, ListLiar, Message, Progress, Snapshot, flip_a_bit, forgery
 
 PUT, DELETE = 0, 1
 
@@ -49,6 +47,21 @@ def _change_the_type(event: Any, earlier: Sequence[Any], random: Random) -> None
 
 def _change_the_revision(event: Any, earlier: Sequence[Any], random: Random) -> None:
     event.kv.mod_revision += random.choice([-1, 1, 1000])
+
+
+def _change_field(name: str, *, of_prev_kv: bool = False) -> Any:
+    """Returns the forgery of a number in a KeyValue. The load tester has no special case for any of them."""
+
+    def change(event: Any, earlier: Sequence[Any], random: Random) -> None:
+        kv = event.prev_kv if of_prev_kv else event.kv
+        value = getattr(kv, name)
+        setattr(kv, name, random.choice([other for other in (0, value - 1, value + 1, value + 1000) if other != value]))
+
+    return forgery(change)
+
+
+NUMBERS = [field.name for field in pb.KeyValue.DESCRIPTOR.fields if field.name not in ("key", "value", "mod_revision")]
+"""The other fields of a KeyValue: create_revision, version and lease."""
 
 
 def _toggle_prev_kv(event: Any, earlier: Sequence[Any], random: Random) -> None:
@@ -101,26 +114,37 @@ ETCD = Dialect(
         "missing or surplus prev_kv": forgery(_toggle_prev_kv),
         "another prev_kv": forgery(_take_another_prev_kv),
         "damaged prev_kv": forgery(_damage_prev_kv),
+        **{f"wrong {name}": _change_field(name) for name in NUMBERS},
+        **{f"wrong {name} of prev_kv": _change_field(name, of_prev_kv=True) for name in NUMBERS},
     },
     inventions={
         "invented put": forgery(_invent_a_rewrite),
         "invented deletion": forgery(_invent_a_deletion),
         "invented key": forgery(_invent_another_client),
     },
+    item_forgeries=[
+        *("another key", "damaged key", "another value", "damaged value", "wrong revision"),
+        *(f"wrong {name}" for name in NUMBERS),
+    ],
 )
 
 
 class _Handler(grpc.GenericRpcHandler):
     """Forwards all calls. `victim` is the number of the watcher that is lied to, in the order of their creation."""
 
-    def __init__(self, channel: grpc.aio.Channel, liar: Liar, victim: int) -> None:
+    def __init__(self, channel: grpc.aio.Channel, liar: Liar | ListLiar, victim: int) -> None:
         self._channel = channel
         self._liar = liar
         self._watchers_before_victim = victim
 
     def service(self, details: Any) -> Any:
         async def forward(request: bytes, context: Any) -> bytes:
-            return await self._channel.unary_unary(details.method)(request)
+            if isinstance(self._liar, ListLiar) and MARK in request:  # it writes a value
+                await self._liar.hold_write()
+            response = await self._channel.unary_unary(details.method)(request)
+            if isinstance(self._liar, ListLiar) and details.method.endswith("/Range") and _is_list(request):
+                return _lie_about_list(self._liar, pb.RangeResponse.FromString(response))
+            return response
 
         if details.method == "/etcdserverpb.Watch/Watch":
             return grpc.stream_stream_rpc_method_handler(self._watch, None, pb.WatchResponse.SerializeToString)
@@ -134,11 +158,29 @@ class _Handler(grpc.GenericRpcHandler):
                 if self._watchers_before_victim == 0:
                     victim_id = response.watch_id
                 self._watchers_before_victim -= 1
-            if response.watch_id != victim_id or response.created or response.canceled:
+            if (
+                isinstance(self._liar, ListLiar)
+                or response.watch_id != victim_id
+                or response.created
+                or response.canceled
+            ):
                 yield response
                 continue
             for message in self._liar.pass_on(list(response.events) or Progress(response.header.revision)):
                 yield _encode(message, response)
+
+
+def _is_list(request: bytes) -> bool:
+    """The requests that check the store before a run have a limit."""
+    parsed = pb.RangeRequest.FromString(request)
+    return bool(parsed.range_end) and not parsed.limit and not parsed.count_only
+
+
+def _lie_about_list(liar: ListLiar, response: Any) -> bytes:
+    revision, items = liar.pass_on(Snapshot(response.header.revision, [pb.Event(kv=kv) for kv in response.kvs]))
+    changed = pb.RangeResponse(header=response.header, kvs=[item.kv for item in items], count=len(items))
+    changed.header.revision = revision
+    return changed.SerializeToString()
 
 
 def _encode(message: Message, original: Any) -> Any:
@@ -153,7 +195,7 @@ def _encode(message: Message, original: Any) -> Any:
 
 
 @contextlib.asynccontextmanager
-async def lying_etcd(url: str, liar: Liar, victim: int) -> AsyncIterator[str]:
+async def lying_etcd(url: str, liar: Liar | ListLiar, victim: int) -> AsyncIterator[str]:
     """Serves a proxy of the etcd at `url`, and yields the proxy's URL."""
     async with grpc.aio.insecure_channel(url.removeprefix("http://"), [("grpc.enable_http_proxy", 0)]) as channel:
         server = grpc.aio.server(handlers=[_Handler(channel, liar, victim)])

@@ -13,12 +13,13 @@ from unittest import mock
 import pytest
 
 from kvcluster.bench import LoadError, Plan, Result
-from tests.kvcluster.bench.lies import HARMLESS_CHANGES, Dialect, Liar
+from tests.kvcluster.bench.lies import HARMLESS_CHANGES, Dialect, Liar, ListLiar
 from tests.kvcluster.bench.stub import run_workers
 from tests.waiting import WAIT_S
 
 SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 20))]
 WRITES = 16
+PRELOADED = 5
 SHORT_TIMEOUT_S = 2.0
 """A run that is lied to may wait until its timeout for an event that never comes."""
 LINGER_POLLS = 100
@@ -51,6 +52,23 @@ async def check_all_changes(dialect: Dialect, seed: int, open_proxy: OpenProxy) 
 
     with mock.patch("kvcluster.bench.engine.group.LINGER_POLLS", LINGER_POLLS):
         misjudgments = [problem for problem in await asyncio.gather(*map(check, dialect.changes())) if problem]
+    assert not misjudgments, "\n".join(misjudgments)
+
+
+async def check_all_list_changes(
+    dialect: Dialect, seed: int, open_proxy: Callable[[ListLiar, Random], AbstractAsyncContextManager[Plan]]
+) -> None:
+    """Runs one load test for each kind of change of a list. Its model must be as ListLiar describes, with PRELOADED keys."""
+    misjudgments = []
+    for change in dialect.list_changes():
+        random = Random(f"{seed} {change}")
+        liar = ListLiar(dialect, change, PRELOADED, random)
+        async with open_proxy(liar, random) as plan:
+            result = await run_workers(replace(plan, put_total=PRELOADED, warm_up_s=0.0, timeout_s=WAIT_S))
+        assert liar.has_acted and result.watch is not None, (change, result.interrupted, result.error_messages)
+        expected = ("failed", 1) if liar.has_lied else ("passed", 0)
+        if (result.outcome, result.watch.wrong_lists) != expected:
+            misjudgments.append(f"{change}: {result.outcome}, {result.watch.first_violation}, in {result.plan.model}")
     assert not misjudgments, "\n".join(misjudgments)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
@@ -10,6 +12,7 @@ import pytest
 from kvcluster.bench.driver import CREATE, DAMAGED, DELETE, FOREIGN, PUT, UPDATE, Deliveries, Event, Watcher
 from kvcluster.bench.engine.checker import Tally, check_watchers
 from kvcluster.bench.engine.history import AMBIGUOUS, APPLIED, REJECTED, History, Rules, WriteLog
+from kvcluster.bench.engine.lists import Acknowledgments, Listed, ListLog, ListTally, check_lists
 from kvcluster.bench.recorder import Recorder
 
 KEYS, WRITERS, START = 6, 3, 10
@@ -60,7 +63,7 @@ def generate(random: Random) -> Story:
         if verb != DELETE:
             current[key] = (revision, stamp)
         shown = stamp if verb != DELETE else before[1] if is_kubernetes else FOREIGN
-        story.events.append((revision, key, verb, shown, *(before if rules.has_prev_kv else (0, 0))))
+        story.events.append((revision, key, verb, shown, *(before if rules.has_prev_kv else (0, 0)), 0, 0))
     story.rules = replace(rules, newest=revision)
     return story
 
@@ -141,7 +144,7 @@ def lie(kind: str, events: list[Event], at: int) -> list[Step]:
         "other key": [*before, (revision, (key + 1) % KEYS, verb, stamp, *previous), *after],
         "other type": [*before, (revision, key, UPDATE if verb == DELETE else DELETE, stamp, *previous), *after],
         "damaged value": [*before, (revision, key, verb, DAMAGED, *previous), *after],
-        "invented": [*events, (10_000, key, UPDATE, FOREIGN, 0, 0)],
+        "invented": [*events, (10_000, key, UPDATE, FOREIGN, 0, 0, 0, 0)],
         "progress from the future": [*events, ("progress", 10_000)],
     }[kind]
 
@@ -188,19 +191,19 @@ def test_every_change_that_one_watcher_has_received_is_due_for_the_others():
         assert violations(check(story, streams, random)[0]) == {"lost": 1}
 
 
-CREATED, UPDATED = (11, 0, CREATE, 101, 0, 0), (13, 0, UPDATE, 103, 11, 101)
+CREATED, UPDATED = (11, 0, CREATE, 101, 0, 0, 0, 0), (13, 0, UPDATE, 103, 11, 101, 0, 0)
 LOG = WriteLog([11, REJECTED, 13], [0, 0, 0], [PUT, PUT, PUT], [101, 102, 103])
 
 
 @pytest.mark.parametrize(
     "events",
     [
-        [CREATED, (13, 0, UPDATE, 101, 11, 101)],  # a stale value
-        [CREATED, (13, 0, UPDATE, 103, 0, 0)],  # no prev_kv
-        [CREATED, (13, 0, UPDATE, 103, 11, FOREIGN)],  # a prev_kv with another value
-        [CREATED, (13, 0, CREATE, 103, 0, 0)],  # a second creation
-        [CREATED, (12, 0, UPDATE, 102, 11, 101), UPDATED],  # the event of a rejected write
-        [CREATED, (12, "other", UPDATE, 101, 0, 0), UPDATED],  # our value under another key
+        [CREATED, (13, 0, UPDATE, 101, 11, 101, 0, 0)],  # a stale value
+        [CREATED, (13, 0, UPDATE, 103, 0, 0, 0, 0)],  # no prev_kv
+        [CREATED, (13, 0, UPDATE, 103, 11, FOREIGN, 0, 0)],  # a prev_kv with another value
+        [CREATED, (13, 0, CREATE, 103, 0, 0, 0, 0)],  # a second creation
+        [CREATED, (12, 0, UPDATE, 102, 11, 101, 0, 0), UPDATED],  # the event of a rejected write
+        [CREATED, (12, "other", UPDATE, 101, 0, 0, 0, 0), UPDATED],  # our value under another key
     ],
 )
 def test_wrong_contents(events: list[Step]):
@@ -213,12 +216,74 @@ def test_wrong_contents(events: list[Step]):
 def test_the_deletion_of_a_preloaded_key_is_due_only_for_a_watcher_that_was_there_first(precedes_writers: bool):
     log = WriteLog([START - 5, APPLIED, 15], [0] * 3, [CREATE, DELETE, CREATE], [101, 102, 103])
     story = Story([], [log], set(), set(), Rules(keeps_stamps=True, precedes_writers=precedes_writers))
-    tally, _ = check(story, [(range(1), [(15, 0, CREATE, 103, 0, 0)])], Random(0))
+    tally, _ = check(story, [(range(1), [(15, 0, CREATE, 103, 0, 0, 0, 0)])], Random(0))
     assert tally.lost == int(precedes_writers)
 
 
 def test_a_deletion_without_a_revision_is_due_even_if_no_watcher_receives_it():
     log = WriteLog([11, APPLIED, 15, APPLIED], [0] * 4, [CREATE, DELETE] * 2, [101, 102, 103, 104])
     story = Story([], [log], set(), set(), Rules(keeps_stamps=True))
-    tally, _ = check(story, [(range(1), [CREATED, (15, 0, CREATE, 103, 0, 0)])], Random(0))
+    tally, _ = check(story, [(range(1), [CREATED, (15, 0, CREATE, 103, 0, 0, 0, 0)])], Random(0))
     assert violations(tally)["lost"] == violations(tally)["undelivered"] == 1
+
+
+def state_at(story: Story, revision: int) -> dict[int, Event]:
+    """Returns the last event of each key that exists at a revision."""
+    last = {int(event[1]): event for event in story.events if event[0] <= revision}
+    return {key: event for key, event in last.items() if event[2] != DELETE}
+
+
+def check_listed(story: Story, lists: list[tuple[int, dict[int, Event]]], *, has_watched: bool) -> ListTally:
+    """Checks lists of all keys, as a worker with watchers does, or one that only reads."""
+    log = ListLog()
+    for revision, state in lists:
+        items = [(key, json.dumps(event).encode()) for key, event in state.items()]
+        log.record("reader", range(KEYS), 0, Listed(revision, items, lambda key, item: tuple(json.loads(item))))
+    history = History(story.logs, story.events if has_watched else [], story.rules)
+    return check_lists([log], history, Acknowledgments([]), story.rules.newest)
+
+
+@pytest.mark.parametrize("has_watched", [True, False])
+def test_honest_lists_have_no_violation_in_any_order(has_watched: bool):
+    for random in map(Random, SEEDS):
+        story = generate(random)
+        revisions = random.sample(range(START, int(story.rules.newest)), 60)
+        tally = check_listed(story, [(at, state_at(story, at)) for at in revisions], has_watched=has_watched)
+        assert (tally.checked, tally.first_violation) == (60, None)
+
+
+@pytest.mark.parametrize("max_undecoded_bytes", [0, 10**6])
+def test_a_list_is_wrong_exactly_if_it_has_another_state_than_that_of_its_revision(
+    monkeypatch: pytest.MonkeyPatch, max_undecoded_bytes: int
+):
+    """Each list has the state of a nearby revision. Only differences between lists are checked, which must hide nothing."""
+    monkeypatch.setattr("kvcluster.bench.engine.lists.MAX_UNDECODED_BYTES", max_undecoded_bytes)
+    for random in map(Random, SEEDS):
+        story = generate(random)
+        # A failed deletion may be applied at any later time, so an absent key would prove nothing.
+        for log in story.logs:
+            for ticket, (revision, verb) in enumerate(zip(log.revisions, log.verbs, strict=True)):
+                if (revision, verb) == (AMBIGUOUS, DELETE):
+                    log.revisions[ticket] = REJECTED
+        lists, wrong = [], 0
+        for revision in range(START, int(story.rules.newest)):
+            honest, state = state_at(story, revision), state_at(story, revision - random.choice((0, 0, 1, 5)))
+            if state.keys() >= honest.keys():  # a key that is missing may have been deleted by another client
+                lists.append((revision, state))
+                wrong += state != honest
+        assert wrong and check_listed(story, lists, has_watched=True).wrong == wrong
+
+
+def test_an_absent_key_is_excused_only_if_another_client_may_have_deleted_it():
+    log = ListLog()
+    log.record("reader", range(1), 0, Listed(12, [], lambda key, item: CREATED))
+
+    def count_wrong(revisions: list[int], keys: list[int], verbs: list[int], gone: Sequence[int] = ()) -> int:
+        history = History([WriteLog(revisions, keys, verbs, revisions)], [], Rules())
+        return check_lists([log], history, Acknowledgments([]), 20, gone).wrong
+
+    assert count_wrong([11], [0], [CREATE]) == 1
+    assert count_wrong([11], [0], [CREATE], gone=[0]) == 0
+    assert count_wrong([11, 12], [0, 1], [CREATE, CREATE], gone=[0]) == 1  # no revision is left for the deletion
+    assert count_wrong([11, 13], [0, 0], [CREATE, CREATE]) == 0
+    assert count_wrong([11, 13], [0, 0], [CREATE, UPDATE], gone=[0]) == 1

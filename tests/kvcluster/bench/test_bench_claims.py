@@ -79,6 +79,7 @@ REMOVALS: dict[str, Edit] = {
     "the events of a group": lambda run: run["watch"]["groups"][1].update(delivered=0),
     "a group": lambda run: run["watch"]["groups"].pop(0),
     "the check": lambda run: run["watch"].update(unchecked="the logs are missing"),
+    "the lists": lambda run: run["watch"].update(lists=0),
     "the deliveries": lambda run: run.update(watch=None),
 }
 """Each removes something that a claim or one of GATES needs."""

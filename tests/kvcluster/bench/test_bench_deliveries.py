@@ -9,7 +9,7 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.bench import Percentiles, Plan, Watchers
-from kvcluster.bench.driver import DAMAGED, FOREIGN, Deliveries, Watcher
+from kvcluster.bench.driver import DAMAGED, DELETE, FOREIGN, UPDATE, Deliveries, Watcher
 from kvcluster.bench.engine import deliveries as deliveries_module
 from kvcluster.bench.engine.results import GroupReport, WorkerReport, merge
 from kvcluster.bench.etcd.codec import Codec
@@ -157,3 +157,15 @@ def test_reports_of_the_workers_are_merged():
     assert watch.scenario is None and "were not checked" in watch.unchecked
     empty = merge([Receiver().report()])
     assert empty.fan_out == empty.events_per_response == empty.puts_per_s == empty.delivering_s == 0
+
+
+def test_events_without_a_latency_count_in_the_timeline():
+    recorder = Recorder()
+    deliveries = Deliveries(recorder, lambda: 5000)
+    deliveries.preloaded_ns = 2000
+    from_history, deletion = (1, 0, UPDATE, 1000, 0, 0, 0, 0), (2, 0, DELETE, FOREIGN, 0, 0, 0, 0)
+    of_another_client, timed = (3, 1, UPDATE, FOREIGN, 0, 0, 0, 0), (4, 1, UPDATE, 3000, 0, 0, 0, 0)
+    Watcher(0, range(2), deliveries).deliver(deliveries.register([from_history, deletion, of_another_client, timed], 0))
+    deliveries.end_turn()
+    recording = recorder.recording()
+    assert ([row.ops for row in recording.rows], recording.operations) == ([3], 1)

@@ -1,4 +1,4 @@
-"""A proxy makes one random change to a watch stream of etcd. The run fails if, and only if, the change breaks a guarantee."""
+"""A proxy makes one random change to a watch or a list of etcd. The run fails if, and only if, the change breaks a guarantee."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ import pytest
 
 from kvcluster import AsyncCluster
 from kvcluster.bench import Plan
-from kvcluster.bench.model import DataSet, Model, Watchers, Writers
-from tests.kvcluster.bench.lies import Liar
-from tests.kvcluster.bench.lying_etcd import ETCD, lying_etcd
-from tests.kvcluster.bench.lying_runs import SEEDS, check_all_changes
+from kvcluster.bench.model import DataSet, Model, Readers, Watchers, Writers
+from tests.kvcluster.bench.lies import Liar, ListLiar
+from tests.kvcluster.bench.lying_etcd import ETCD, NUMBERS, lying_etcd
+from tests.kvcluster.bench.lying_runs import PRELOADED, SEEDS, check_all_changes, check_all_list_changes
 
 pytestmark = pytest.mark.integration
 
@@ -44,3 +44,20 @@ async def open_proxy(liar: Liar, random: Random) -> AsyncIterator[Plan]:
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_every_lie_is_reported_and_no_honest_run_fails(seed: int):
     await check_all_changes(ETCD, seed, open_proxy)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_every_wrong_list_is_reported_and_no_honest_run_fails(seed: int):
+    @contextlib.asynccontextmanager
+    async def open_proxy(liar: ListLiar, random: Random) -> AsyncIterator[Plan]:
+        # A put does not tell whether it has created its key, so only after a transaction are version and origin known.
+        transactions = liar.change.removeprefix("wrong ") in NUMBERS or random.random() < 0.5
+        model = Model(
+            data=DataSet(keys=PRELOADED, preloaded=PRELOADED),
+            writers=(Writers(transactions=transactions),),
+            readers=(Readers(request="list"),),
+        )
+        async with AsyncCluster(members=1) as cluster, lying_etcd(await cluster.listen(), liar, victim=0) as url:
+            yield Plan(workload="watch", endpoints=[url], model=model)
+
+    await check_all_list_changes(ETCD, seed, open_proxy)

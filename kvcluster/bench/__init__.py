@@ -46,9 +46,11 @@ from kvcluster.bench.records import Record
 from kvcluster.bench.result import Result, build_result
 from kvcluster.bench.sweep import Curve, Step, Sweep, run_sweep
 from kvcluster.bench.workers import BenchProgress, run_plan
+from kvcluster.support.claims import Claim, Outcome
 
 __all__ = [
     "BenchProgress",
+    "Claim",
     "Curve",
     "DataSet",
     "Incident",
@@ -62,6 +64,7 @@ __all__ = [
     "Host",
     "Latency",
     "LoadError",
+    "Outcome",
     "Percentiles",
     "Plan",
     "PlanError",

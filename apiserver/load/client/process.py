@@ -30,8 +30,8 @@ from kvcluster.support.process.tasks import cancel_tasks
 if TYPE_CHECKING:
     from apiserver.testing.aio import AsyncLocalCluster
 
-SAMPLE_S = 0.1
-"""The interval of the samples during the changes. One sample reads a few files of /proc for each thread."""
+SAMPLE_S = 0.25
+"""The interval of the samples during the changes. Each reads a few files of /proc for each thread, in about 1 ms."""
 WAITING_TICKS = 2
 """The ticks between two samples at all other times. Whether the client is idle thus rests on a dozen samples."""
 MAX_BATCH = 100

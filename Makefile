@@ -130,25 +130,20 @@ kinds: | $(BIN)/pip  ## Rebuild the tables about Kubernetes from the packages in
 	$(BIN)/python tools/build_kinds.py build/kinds
 
 # `make bench NAME=store` runs BENCH_store. benchmarks/README.md describes each benchmark and its variables.
-BENCHMARKS := basic client crds envtest etcd-watch explore explore-faults growth kind kube-watch kubernetes large ordinary resets scale simulate store tests watchers
+BENCHMARKS := basic crds envtest growth kind kubernetes large ordinary resets scale simulate store tests watchers
 MEASURE = PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m
 FETCH = $(BIN)/python tools/binaries
 BEFORE_FLAG = $(if $(BEFORE),--before $(BEFORE))
 BENCH_basic = $(MEASURE) benchmarks.run
-BENCH_client = $(MEASURE) benchmarks.client_load $(PAIRS)
 BENCH_crds = $(FETCH) kube-apiserver kubectl && $(MEASURE) benchmarks.custom_resources $(PAIRS)
 BENCH_kind = $(FETCH) kube-apiserver kube-controller-manager kube-scheduler && $(MEASURE) benchmarks.kind $(PAIRS)
 BENCH_envtest = $(FETCH) kube-apiserver && $(MEASURE) benchmarks.envtest $(PAIRS)
-BENCH_etcd-watch = $(MEASURE) benchmarks.etcd_watch --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
-BENCH_explore = $(MEASURE) benchmarks.explore $(BEFORE_FLAG) $(if $(PAIRS),--pairs $(PAIRS))
-BENCH_explore-faults = $(FETCH) kubectl && $(MEASURE) benchmarks.explore_faults $(BEFORE_FLAG) $(if $(PAIRS),--pairs $(PAIRS))
 BENCH_growth = $(MEASURE) benchmarks.growth && $(MEASURE) benchmarks.growth_apiserver
-BENCH_kube-watch = $(MEASURE) benchmarks.kube_watch --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
 BENCH_kubernetes = $(FETCH) kube-apiserver kube-scheduler kubectl && $(MEASURE) benchmarks.ordinary_kubernetes $(ROWS) --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
 BENCH_large = $(MEASURE) benchmarks.large_requests $(if $(KEYS),--keys $(KEYS))
 BENCH_ordinary = $(MEASURE) benchmarks.ordinary --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
 BENCH_resets = $(MEASURE) benchmarks.resets $(BEFORE_FLAG)
-BENCH_scale = $(MEASURE) benchmarks.scale_report $(or $(BEFORE),ef363ddd)
+BENCH_scale = $(MEASURE) benchmarks.scale
 BENCH_simulate = $(MEASURE) benchmarks.simulate --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
 BENCH_store = $(MEASURE) benchmarks.store --pairs $(or $(PAIRS),5) $(ROWS)
 BENCH_tests = $(MEASURE) benchmarks.testing

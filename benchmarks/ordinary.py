@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import argparse
 import shutil
-import statistics
 import sys
 import tempfile
 from collections.abc import Sequence
@@ -30,12 +29,12 @@ from benchmarks.phases import (
     build_client,
     format_medians,
     format_phases,
-    list_ratios,
     measure_pairs,
     run_phases,
 )
 from benchmarks.resets import ROOT, find_packages
 from benchmarks.servers import Opener, Server, etcd_name, etcd_server, kvcluster_server
+from benchmarks.summary import Row, list_phase_rows, write_summary
 
 NAME = "ordinary"
 
@@ -44,7 +43,7 @@ PHASES = {
     "txn-100-puts": "a transaction with 100 puts of 1 KB",
     "get-then-swap-4k": "a get, then a compare-and-swap of 4 KB",
     "range-500": "a range of 500 keys",
-    "range-500-keys-only": "the same with `keys_only`",
+    "range-500-keys-only": "a range of 500 keys with `keys_only`",
     "page-at-old-revision": "a page of 500 keys at an older revision",
     "count-100000": "the count of 100,000 keys",
     "oldest-of-500": "the oldest of 500 keys, as a lock asks",
@@ -79,13 +78,9 @@ def build_table(results: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def build_summary(results: dict[str, Any]) -> str:
-    """Builds the table of the project's README.md, which has only the throughput relative to etcd."""
-    lines = [f"| operation | throughput relative to {results['etcd']} |", "|---|---|"]
-    for phase, title in PHASES.items():
-        ratios = list_ratios(results["figures"][f"{phase} per_s"], "etcd")
-        lines.append(f"| {title} | {statistics.median(ratios):.2f} × |")
-    return "\n".join(lines)
+def list_rows(results: dict[str, Any]) -> list[Row]:
+    """Returns the throughput of each phase relative to etcd, for the project's README.md."""
+    return list_phase_rows(results["figures"], PHASES, "etcd", results["etcd"])
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -123,7 +118,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     if not (arguments.no_write or arguments.python):
         write(NAME, results)
         write_table(NAME, build_table(results))
-        write_table(NAME, build_summary(results), ROOT / "README.md")
+        write_summary()
     return 0
 
 

@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import argparse
 import shutil
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -40,12 +39,12 @@ from benchmarks.phases import (
     format_medians,
     format_phases,
     format_ratios,
-    list_ratios,
     measure_pairs,
     run_phases,
 )
 from benchmarks.resets import ROOT, find_packages
 from benchmarks.servers import etcd_name
+from benchmarks.summary import Row, list_phase_rows, write_summary
 
 NAME = "kubernetes"
 ORIGINAL = "Kubernetes"
@@ -92,14 +91,14 @@ SCENARIOS = {
             "watch-list-of-node": "watch-list the pod of one node",
             "resume-of-node": "resume the watch of one node, 4,000 changes behind",
             "open-watch": "open one of 2,000 watches with different label selectors",
-            "patch-under-watches": "patch a pod under those 2,000 watches",
+            "patch-under-watches": "patch a pod under 2,000 watches with different label selectors",
         },
     ),
     "watches": Scenario(
         "The API server, with 1,000 watches of one client",
         {
             "open-watch-in-turn": "open one of 1,000 watches of one client, one after the other",
-            "event-for-each-watch": "send an event to one of those 1,000 watches",
+            "event-for-each-watch": "send an event to one of 1,000 watches of one client",
         },
     ),
     "scheduler": Scenario(
@@ -107,7 +106,7 @@ SCENARIOS = {
         {
             "create-node": "create a node, and remove its taint",
             "schedule-300-apps": "create and schedule a pod: 300 applications of three replicas on 1,000 nodes",
-            "schedule-300-spread-apps": "create and schedule a pod: the same with spreading over zones and hosts",
+            "schedule-300-spread-apps": "create and schedule a pod: 300 applications with spreading over zones and hosts",
         },
     ),
 }
@@ -182,29 +181,13 @@ def build_table(results: Mapping[str, Any]) -> str:
     return "\n\n".join(sections)
 
 
-def build_summary(results: Mapping[str, Any]) -> str:
-    """Builds the table of the project's README.md: the throughput relative to Kubernetes, and the rows that we lose."""
-    rows, lost, originals, memory_ratios = [], [], set(), []
+def list_rows(results: Mapping[str, Any]) -> list[Row]:
+    """Returns the throughput of each phase relative to Kubernetes, for the project's README.md."""
+    rows = []
     for name, scenario in SCENARIOS.items():
-        if name not in results:
-            continue
-        figures = results[name]["figures"]
-        originals.add(results[name]["original"])
-        memory_ratios.append(statistics.median(list_ratios(figures["peak_mb"], ORIGINAL)))
-        for phase, title in scenario.phases.items():
-            ratio = round(statistics.median(list_ratios(figures[f"{phase} per_s"], ORIGINAL)), 2)
-            rows.append(f"| {title} | {ratio:.2f} × |")
-            if ratio < 1:
-                lost.append(f"- {title} ({ratio:.2f} ×)")
-    if not rows:
-        return ""
-    lines = [f"| operation | throughput relative to {' or '.join(sorted(originals))} |", "|---|---|", *rows, ""]
-    lines.append(f"The peak memory of kvcluster is at most {max(memory_ratios):.2f} × that of Kubernetes and etcd.")
-    if lost:
-        lines += ["kvcluster is slower in these rows:", "", *lost]
-    else:
-        lines.append("kvcluster is not slower in any of these rows.")
-    return "\n".join(lines)
+        if name in results:
+            rows += list_phase_rows(results[name]["figures"], scenario.phases, ORIGINAL, results[name]["original"])
+    return rows
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -259,7 +242,7 @@ def publish(scenario: str, result: Mapping[str, Any]) -> None:
     results = {**(read(NAME) or {}), scenario: result}
     write(NAME, results)
     write_table(NAME, build_table(results))
-    write_table(NAME, build_summary(results), ROOT / "README.md")
+    write_summary()
 
 
 if __name__ == "__main__":

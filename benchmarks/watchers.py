@@ -16,10 +16,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from benchmarks.pairs import describe_run, measure_on, measure_plan, write, write_table
+from benchmarks.pairs import describe_run, measure_on, measure_plan, write
 from benchmarks.phases import Figures, list_ratios, measure_pairs
 from benchmarks.resets import ROOT
 from benchmarks.servers import Opener, Server, etcd_name, etcd_server, kvcluster_server
+from benchmarks.summary import Row, write_summary
 from kvcluster.bench import Curve, Plan, Sweep, run_sweep
 from kvcluster.bench.report import SweepReport, build_sweep_text, draw_knee_png, format_step, format_step_header
 
@@ -49,7 +50,7 @@ def measure_shapes(opener: Opener) -> Figures:
 
 
 def build_table(results: dict[str, Any]) -> str:
-    """Builds the table of README.md from the content of results/watchers.json."""
+    """Builds the table that the command prints, from the content of results/watchers.json."""
     lines = [f"| 500 watchers | kvcluster | {results['etcd']} | ratio (range of the pairs) |", "|---|---|---|---|"]
     for shape, samples in results["figures"].items():
         ratios = list_ratios(samples, "etcd")
@@ -61,6 +62,15 @@ def build_table(results: dict[str, Any]) -> str:
         ]
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines)
+
+
+def list_rows(results: dict[str, Any]) -> list[Row]:
+    """Returns the events per second of CPU time relative to etcd, for the project's README.md."""
+    rows = []
+    for shape, samples in results["figures"].items():
+        cpu_ratio = statistics.median(list_ratios(samples, "etcd"))
+        rows.append(Row(f"an event for 500 watchers, {shape}", results["etcd"], 1 / cpu_ratio, is_common=True))
+    return rows
 
 
 async def find_knee(server: Server) -> tuple[str, Curve]:
@@ -96,7 +106,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     print(f"\n{build_table(results)}")
     if not arguments.no_write:
         write(NAME, results)
-        write_table(NAME, build_table(results), ROOT / "README.md")
+        write_summary()
     return 0
 
 

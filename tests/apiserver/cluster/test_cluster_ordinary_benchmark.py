@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from benchmarks import ordinary_kubernetes
-from benchmarks.ordinary_kubernetes import SCENARIOS, build_summary, build_table, select_phases, start_control_plane
+from benchmarks.ordinary_kubernetes import SCENARIOS, build_table, list_rows, select_phases, start_control_plane
 from benchmarks.phases import run_phases
 from benchmarks.resets import ROOT
+from benchmarks.summary import build_summary
 
 pytestmark = pytest.mark.integration
 
@@ -29,13 +30,12 @@ def make_results() -> dict:
     return results
 
 
-def test_both_tables_have_every_phase_of_the_client():
+def test_the_table_and_the_rows_of_the_summary_have_every_phase_of_the_client():
     phases = re.findall(r'phase\("(.+?)"', Path(ordinary_kubernetes.__file__).with_suffix(".go").read_text())
     assert phases == [phase for scenario in SCENARIOS.values() for phase in scenario.phases]
-    table, summary = build_table(make_results()), build_summary(make_results())
+    table, rows = build_table(make_results()), list_rows(make_results())
     assert table.count("**2.00** (2.00, 9.00, 0.50)") == len(phases)
-    assert summary.count("| 2.00 × |") == len(phases)
-    assert "not slower" in summary
+    assert [row.ratio for row in rows] == [2] * len(phases)
 
 
 def test_a_run_without_kubernetes_leaves_its_cells_empty():
@@ -46,8 +46,9 @@ def test_a_run_without_kubernetes_leaves_its_cells_empty():
 
 def test_the_summary_names_a_row_that_we_lose():
     results = make_results()
+    assert "get a pod" not in build_summary(list_rows(results))
     results["api"]["figures"]["get-pod per_s"] = {"now": [1], "before": [1], "Kubernetes": [4]}
-    assert build_summary(results).endswith("kvcluster is slower in these rows:\n\n- get a pod (0.25 ×)")
+    assert build_summary(list_rows(results)).endswith("| get a pod | Kubernetes 1.34.3 | 0.25 × |")
 
 
 def test_a_phase_is_selected_with_the_phases_that_it_needs():

@@ -11,6 +11,7 @@ import pytest
 
 from benchmarks import ordinary
 from benchmarks.servers import Server
+from benchmarks.summary import build_summary
 
 pytestmark = pytest.mark.integration
 
@@ -24,7 +25,7 @@ def test_both_tables_have_every_phase_with_the_median_of_its_ratios():
         figures[f"{phase} per_s"] = figures[f"{phase} cpu_us"] = samples
     results = {"run": "today", "etcd": "etcd 3.7.1", "before": "977b393b", "figures": figures}
     assert ordinary.build_table(results).count("**0.40** (0.25, 9.00, 0.40)") == 12
-    assert ordinary.build_summary(results).count("0.40 ×") == 12
+    assert build_summary(ordinary.list_rows(results)).count("0.40 ×") == 12
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")

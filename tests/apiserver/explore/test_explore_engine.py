@@ -282,7 +282,7 @@ def test_a_fault_that_has_begun_within_the_budget_is_decided(kube: LocalCluster,
 
 @slow
 def test_a_budget_says_what_it_has_left_out(kube: LocalCluster):
-    with pytest.raises(ExplorationError, match="no fault was injected") as caught:
+    with pytest.raises(ExplorationError, match=r"the budget has ended before a run of .* \d+s would do") as caught:
         kube.explore(scenario, operator=mirror(), budget_s=0.001)
     assert caught.value.exploration is not None
     assert {reason for _, reason in caught.value.exploration.left_out} == {"over budget"}

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import Exploration, ExplorationError, LocalCluster
+from apiserver import Exploration, LocalCluster
+from apiserver.explore.reporting.claims import find_outcome, list_claims
 from apiserver.explore.results import FAULT_KINDS, Run
 from tests.waiting import WAIT_S
 
@@ -63,13 +64,8 @@ def scenario(kube: LocalCluster) -> None:
 def exploration(tmp_path_factory: pytest.TempPathFactory) -> Exploration:
     ids = [*(run_id for run_id, *_ in RESULTS), *(f"{kind}:{place}" for kind, (place, _) in LOGS.items())]
     env = {"ONCE": str(tmp_path_factory.mktemp("explore") / "once")}
-    with (
-        LocalCluster(nodes=0, controllers=None, scheduler=None) as kube,
-        pytest.raises(ExplorationError, match="500:create:secrets:retry:2 was not injected") as caught,
-    ):
-        kube.explore(scenario, operator=WITNESS, env=env, only=ids, patience_s=1, check=False)
-    assert caught.value.exploration is not None
-    return caught.value.exploration
+    with LocalCluster(nodes=0, controllers=None, scheduler=None) as kube:
+        return kube.explore(scenario, operator=WITNESS, env=env, only=ids, patience_s=1, check=False)
 
 
 def find_run(exploration: Exploration, run_id: str) -> Run:
@@ -101,6 +97,12 @@ def test_a_run_that_waits_for_a_timer_is_late(exploration: Exploration):
 def test_the_result_names_the_tolerances_that_were_applied(exploration: Exploration):
     assert {"unconfirmed", "transient-object"} <= set(exploration.tolerances)
     assert "edit-not-reverted" not in exploration.tolerances
+
+
+def test_alarms_decide_the_outcome_although_a_selected_fault_was_not_injected(exploration: Exploration):
+    [gap] = [claim.gap for claim in list_claims(exploration) if claim.outcome == "inconclusive"]
+    assert "500:create:secrets:retry:2 was not injected" in gap
+    assert find_outcome(exploration) == "failed"
 
 
 def test_only_confirmed_failures_are_alarms(exploration: Exploration):

@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from kvcluster.bench.claims import find_claims
 from kvcluster.bench.report.compare import Comparison, Row
-from kvcluster.bench.report.metrics import FailCondition, format_number, judge, parse_condition
+from kvcluster.bench.report.metrics import FailCondition, format_number, is_about_condition, judge, parse_condition
 from kvcluster.support.claims import Claim, Outcome
 
 
@@ -52,12 +51,15 @@ class GateCondition(NamedTuple):
 def find_gate_claims(comparison: Comparison, conditions: Sequence[GateCondition]) -> list[Claim]:
     """Returns the claims that the conditions are false, and those claims of the second side's runs that have not passed.
 
-    A version that loses events may well be faster, and must not pass a gate for that.
+    A version that loses events may well be faster, and must not pass a gate for that. The conditions with which a run
+    was started do not count, because the comparison has its own.
     """
     claims = [claim for condition in conditions for claim in condition.claims(comparison)]
     place = f"in a run of {comparison.b.name}"
     for run in comparison.b.runs:
-        for claim in find_claims(run):
+        for claim in run.claims:
+            if is_about_condition(claim):
+                continue
             if claim.violations:
                 claims.append(claim._replace(detail=f"{claim.violations:,} violations {place}: {claim.statement}"))
             elif claim.outcome is not Outcome.PASSED:

@@ -39,6 +39,7 @@ _OPERATORS: dict[str, Callable[[float, float], bool]] = {
     "==": operator.eq,
     "!=": operator.ne,
 }
+_CONDITION_SUFFIX = " is false"
 _PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.\d*)?(?:[eE][-+]?\d+)?)\s*")
 
 LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
@@ -276,7 +277,7 @@ def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Resul
     For the same reason, a condition on the latency never passes on a run with errors. A request that has timed out
     has no latency, although it was the slowest.
     """
-    statement = f"{condition} is false"
+    statement = f"{condition}{_CONDITION_SUFFIX}"
     is_measured = all(is_measured_in(run, metric) for run in runs)
     has_completed_nothing = any(not run.throughput for run in runs)
     doubts = [] if metric in FAULT_COUNTS else collect_doubts(runs)
@@ -293,6 +294,11 @@ def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Resul
     elif doubts:
         gap = f"{condition} is {'true' if failure else 'false'}, but {' and '.join(doubts)}"
     return Claim(statement, len(runs), "runs", gap=gap)
+
+
+def is_about_condition(claim: Claim) -> bool:
+    """Returns whether a claim comes from `judge`. It may have been read from a file."""
+    return claim.statement.endswith(_CONDITION_SUFFIX)
 
 
 def is_measured_in(result: Result, metric: str) -> bool:

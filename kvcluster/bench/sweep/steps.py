@@ -119,6 +119,8 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
         return "too short for one operation: raise --duration"
     if result.watch and result.watch.violations:
         return None  # a retry must not hide a lost event
+    if result.has_lost_worker:
+        return "the generator has lost a worker"
     if set(result.error_messages) == {NOT_SENT} and not _find_backlog(result) + _find_slo_violations(result, slo):
         return "the generator cannot keep this many requests in flight"
     if SATURATED_GENERATOR in result.doubts:

@@ -29,7 +29,8 @@ from kvcluster.bench import (
 from kvcluster.bench.measurements import STOPPED_BY_USER
 from kvcluster.bench.report import compare, encode_json, find_gate_claims, parse_condition, parse_gate_condition
 from kvcluster.bench.report.compare import Side
-from kvcluster.support.claims import Outcome, derive_outcome
+from kvcluster.bench.sweep.steps import evaluate_step
+from kvcluster.support.claims import Claim, Outcome, derive_outcome
 
 GROUPS = (Watchers(name="a"), Watchers(name="b"))
 PLANS = {
@@ -135,6 +136,27 @@ def test_no_result_passes_after_its_evidence_is_removed(workload: str):
             gate = find_gate_claims(comparison, [parse_gate_condition(gate) for gate in GATES])
             assert derive_outcome(gate) is not Outcome.PASSED, (fault, names)
     assert tried >= 15
+
+
+def test_a_gate_does_not_pass_a_client_that_has_missed_changes():
+    def find_outcome(*claims: Claim) -> Outcome:
+        result = replace(make_result("put"), plan=Plan(workload="client", rate=100), stated_claims=list(claims))
+        side = Side("new", [Result.from_json(json.loads(encode_json(result)))])
+        return derive_outcome(find_gate_claims(compare(side, side), [parse_gate_condition("throughput < -10%")]))
+
+    reading = Claim("the client reads each change that is sent to it", 200, "changes")
+    assert find_outcome(reading) is Outcome.PASSED
+    assert find_outcome(reading._replace(violations=1)) is Outcome.FAILED
+    assert find_outcome(reading._replace(checked=0)) is Outcome.INCONCLUSIVE
+    earlier_gate = parse_condition("p99_ms > 1").claim(make_result("put"))
+    assert find_outcome(reading, earlier_gate) is Outcome.PASSED, "the comparison has conditions of its own"
+
+
+def test_a_worker_that_dies_does_not_show_the_limit_of_the_server():
+    plan = Plan(workload="put", rate=100, duration_s=2)
+    result = replace(make_result("put"), plan=plan, interrupted="worker 1 has died", has_lost_worker=True)
+    curve = Curve(sweep=Sweep(), steps=[make_step(50, "sustained"), evaluate_step(100, result, [])])
+    assert curve.outcome is Outcome.INCONCLUSIVE
 
 
 def make_step(load: int, verdict: Any, result: Result | None = None) -> Step:

@@ -103,7 +103,8 @@ async def _run(load: ClientLoad, conditions: Sequence[FailCondition], output: Ma
     unproven = [claim for claim in result.claims if claim.outcome is Outcome.INCONCLUSIVE]
     print_claims([*unproven, *gate], prog="apiserver")
     result = replace(result, stated_claims=[*result.stated_claims, *gate])
-    return bench.write_files(result, result, output) or result.outcome.exit_code
+    file_code = bench.write_files(result, result, output)
+    return result.outcome.exit_code or file_code
 
 
 async def _sweep(load: ClientLoad, sweep: Sweep, output: Mapping[str, Any]) -> int:
@@ -125,4 +126,4 @@ async def _sweep(load: ClientLoad, sweep: Sweep, output: Mapping[str, Any]) -> i
     report = SweepReport(workload=CLIENT_WORKLOAD, vary=sweep.vary, slo=curve.sweep.slo, curves=[(name, curve)])
     file_code = bench_sweep.write_sweep(report, output)
     echo(describe_method())
-    return file_code or curve.outcome.exit_code
+    return curve.outcome.exit_code or file_code

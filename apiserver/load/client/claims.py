@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from apiserver.load.client.results import REACTION_METRICS, has_queue, is_handling_measured, is_sync_ours
+from apiserver.load.client.results import REACTION_METRICS, explain_unmeasured_work, has_queue, is_sync_ours
 from kvcluster.bench import Result
 from kvcluster.bench.report.metrics import FailCondition, is_latency
 from kvcluster.support.claims import Claim, Outcome
@@ -52,8 +52,8 @@ def judge_condition(condition: FailCondition, result: Result) -> Claim:
         reason = "most of that time is the fake cluster's"
     elif has_passed and metric in REACTION_METRICS and result.metrics.get("unanswered") != 0:
         reason = "some changes have no reaction"
-    elif has_passed and metric == "busy_after_ms" and not is_handling_measured(result):
-        reason = "handling was not measured"
+    elif has_passed and metric == "busy_after_ms":
+        reason = explain_unmeasured_work(result, condition)
     elif has_passed and (is_latency(metric) or metric in REACTION_METRICS):
         if "busy_after_ms" not in result.metrics:
             reason = "the client's work after its last event was not measured"

@@ -93,7 +93,7 @@ class WorkQueue:
     Attributes:
         max_depth: The most items that waited.
         handled: The items that were finished; None if the client does not publish that.
-        is_seen_after_reading: Whether there is a reading from after the client had read the last change.
+        is_seen_after_reading: Whether the last reading has succeeded, after the client had read the last change.
     """
 
     max_depth: float = 0.0
@@ -277,7 +277,10 @@ class LoadMachine:
 
     def _record_queue(self, queue: WorkQueue, previous: LoadSample, sample: LoadSample) -> None:
         reading = sample.queue
-        if reading is None or reading.error:
+        if reading is None:
+            return
+        if reading.error:  # the queue may have items for much longer than the earlier readings have shown
+            queue.is_seen_after_reading = False
             return
         queue.max_depth = max(queue.max_depth, reading.depth)
         if self.phase is Phase.HANDLING and reading.time_s >= self._phase_s:
@@ -319,8 +322,9 @@ class LoadMachine:
         judgement = judge_client(history, IdleCriteria(may_poll=True, quiet_s=quiet_s))
         if judgement.state is ClientState.AWAITING_RETRY or judgement.idle_s < quiet_s:
             return None
-        if self._load.metrics_url and (queue is None or queue.time_s < self._phase_s or queue.depth):
-            return None
+        if self._load.metrics_url:
+            if queue is None or queue.time_s < self._phase_s or queue.depth or queue.in_progress:
+                return None
         is_polling = history.quiet_s < quiet_s
         idle_s = history.stable_s if is_polling else history.quiet_s
         return max(self.latest.time_s - idle_s, self._phase_s, self._queued_s)
@@ -384,6 +388,9 @@ class LoadMachine:
         until_idle_s = (sample.time_s if idle_since_s is None else idle_since_s) - self._phase_s
         computing_s = min(self._cpu_s - self._read_cpu_s, until_idle_s)
         measurement.busy_after_s = max(computing_s, self._queued_s - self._phase_s)
+        # With many workers, a queue is empty even if they are all stuck.
+        if idle_since_s is None and sample.queue is not None and sample.queue.in_progress:
+            measurement.busy_after_s = until_idle_s
         self._end_measurement()
 
     def _end_measurement(self) -> None:

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace
+
 from apiserver.load.client.machine import REACTIONS, LoadMachine
 from kvcluster.bench import Plan, Result
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.measurements import STOPPED_BY_USER, GeneratorUsage
 from kvcluster.bench.recorder import merge, merge_series
+from kvcluster.bench.report.metrics import FailCondition
 from kvcluster.bench.result import SATURATED
 from kvcluster.bench.sweep.settings import parse_slo
 from kvcluster.bench.sweep.steps import MIN_SENT_SHARE, evaluate_step
+from kvcluster.support.claims import Claim
 
 TICK_S = 0.02
 """The interval at which changes are written, and at which we look how far the client has read.
@@ -185,6 +190,31 @@ def is_handling_measured(result: Result) -> bool:
     return "queue_depth_max" in result.metrics or result.metrics.get("unanswered") == 0
 
 
+def explain_unmeasured_work(result: Result, condition: FailCondition) -> str:
+    """Returns why a condition on `busy_after_ms`, of a gate or of an SLO, cannot pass; otherwise "".
+
+    Without the metrics of a work queue, that metric is only CPU time, to which a handler that sleeps adds nothing. The
+    true value then lies between the metric and the longest reaction time.
+    """
+    if not is_handling_measured(result):
+        return "handling was not measured"
+    if "queue_depth_max" in result.metrics:
+        return ""
+    busy_ms, slowest_ms = result.metrics.get("busy_after_ms", 0.0), result.metrics.get("reaction_max_ms", 0.0)
+    if condition.is_true(busy_ms) != condition.is_true(max(busy_ms, slowest_ms)):
+        return f"that is only CPU time, and a reaction took {slowest_ms:,.0f} ms"
+    return ""
+
+
+def add_slo_claims(result: Result, slo: Sequence[FailCondition]) -> Result:
+    """Returns the result with an unproven claim if the SLO limits work that was not measured."""
+    for limit in slo:
+        if limit.metric == "busy_after_ms" and (reason := explain_unmeasured_work(result, limit)):
+            claim = Claim(f"{limit} is true", 0, "runs", gap=f"{limit} is true, but {reason}")
+            return replace(result, stated_claims=[*result.stated_claims, claim])
+    return result
+
+
 def assert_sustained(result: Result, *slo: str) -> None:
     """Asserts that a client has kept up with its load, by the rules for a step of a sweep.
 
@@ -203,6 +233,6 @@ def assert_sustained(result: Result, *slo: str) -> None:
     limits = [parse_slo(expression) for expression in slo]
     if any(limit.metric in REACTION_METRICS for limit in limits):
         limits.append(parse_slo("unanswered == 0"))
-    step = evaluate_step(round(result.plan.rate), result, limits)
+    step = evaluate_step(round(result.plan.rate), add_slo_claims(result, limits), limits)
     if step.verdict != "sustained":
         raise AssertionError(f"{result.plan.rate:g} changes per second: {step.verdict}: {'; '.join(step.reasons)}")

@@ -16,7 +16,7 @@ from apiserver.load.client.claims import list_claims
 from apiserver.load.client.copies import USER_AGENT, Copies, read_sample
 from apiserver.load.client.machine import Phase
 from apiserver.load.client.process import ClientProcess
-from apiserver.load.client.results import REACTION_METRICS, build_client_result
+from apiserver.load.client.results import REACTION_METRICS, add_slo_claims, build_client_result
 from apiserver.load.client.settings import ClientLoad, parse_change
 from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.aio import AsyncLocalCluster
@@ -96,11 +96,16 @@ async def sweep_client_load(
         raise PlanError(f"a sweep of a client can vary only the rate, not {sweep.vary}")
     # This rejects invalid limits before the cluster starts.
     build_search(Plan(workload=CLIENT_WORKLOAD, rate=load.rate), sweep)
+    limits = [parse_slo(expression) for expression in sweep.slo]
     # A change without a reaction has no reaction time, although it is the slowest.
-    if any(parse_slo(expression).metric in REACTION_METRICS for expression in sweep.slo):
+    if any(limit.metric in REACTION_METRICS for limit in limits):
         sweep = replace(sweep, slo=[*sweep.slo, "unanswered == 0"])
     async with _open_session(load, on_progress, None, tune_gc=tune_gc) as session:
-        return await run_sweep(session.plan, sweep, on_step, run=session.measure)
+
+        async def run_step(plan: Plan) -> Result:
+            return add_slo_claims(await session.measure(plan), limits)
+
+        return await run_sweep(session.plan, sweep, on_step, run=run_step)
 
 
 @asynccontextmanager

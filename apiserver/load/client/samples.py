@@ -100,12 +100,14 @@ class QueueReading(NamedTuple):
         depth: The items that wait for a worker.
         handled: The items that its workers have finished since the process began; None if it does not publish that.
         error: Why the metrics could not be read, or "".
+        in_progress: The items that its workers have taken, and have not finished.
     """
 
     time_s: float
     depth: float = 0.0
     handled: float | None = None
     error: str = ""
+    in_progress: float = 0.0
 
 
 class LoadSample(NamedTuple):

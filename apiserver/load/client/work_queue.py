@@ -14,6 +14,7 @@ from apiserver.load.client.samples import QueueReading
 from apiserver.testing.operator.pod.operator_pod import OperatorPod
 
 DEPTH = "workqueue_depth"
+TAKEN = "workqueue_queue_duration_seconds_count"
 HANDLED = "workqueue_work_duration_seconds_count"
 INTERVAL_S = 0.5
 """The pause between two readings. Each wakes the client, which must then rest for 0.25 s before it counts as idle."""
@@ -69,7 +70,7 @@ class QueueScraper:
 
 def parse_reading(text: str, time_s: float) -> QueueReading:
     """Sums up the metrics of all queues. Raises ValueError if there is no queue."""
-    wanted = [line for line in text.splitlines() if line.startswith((DEPTH, HANDLED))]
+    wanted = [line for line in text.splitlines() if line.startswith((DEPTH, TAKEN, HANDLED))]
     totals: Counter[str] = Counter()
     for family in text_string_to_metric_families("\n".join(wanted)):
         for sample in family.samples:
@@ -78,4 +79,5 @@ def parse_reading(text: str, time_s: float) -> QueueReading:
     # controller-runtime publishes a depth only once the queue has had an item.
     if DEPTH not in totals:
         raise ValueError(f"the response has no {DEPTH}")
-    return QueueReading(time_s, depth=totals[DEPTH], handled=totals.get(HANDLED))
+    in_progress = max(totals[TAKEN] - totals[HANDLED], 0)
+    return QueueReading(time_s, depth=totals[DEPTH], handled=totals.get(HANDLED), in_progress=in_progress)

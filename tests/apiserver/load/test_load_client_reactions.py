@@ -89,7 +89,8 @@ def test_the_metrics_of_all_queues_are_added() -> None:
 workqueue_depth{controller="site",name="site",priority="0"} 3
 workqueue_depth{controller="site",name="site",priority="-100"} 4
 workqueue_work_duration_seconds_count{name="site"} 1.2e+06
+workqueue_queue_duration_seconds_count{name="site"} 1.200002e+06
 """
-    assert parse_reading(text, 1.0) == (1.0, 7, 1_200_000, "")
+    assert parse_reading(text, 1.0) == (1.0, 7, 1_200_000, "", 2)
     with pytest.raises(ValueError, match="no workqueue_depth"):
         parse_reading("go_goroutines 12", 1.0)

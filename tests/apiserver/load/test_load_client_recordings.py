@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
@@ -12,6 +13,8 @@ from apiserver.load.client import format_client_report
 from apiserver.load.client.claims import judge_condition, list_claims
 from apiserver.load.client.machine import Phase
 from apiserver.load.client.results import UNCAUSED_WRITES, UNREAD, build_client_result
+from apiserver.load.client.samples import QueueReading
+from apiserver.testing.operator.samples import ClientSample, ProcessState
 from kvcluster.bench import Plan, Result
 from kvcluster.bench.measurements import GeneratorUsage, Latency
 from kvcluster.bench.report import parse_condition
@@ -88,6 +91,36 @@ def test_metrics_that_cannot_be_read_are_no_evidence() -> None:
     report = report_of(build_client_result(replay("keeps-up-with-metrics", steps)))
     assert "could not be read: connection refused" in report
     assert "handling was not measured" in report
+
+
+def replay_with_other_metrics(name: str, **fields: Any) -> Result:
+    """Returns the result if the readings had these fields from the second one after the last event on."""
+    steps = [(sample._replace(our_waited_s=0.0), phase) for sample, phase in read_recording(name)]
+    read_s = next(sample.time_s for sample, phase in steps if phase is Phase.HANDLING)
+    first_s = next(sample.queue.time_s for sample, _ in steps if sample.queue and sample.queue.time_s >= read_s)
+    machine = replay(name, [step for step in steps if not step[0].queue or step[0].queue.time_s <= first_s])
+
+    # The client is quiet from then on.
+    sample = machine.latest._replace(changes=(), reads=())
+    while machine.phase is not Phase.READY:
+        time_s = sample.time_s + 0.25
+        client = ClientSample(sample.client.time_s + 0.25, process=ProcessState.RUNNING, starts=1, has_connected=True)
+        sample = sample._replace(time_s=time_s, client=client, queue=QueueReading(time_s, **fields))
+        machine.on_sample(sample)
+    return replace(build_client_result(machine), generator=GeneratorUsage())
+
+
+@pytest.mark.parametrize("fields", [{"error": "there was no response"}, {"in_progress": 30, "handled": 20}])
+def test_a_queue_that_was_never_seen_to_finish_is_no_evidence(fields: dict[str, Any]) -> None:
+    result = replay_with_other_metrics("waits-with-metrics", **fields)
+    assert "no backlog" not in report_of(result)
+    assert find_outcome(result, "busy_after_ms > 5000") is not Outcome.PASSED
+
+
+def test_an_slo_for_the_handling_needs_evidence_too() -> None:
+    assert_sustained(replay_result("keeps-up-with-metrics"), "busy_after_ms < 5000")
+    with pytest.raises(AssertionError, match="inconclusive: .*handling was not measured"):
+        assert_sustained(replay_result("waits"), "busy_after_ms < 5000")
 
 
 def test_a_first_pass_with_pauses_is_not_taken_for_reactions() -> None:
@@ -171,6 +204,8 @@ def test_no_result_passes_without_the_evidence_for_its_claims(name: str) -> None
         ("reaction_p99_ms > 100", {"reaction_p99_ms": 5, "unanswered": 0, "busy_after_ms": 0}, "passed"),
         ("reaction_p99_ms > 100", {"reaction_p99_ms": 5, "unanswered": 1, "busy_after_ms": 0}, "inconclusive"),
         ("reaction_p99_ms > 100", {}, "inconclusive"),
+        ("busy_after_ms > 1000", {"busy_after_ms": 9, "unanswered": 0, "reaction_max_ms": 500}, "passed"),
+        ("busy_after_ms > 1000", {"busy_after_ms": 9, "unanswered": 0, "reaction_max_ms": 20_000}, "inconclusive"),
         ("p99_ms > 100", {"busy_after_ms": 100}, "passed"),
         ("p99_ms > 100", {"busy_after_ms": 2000}, "inconclusive"),
     ],

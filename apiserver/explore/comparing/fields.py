@@ -59,9 +59,8 @@ class Value:
         self.periods = origin.tokenizer.state.periods
         self.generation: Token | None = None
         self._origin = origin
-        if EQUIVALENT_FORM.holds(place.path, is_quantity=place.is_quantity) and origin.tolerances.is_enabled(
-            EQUIVALENT_FORM
-        ):
+        has_other_forms = EQUIVALENT_FORM.holds(place.path, is_quantity=place.is_quantity)
+        if has_other_forms and origin.tolerances.is_enabled(EQUIVALENT_FORM):
             with suppress(ValueError):
                 raw = canonical_quantity(raw)
         self.is_string = isinstance(raw, str)

@@ -34,6 +34,8 @@ def list_claims(exploration: Exploration) -> list[Claim]:
     """Returns a claim for the references, for each property and kind of fault, and for each id in `only`."""
     subjects = {*exploration.claimed}
     subjects.update(run.trial.kind for run in exploration.runs if run.trial and run.is_applicable)
+    # Each alarm violates a claim. Even a run that had nothing to check may have shown a missing RBAC rule.
+    subjects.update(run.trial.kind for alarm in exploration.alarms for run in alarm.runs if run.trial)
     subjects.update(fault.kind for fault, reason in exploration.left_out if reason in ("over budget", "interrupted"))
     kinds = [kind for kind in (*PROPERTIES, *FAULT_KINDS) if kind in subjects]
     run_ids = sorted(subjects - {REFERENCES, *kinds})
@@ -118,9 +120,8 @@ def _suggest_budget(exploration: Exploration) -> str:
 
 def _explain_lack_of_runs(exploration: Exploration) -> str:
     if exploration.runs:
-        return f"no property could be checked, and no fault was injected: {exploration.runs[0].remark}".removesuffix(
-            ": "
-        )
+        parts = ["no property could be checked, and no fault was injected", exploration.runs[0].remark]
+        return ": ".join(filter(None, parts))
     reasons = ", ".join(sorted({left_out.reason for left_out in exploration.left_out}))
     why = f"all were left out ({reasons})" if reasons else "none of these kinds can happen in this scenario"
     return f"no fault was injected: {why}"

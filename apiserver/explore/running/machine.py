@@ -346,9 +346,8 @@ class RunMachine:
             if self._may_go_on(assessment):
                 return self._pass_checkpoint(assessment)
         elif waiting.is_users_reference(run) and scenario.is_paused and run.waited_s > START_S:
-            return self._pass_checkpoint(
-                None
-            )  # the operator may need the next step, or the scenario may be blocking it
+            # The operator may need the next step, or the scenario may be blocking it.
+            return self._pass_checkpoint(None)
         elif run.waited_s > waiting.find_max_busy_s(run):
             raise _RunFailedError(Ending.NEVER_IDLE, self._describe_activity())
         return False

@@ -16,6 +16,7 @@ from apiserver.explore.planning.selection import Selection, order_for_execution
 from apiserver.explore.reporting.claims import list_claimed
 from apiserver.explore.reporting.conclusion import conclude
 from apiserver.explore.results import FAULT_KINDS, PROPERTIES
+from tests.apiserver.testing.client_samples import build_request
 
 FAULTS = [PlannedFault(kind, Point("create", "secrets", name)) for kind in FAULT_KINDS for name in "abcdefgh"]
 CHECKS = [Check(kind, "site/blog", place, "act") for kind in PROPERTIES for place in "abcdefgh"]
@@ -87,6 +88,14 @@ def test_a_property_that_does_not_apply_is_a_claim_only_if_the_user_names_it():
     assert describe(plan(runs))["outcome"] == "passed"
     assert describe(plan(runs, properties=["recovery"]))["error"].startswith("recovery could not be checked: no image")
     assert describe(plan(runs[1:]))["outcome"] == "inconclusive"
+
+
+def test_a_denial_in_a_run_that_had_nothing_to_check_fails_the_exploration():
+    denied = build_request("GET", "secrets/blog", status=403)
+    denied.denial = 'User "operator" cannot get resource "secrets" in API group "" at the cluster scope'
+    unchecked = build_run(FAULTS[-1], "not checked", is_applicable=False, requests=[denied])
+    document = describe(plan([build_run(FAULTS[0]), unchecked]))
+    assert (len(document["alarms"]), document["outcome"]) == (1, "failed")
 
 
 def test_a_budget_that_was_too_small_is_named_with_one_that_would_do():

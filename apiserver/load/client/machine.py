@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from dataclasses import dataclass
 from enum import Enum, auto
+from http import HTTPStatus
 from math import inf
 
 from apiserver.load.client.reactions import ClientRequests
@@ -320,11 +321,18 @@ class LoadMachine:
         """Returns since when the client has been idle; None if it is not idle, or if its work queue has items."""
         history, queue = self._history, self.latest.queue
         judgement = judge_client(history, IdleCriteria(may_poll=True, quiet_s=quiet_s))
-        if judgement.state is ClientState.AWAITING_RETRY or judgement.idle_s < quiet_s:
+        if judgement.idle_s < quiet_s:
             return None
-        if self._load.metrics_url:
-            if queue is None or queue.time_s < self._phase_s or queue.depth or queue.in_progress:
+        if judgement.state is ClientState.AWAITING_RETRY:
+            # An informer that lacks an optional right retries for ever. If the client has written, it works without it.
+            assert history.failure is not None
+            request = history.failure.request
+            is_denied_informer = request.verb in ("list", "watch") and request.status == HTTPStatus.FORBIDDEN
+            if not (is_denied_informer and history.writes):
                 return None
+        is_queue_empty = queue is not None and queue.time_s >= self._phase_s and not (queue.depth or queue.in_progress)
+        if self._load.metrics_url and not is_queue_empty:
+            return None
         is_polling = history.quiet_s < quiet_s
         idle_s = history.stable_s if is_polling else history.quiet_s
         return max(self.latest.time_s - idle_s, self._phase_s, self._queued_s)

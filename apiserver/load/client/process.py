@@ -135,9 +135,8 @@ class ClientProcess:
         elif incident.action == "relist":
             await faults.expire_watches(process=supervisor.processes, optional=True)
         else:
-            await self._sample(
-                SAMPLE_S + TICK_S, is_changing=True
-            )  # its last usage, and whether it has exited by itself
+            # This sample has the last usage of the process, and shows whether it has exited by itself.
+            await self._sample(SAMPLE_S + TICK_S, is_changing=True)
             if self.machine.phase is not Phase.CHANGING:
                 return
             self._watches.note_kill()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -11,7 +11,7 @@ import pytest
 from apiserver import assert_sustained
 from apiserver.load.client import format_client_report
 from apiserver.load.client.claims import judge_condition, list_claims
-from apiserver.load.client.machine import Phase
+from apiserver.load.client.machine import LoadMachine, Phase
 from apiserver.load.client.results import UNCAUSED_WRITES, UNREAD, build_client_result
 from apiserver.load.client.samples import QueueReading
 from apiserver.testing.operator.samples import ClientSample, ProcessState
@@ -19,7 +19,7 @@ from kvcluster.bench import Plan, Result
 from kvcluster.bench.measurements import GeneratorUsage, Latency
 from kvcluster.bench.report import parse_condition
 from kvcluster.support.claims import Outcome, derive_outcome
-from tests.apiserver.load.recordings import SUBJECTS, read_recording, replay
+from tests.apiserver.load.recordings import NAMES, SUBJECTS, RecordedRequest, read_recording, replay
 
 
 def replay_result(name: str) -> Result:
@@ -31,6 +31,20 @@ def replay_result(name: str) -> Result:
 def find_outcome(result: Result, *conditions: str, incidents: int = 0) -> Outcome:
     gate = [judge_condition(parse_condition(condition), result) for condition in conditions]
     return derive_outcome(replace(result, stated_claims=[*list_claims(result, incidents), *gate]).claims)
+
+
+def stay_quiet(
+    machine: LoadMachine, seconds: float, requests: Sequence[Any] = (), queue_fields: dict[str, Any] | None = None
+) -> None:
+    """Adds a sample in which the client needs no CPU. A machine that is READY takes no sample."""
+    last = machine.latest
+    time_s = last.time_s + seconds
+    client = ClientSample(
+        last.client.time_s + seconds, requests=requests, process=ProcessState.RUNNING, starts=1, has_connected=True
+    )
+    queue = None if queue_fields is None else QueueReading(time_s, **queue_fields)
+    if machine.phase is not Phase.READY:
+        machine.on_sample(last._replace(time_s=time_s, client=client, queue=queue, changes=(), reads=()))
 
 
 def report_of(result: Result) -> str:
@@ -99,14 +113,8 @@ def replay_with_other_metrics(name: str, **fields: Any) -> Result:
     read_s = next(sample.time_s for sample, phase in steps if phase is Phase.HANDLING)
     first_s = next(sample.queue.time_s for sample, _ in steps if sample.queue and sample.queue.time_s >= read_s)
     machine = replay(name, [step for step in steps if not step[0].queue or step[0].queue.time_s <= first_s])
-
-    # The client is quiet from then on.
-    sample = machine.latest._replace(changes=(), reads=())
     while machine.phase is not Phase.READY:
-        time_s = sample.time_s + 0.25
-        client = ClientSample(sample.client.time_s + 0.25, process=ProcessState.RUNNING, starts=1, has_connected=True)
-        sample = sample._replace(time_s=time_s, client=client, queue=QueueReading(time_s, **fields))
-        machine.on_sample(sample)
+        stay_quiet(machine, 0.25, queue_fields=fields)
     return replace(build_client_result(machine), generator=GeneratorUsage())
 
 
@@ -121,6 +129,20 @@ def test_an_slo_for_the_handling_needs_evidence_too() -> None:
     assert_sustained(replay_result("keeps-up-with-metrics"), "busy_after_ms < 5000")
     with pytest.raises(AssertionError, match="inconclusive: .*handling was not measured"):
         assert_sustained(replay_result("waits"), "busy_after_ms < 5000")
+
+
+@pytest.mark.parametrize(("verb", "is_awaited"), [("list", False), ("patch", True)])
+def test_a_working_client_is_idle_although_one_of_its_informers_is_denied(verb: str, is_awaited: bool) -> None:
+    denied = RecordedRequest(verb=verb, group="", resource="nodes", path="/api/v1/nodes", status=403)
+    write = RecordedRequest(name="blog-000001", written={"resourceVersion": "99"})
+    machine = LoadMachine(SUBJECTS["writes"], NAMES)
+    for sample, _ in read_recording("writes"):
+        if machine.on_sample(sample) is Phase.FIRST_PASS:
+            break
+    stay_quiet(machine, 0.25, requests=[write, denied])
+    for _ in range(3):
+        stay_quiet(machine, 0.25)
+    assert machine.phase is (Phase.FIRST_PASS if is_awaited else Phase.READY)
 
 
 def test_a_first_pass_with_pauses_is_not_taken_for_reactions() -> None:

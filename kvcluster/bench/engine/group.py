@@ -239,6 +239,7 @@ class Group:
             if newest >= highest:  # events may have arrived since the server's response
                 newest = math.inf
         gaps = [gap + 1 for watcher in self._watchers for gap in watcher.gaps]
+        items = [item for listing in self.deliveries.lists.listings() for item in listing.changes.values()]
         rules = Rules(
             has_prev_kv=self._settings.prev_kv,
             keeps_stamps=self._driver.keeps_stamps,
@@ -246,6 +247,7 @@ class Group:
             newest=newest,
             precedes_writers=self._settings.connected,
             lineages=self._lineages,
+            listed={item[0] for item in items if item is not None},
         )
         self._is_complete = is_complete
         self.history = History(logs, self.deliveries.tape, rules)

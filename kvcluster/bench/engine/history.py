@@ -15,7 +15,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import NamedTuple
@@ -66,6 +66,7 @@ class Rules:
         precedes_writers: Whether the watchers have started before the first write after the preload.
         lineages: By revision, the lineages in the responses to the writes. None if they follow from the order of the
             writes instead, as in etcd.
+        listed: The revisions of the items that the watchers have listed before they began to watch.
     """
 
     has_prev_kv: bool = False
@@ -74,6 +75,7 @@ class Rules:
     newest: float = math.inf
     precedes_writers: bool = False
     lineages: Mapping[int, Lineage] | None = None
+    listed: Collection[int] = ()
 
 
 @dataclass
@@ -205,7 +207,8 @@ class History:
             previous = 0
             for revision in revisions:
                 # The lineage carries over only if no change of the key can be hidden since its previous one.
-                was_watched = previous in events and previous >= self.rules.compacted
+                was_seen = previous in events or previous in self.rules.listed
+                was_watched = was_seen and previous >= self.rules.compacted
                 if not was_watched and has_unknown_revisions and self.has_unknown_revision(previous, revision):
                     lineage = None
                 previous = revision

@@ -119,7 +119,7 @@ def test_requests_that_never_get_a_response_are_errors():
 @PUT_AND_WATCH
 def test_progress_does_not_start_again_after_the_warm_up(workload: str):
     channels: list[LocalChannel] = []
-    plan = replace(PLAN, workload=workload, rate=10, warm_up_s=3.5)
+    plan = replace(PLAN, workload=workload, rate=10, warm_up_s=3.55)  # no request is due just when it ends
     result = in_virtual_time(Stub(Queue(0.01)), run_workers(plan, channels))
     first, second, *_ = channels[0].progress
     assert (first["operations"], second["operations"] / 2, second["rate"]) == approx([result.throughput] * 3)

@@ -49,8 +49,8 @@ Measure = Callable[[Server], Awaitable[Figures]]
 async def measure_plan(plan: Plan, *, by_puts: bool = False) -> Figures:
     """Runs the load generator. With `by_puts`, the units of a watch workload are puts, not delivered events."""
     result = (await run_plan(plan)).to_json()
-    if result["interrupted"] or result["errors"]:
-        raise RuntimeError(f"{plan.workload}: {result['interrupted'] or result['error_messages']}")
+    if result["outcome"] != "passed" or result["errors"]:
+        raise RuntimeError(f"{plan.workload}: {result['error_messages'] or result['claims']}")
     cpu_s = sum(server["cpu_s"] for server in result["servers"])
     operations, throughput = result["operations"], result["throughput"]
     if by_puts:

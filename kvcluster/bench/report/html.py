@@ -20,6 +20,7 @@ from kvcluster.bench.report.plots import draw_svgs
 from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
 from kvcluster.bench.report.tables import Table, group_table, series_table
 from kvcluster.bench.result import Result
+from kvcluster.support.claims import Outcome
 
 _STYLE = """
 :root { color-scheme: light dark; --ink: #1c2026; --soft: #5d6570; --line: #d9dde3; --page: #fff; --card: #f6f7f9; }
@@ -57,6 +58,9 @@ def build_html(result: Result) -> str:
     fragments += [
         f'<p class="bad">{escape(warning)}</p>'
         for warning in [*describe_violations(result.watch), *explain_doubts(result)]
+    ]
+    fragments += [
+        f'<p class="bad">{escape(str(claim))}</p>' for claim in result.claims if claim.outcome is not Outcome.PASSED
     ]
     fragments += ['<div class="cards">', *(_card(*card) for card in _cards(result)), "</div>"]
     notes = [*describe_backlog(result), *result.notes, *_watch_notes(result.watch), *describe_environment(result)]

@@ -215,3 +215,9 @@ def test_invalid_result_files_are_rejected(tmp_path: Path, content: str | None, 
         path.write_text(content)
     with pytest.raises(ConfigError, match=message):
         read_runs(path)
+
+
+def test_the_reports_name_a_claim_without_evidence():
+    result = replace(make_result(), plan=Plan(workload="watch"), watch=WatchResult(watchers=1), timeline=[])
+    for report in (build_text(result), build_html(result)):
+        assert "inconclusive: each watcher gets each of its events" in report

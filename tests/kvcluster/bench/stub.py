@@ -17,6 +17,7 @@ from kvcluster.bench import Plan, Result, build_result
 from kvcluster.bench.engine.preparation import prepared
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workloads import count_processes
+from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.wire.method import BIDI, UNARY, RpcMethod, ServiceCall
 from kvcluster.wire.server import ServerConnection
 
@@ -214,5 +215,9 @@ async def run_workers(plan: Plan, channels: list[LocalChannel] | None = None) ->
     channels = [] if channels is None else channels
     channels += [LocalChannel(channels) for _ in range(count_processes(plan))]
     async with prepared(plan) as ready:
-        results = await asyncio.gather(*(run_worker(ready, index, channel) for index, channel in enumerate(channels)))
+        workers = [asyncio.ensure_future(run_worker(ready, index, channel)) for index, channel in enumerate(channels)]
+        try:
+            results = await asyncio.gather(*workers)
+        finally:  # if one worker cannot start, the others would wait for it for ever
+            await cancel_tasks(workers)
     return build_result(plan, [replace(result, cpu_share=0.0, waited_share=0.0) for result in results])

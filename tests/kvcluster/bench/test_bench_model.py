@@ -230,8 +230,8 @@ async def test_after_sigterm_the_keys_are_deleted_or_the_command_for_that_is_pri
             out, err = await process.communicate()
         assert process.returncode == 3 and b"stopped by the user" in out
         if not flags:
-            *_, start, end = shlex.split(err.decode().partition("in their range: ")[2])
-            await client.delete(start.encode(), end.encode())
+            removal = shlex.split(err.decode().partition("and no others: kvcluster bench ")[2])
+            assert "Deleted" in (await run_bench(*removal)).out
         assert not (await client.range(b"ours/", prefix_end(b"ours/"))).kvs
 
 

@@ -68,9 +68,10 @@ if TYPE_CHECKING:  # declares the lazy exports for type checkers and editors
         run_stm,
     )
     from kvcluster.cluster import AsyncCluster, Cluster, ClusterError, MemberProcess, MemberStatus, ProcessCluster
+    from kvcluster.cluster.in_process.methods import AsyncRequests, Requests
     from kvcluster.cluster.in_process.request_log import LoggedRequest
     from kvcluster.cluster.in_process.request_matching import FaultMatch, Match, WatchMatch
-    from kvcluster.cluster.in_process.sync import AwaitableCluster, Requests
+    from kvcluster.cluster.in_process.sync import AwaitableCluster
     from kvcluster.embedded import EmbeddedClient
     from kvcluster.support.configuration.tls_files import TlsFiles
     from kvcluster.support.faults.handles import Fault
@@ -135,7 +136,8 @@ else:
             ],
             "kvcluster.cluster.in_process.request_log": ["LoggedRequest"],
             "kvcluster.cluster.in_process.request_matching": ["FaultMatch", "Match", "WatchMatch"],
-            "kvcluster.cluster.in_process.sync": ["AwaitableCluster", "Requests"],
+            "kvcluster.cluster.in_process.methods": ["AsyncRequests", "Requests"],
+            "kvcluster.cluster.in_process.sync": ["AwaitableCluster"],
             "kvcluster.support.configuration.tls_files": ["TlsFiles"],
             "kvcluster.embedded": ["EmbeddedClient"],
             "kvcluster.support.faults.handles": ["Fault"],
@@ -150,6 +152,7 @@ __all__ = [
     "Match",
     "WatchMatch",
     "Requests",
+    "AsyncRequests",
     "Fault",
     "READ",
     "READWRITE",

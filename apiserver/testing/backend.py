@@ -109,7 +109,7 @@ class AsyncKubeCluster(Generic[B]):
                 self._account_dir = None
 
     @property
-    def fault_rules(self) -> FaultRules | None:
+    def _fault_rules(self) -> FaultRules | None:
         """The rules that are checked for unused faults at the end of a test."""
         return self.backend.fault_rules
 

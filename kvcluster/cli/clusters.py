@@ -537,7 +537,7 @@ async def resume(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
 @click.argument("name", default="", metavar="[NAME]", help="The new leader, such as m0; by default any follower.")
 async def move_leader(cluster: ProcessCluster, name: str) -> Done:
     """Transfer leadership to another member."""
-    leader = await cluster.move_leader(name)
+    leader = await cluster.move_leader(name or None)
     return f"{leader} leads", {"leader": leader}
 
 

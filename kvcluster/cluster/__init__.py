@@ -6,7 +6,9 @@ processes. They are imported lazily, because stopping a cluster of processes nee
 in_process/  Cluster and AsyncCluster
 processes/   ProcessCluster
 status/      the status, the logs and the timeline of a running cluster
-faults       the methods of fault injection, which all three classes have
+methods      declares the methods that all three classes have
+faults       implements those that inject faults
+shortcuts    implements those that read and write strings
 roles        resolves "leader" and "follower" to members
 replacement  replaces a lost member
 compactor    auto-compaction

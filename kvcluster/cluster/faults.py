@@ -1,11 +1,11 @@
 """Fault injection for every cluster class: crashes, pauses, partitions, latency, packet loss and a full quota.
 
-    await cluster.faults.partition("m0", "m1,m2")       # m0 is isolated
-    await cluster.faults.lose_leader()
-    await cluster.faults.heal()
+    await cluster.partition("m0", "m1,m2")       # m0 is isolated
+    await cluster.lose_leader()
+    await cluster.heal()
 
-A member is a name, a number as in partition([0], [1, 2]), "leader" or "follower" (roles.py). `Cluster` has the same methods
-as blocking calls. in_process/request_faults.py has the faults of single requests.
+A member is a name, a number as in partition([0], [1, 2]), "leader" or "follower" (roles.py). methods.py makes these
+the methods of each cluster class. in_process/request_faults.py has the faults of single requests.
 
 Upstream: the failure cases of etcd's tests/functional.
 """
@@ -45,7 +45,7 @@ class ClusterFaults(ABC, Generic[Id]):
 
     @abstractmethod
     async def kill(self, member: MemberRef) -> None:
-        """Crashes a member, without a leadership transfer."""
+        """Crashes a member, without a leadership transfer. A process gets SIGKILL, and any other member is stopped."""
 
     @abstractmethod
     async def pause(self, member: MemberRef) -> None:
@@ -53,7 +53,7 @@ class ClusterFaults(ABC, Generic[Id]):
 
     @abstractmethod
     async def resume(self, member: MemberRef) -> None:
-        """Resumes a paused member."""
+        """Resumes a paused member, which then receives the queued messages."""
 
     async def lose_leader(self) -> Id:
         """Forces a failover: isolates the leader until the other members have elected a new one.
@@ -138,12 +138,12 @@ class ClusterFaults(ABC, Generic[Id]):
 
     async def fill_quota(self) -> None:
         """Raises the NOSPACE alarm on the leader, as an exceeded quota does. Writes are rejected until `free_quota`."""
-        async with self._client() as client:
+        async with self.open_client() as client:
             await client.arm(Alarm((await client.status()).leader, "NOSPACE"))
 
     async def free_quota(self) -> None:
         """Disarms all NOSPACE alarms, which reverts `fill_quota`."""
-        async with self._client() as client:
+        async with self.open_client() as client:
             for alarm in await client.alarms():
                 if alarm.name == "NOSPACE":
                     await client.disarm(alarm)
@@ -155,7 +155,7 @@ class ClusterFaults(ABC, Generic[Id]):
         Args:
             revision: The oldest revision to keep. 0 means the latest.
         """
-        async with self._client() as client:
+        async with self.open_client() as client:
             await client.compact(revision or (await client.get(b"\0")).revision)
 
     @checked
@@ -170,7 +170,7 @@ class ClusterFaults(ABC, Generic[Id]):
             KeyError: The key does not exist.
             ValueError: The key has no lease.
         """
-        async with self._client() as client:
+        async with self.open_client() as client:
             if isinstance(lease, str | bytes):
                 lease = await _find_lease(client, lease.encode() if isinstance(lease, str) else lease)
             await client.revoke(lease)
@@ -190,7 +190,7 @@ class ClusterFaults(ABC, Generic[Id]):
         """Yields the links for editing, and applies the changes when the block exits."""
 
     @abstractmethod
-    def _client(self) -> AbstractAsyncContextManager[UnaryCalls]:
+    def open_client(self) -> AbstractAsyncContextManager[UnaryCalls]:
         """Returns a client of the responsive members."""
 
 

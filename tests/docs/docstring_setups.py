@@ -114,6 +114,7 @@ data = peer.take_output()
 import kvcluster
 cluster = await stack.enter_async_context(kvcluster.AsyncCluster(members=3))
 """,
+    "kvcluster.cluster.in_process.methods": "from kvcluster import AsyncCluster, Cluster",
     "kvcluster.cluster.in_process.request_log": "import kvcluster\netcd = stack.enter_context(kvcluster.Cluster())",
     "kvcluster.support.configuration.arguments": """
 from apiserver import AsyncLocalCluster

@@ -2,7 +2,7 @@
 
 aio               AsyncCluster, in the caller's event loop
 sync              Cluster, which runs an AsyncCluster in a background thread
-shortcuts         its methods that read and write strings
+methods           the methods that both have in common
 members           the members: one driver each
 snapshots         saves and restores the state of all members
 faults            faults of members and of the network

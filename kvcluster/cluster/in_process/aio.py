@@ -3,8 +3,8 @@
     async with AsyncCluster(members=3) as cluster:
         client = cluster.client()                # uses the leader; client(member=1) uses one member
         url = await cluster.listen()             # a gRPC port of member 0, for etcdctl and other clients
-        await cluster.faults.lose_leader()       # faults.py: crashes, partitions, a full quota
-        await cluster.snapshots.reset()          # snapshots.py: back to an earlier state
+        await cluster.lose_leader()              # faults.py: crashes, partitions, a full quota
+        await cluster.reset()                    # snapshots.py: back to an earlier state
 
 Members are numbered from 0. They exchange messages in memory, without encoding; otherwise they run the same code as a server.
 
@@ -26,19 +26,21 @@ import asyncio
 import os
 import weakref
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING
 
 from kvcluster import pb
 from kvcluster.cluster.in_process.faults import LocalFaults
 from kvcluster.cluster.in_process.members import LocalMember, LocalMembers
+from kvcluster.cluster.in_process.methods import AsyncRequests, InProcessMethods
+from kvcluster.cluster.in_process.request_faults import RequestFaults
 from kvcluster.cluster.in_process.snapshots import Snapshots
 from kvcluster.cluster.replacement import promote
 from kvcluster.cluster.roles import MemberRef
+from kvcluster.cluster.shortcuts import Shortcuts
 from kvcluster.cluster.status.members import MemberStatus, fill_in_lags, query_status
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, StoppedError
@@ -47,15 +49,12 @@ from kvcluster.raft import MemoryStorage
 from kvcluster.server import Driver
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
+from kvcluster.support.process.loop_thread import DirectCaller
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.timers import LoopClock
-from kvcluster.support.timing.virtual_clock import Time, find_clock
-
-if TYPE_CHECKING:
-    from kvcluster.cluster.in_process.request_faults import RequestFaults
-    from kvcluster.cluster.in_process.request_log import RequestLog
-    from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
 
 MAX_MEMBERS = 9
 """etcd recommends at most seven; two more leave room for replacements. A larger cluster is rejected."""
@@ -70,18 +69,21 @@ An ordinary election takes fewer.
 """
 
 
-class AsyncCluster:
+class AsyncCluster(DirectCaller, InProcessMethods):
     """An in-process etcd cluster in the caller's event loop. `async with` starts and stops it.
 
     Use it in asyncio tests that want clients without sockets. It works only in the event loop that started it;
     `Cluster` works from any thread. Methods take a member as its number (from 0), its name, such as "m0", or as
     "leader" or "follower". A role that no member has at the moment raises ValueError; `wait_leader` waits for an election.
 
+    It has the methods of `Cluster` as coroutines, except that `leader` needs no `await`. `url` needs `port=0`, the faults
+    and the log of requests need `intercept_requests=True`, and `advance` needs a VirtualClock as `time`.
+
     Example:
 
         async with AsyncCluster(members=3) as cluster:
-            await cluster.client().put(b"k", b"v")
-            await cluster.faults.lose_leader()
+            await cluster.put("greeting", "hello")
+            await cluster.lose_leader()
     """
 
     @checked
@@ -119,8 +121,8 @@ class AsyncCluster:
             tune_gc: Tune the garbage collector of the whole process until the cluster stops, for large stores.
                 Long-lived objects, including the caller's, are frozen (gc.freeze), so their reference cycles are not
                 freed meanwhile.
-            intercept_requests: Whether requests to the client ports are logged, and can have faults. Only `Cluster` has
-                methods for these, and only there the default is True.
+            intercept_requests: Whether requests to the client ports are logged, and can have faults. For `Cluster`,
+                the default is True.
 
         Raises:
             ConfigError: A setting is out of range.
@@ -141,8 +143,6 @@ class AsyncCluster:
         self._members = LocalMembers(rng, clock, watch_progress_notify_interval_s, self._tick)
         self._request_faults: RequestFaults | None = None
         if intercept_requests:
-            from kvcluster.cluster.in_process.request_faults import RequestFaults  # noqa: PLC0415 - the API server's store needs none
-
             self._request_faults = RequestFaults(self._members, clock or LoopClock(), seed or 0)
         for id in ids:
             try:
@@ -162,13 +162,18 @@ class AsyncCluster:
         self._was_started = False
         self._gc_tuner = GcTuner(max_young=MAX_YOUNG_EMBEDDED) if tune_gc else None
         self.faults = LocalFaults(self, self._members)
+        self._shortcuts = Shortcuts(self.faults.open_client)
         self.snapshots = Snapshots(self, self._members, self._clients, self._gc_tuner, self._restoring)
 
+    @property
+    def _inner(self) -> AsyncCluster:
+        return self
+
     def __repr__(self) -> str:
-        return format_repr(self, lambda: self.summary)
+        return format_repr(self, lambda: self._summary)
 
     @property
-    def summary(self) -> str:
+    def _summary(self) -> str:
         """The state and the main settings, for `repr`."""
         urls = [url for url in self.urls if url]
         if self._members.is_stopped:
@@ -186,8 +191,13 @@ class AsyncCluster:
         await self.start()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.stop()
+    async def __aexit__(self, error_type: object, *_: object) -> None:
+        try:
+            # After an exception, a fault is probably unused only because the block has ended early.
+            if error_type is None and self._fault_rules is not None:
+                self._fault_rules.check()
+        finally:
+            await self.stop()
 
     # -- lifecycle -------------------------------------------------------------------------------------------------
 
@@ -319,21 +329,27 @@ class AsyncCluster:
         return [member.ports.opened[0][0] if member.ports.opened else "" for member in self._members.all]
 
     @property
-    def request_faults(self) -> RequestFaults:
+    def _intercepted(self) -> RequestFaults:
         """The faults of single requests. Raises RuntimeError without `intercept_requests`."""
         if self._request_faults is None:
             raise RuntimeError("this cluster neither logs requests nor fails them; pass intercept_requests=True")
         return self._request_faults
 
     @property
-    def fault_rules(self) -> FaultRules | None:
-        """The rules of `request_faults`, or None."""
+    def _fault_rules(self) -> FaultRules | None:
+        """The rules of the faults of requests, or None."""
         return None if self._request_faults is None else self._request_faults.rules
 
     @property
-    def requests(self) -> RequestLog:
+    def requests(self) -> AsyncRequests:
         """The request log since the start or the last restore. Raises RuntimeError without `intercept_requests`."""
-        return self.request_faults.log
+        return AsyncRequests(self._intercepted.log)
+
+    @property
+    def _virtual_clock(self) -> VirtualClock:
+        if self.clock is None:
+            raise RuntimeError("the clock cannot be advanced; use Cluster, or time=VirtualClock(…)")
+        return self.clock
 
     def is_running(self, member: MemberRef) -> bool:
         """Returns whether a member is running, paused or not.
@@ -344,7 +360,7 @@ class AsyncCluster:
         return self._members[member].driver is not None
 
     def is_paused(self, member: MemberRef) -> bool:
-        """Returns whether a member is frozen by `faults.pause`.
+        """Returns whether a member is frozen by `pause`.
 
         Args:
             member: The member's number or name.
@@ -429,10 +445,6 @@ class AsyncCluster:
         client = EmbeddedClient(find, timeout_s=self._timeout_s, progress_interval_s=self._progress_interval_s)
         self._clients.add(client)
         return client
-
-    def explaining_timeouts(self) -> AbstractContextManager[None]:
-        """Returns a block that explains the timeouts of requests for which there was no leader."""
-        return self._members.explaining_timeouts()
 
     def _find_leader(self) -> Driver:
         driver = self._last_leader.driver

@@ -29,27 +29,12 @@ class LocalFaults(ClusterFaults[int]):
         self._members = members
 
     async def kill(self, member: MemberRef) -> None:
-        """Crashes a member, without a leadership transfer. It is the same as `stop_member`.
-
-        Args:
-            member: The member's number or name.
-        """
         await self._cluster.stop_member(member)
 
     async def pause(self, member: MemberRef) -> None:
-        """Freezes a member. Its connections stay open, but it does not respond until `resume`.
-
-        Args:
-            member: The member's number or name.
-        """
         self._members[member].running.pause()
 
     async def resume(self, member: MemberRef) -> None:
-        """Resumes a paused member, which then receives the queued messages.
-
-        Args:
-            member: The member's number or name.
-        """
         (name,) = self._members.resolve(member, down_state="paused")
         self._members[name].running.resume()
 
@@ -64,6 +49,6 @@ class LocalFaults(ClusterFaults[int]):
         yield self._members.network.links
 
     @asynccontextmanager
-    async def _client(self) -> AsyncIterator[EmbeddedClient]:
+    async def open_client(self) -> AsyncIterator[EmbeddedClient]:
         with self._members.explaining_timeouts():
             yield self._cluster.client()

@@ -18,8 +18,7 @@ from typing import Any
 
 from kvcluster.cluster.in_process.request_log import MAX_ARRIVAL_BYTES, LoggedRequest, RequestLog
 from kvcluster.cluster.in_process.request_matching import REQUEST_TYPES, KeyRange, RequestMatcher
-from kvcluster.errors import StoppedError, TooManyRequestsError
-from kvcluster.rpc.status import status_of
+from kvcluster.errors import EtcdError, StoppedError, TooManyRequestsError
 from kvcluster.server.driver import Driver, log_bug
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.support.faults.rules import RequestRule
@@ -34,6 +33,13 @@ MAX_BACKLOG = 10_000
 
 FaultAction = Callable[["StoreRule", "Exchange"], Awaitable[None]]
 StoreRule = RequestRule[RequestMatcher, FaultAction]
+
+
+def find_status_of(error: EtcdError) -> tuple[int, str]:
+    """Returns the gRPC status code and the message with which the services report an error."""
+    from kvcluster.rpc.status import status_of  # noqa: PLC0415 - a store without ports does not load the services
+
+    return status_of(error)
 
 
 def break_call(call: ServiceCall) -> None:
@@ -154,7 +160,7 @@ async def _apply(
         if exchange.is_active:
             serve()
     except StoppedError as error:  # the cluster is restored or stopped while the request is held
-        exchange.reject(*status_of(error))
+        exchange.reject(*find_status_of(error))
     except Exception as error:  # a bug in the service, which the transports handle likewise
         log_bug(error)
         exchange.reject(codes.INTERNAL, f"internal error: {type(error).__name__}")
@@ -206,7 +212,7 @@ class _Stream:
         if self._worker is None and not rules:
             serve()
         elif len(self._backlog) >= MAX_BACKLOG:
-            self._exchange.reject(*status_of(TooManyRequestsError()))
+            self._exchange.reject(*find_status_of(TooManyRequestsError()))
         else:
             self._backlog.append(partial(_apply, rules, faults, self._exchange, self._driver, serve))
             self._worker = self._worker or self._interceptor.tasks.start(self._work())

@@ -9,18 +9,26 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Unpack
+from typing import TYPE_CHECKING, Unpack
 
-from kvcluster.cluster.in_process.interceptor import Exchange, FaultAction, Interceptor, StoreRule, break_call
+from kvcluster.cluster.in_process.interceptor import (
+    Exchange,
+    FaultAction,
+    Interceptor,
+    StoreRule,
+    break_call,
+    find_status_of,
+)
 from kvcluster.cluster.in_process.members import LocalMembers
 from kvcluster.cluster.in_process.request_matching import FaultMatch, KeyRange, RequestMatcher, WatchMatch
 from kvcluster.errors import EtcdError, StoppedError
-from kvcluster.rpc.status import status_of
-from kvcluster.rpc.watch import ServerWatchStream
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
 from kvcluster.support.timing.timers import TimerClock
 from kvcluster.wire import codes
+
+if TYPE_CHECKING:
+    from kvcluster.rpc.watch import ServerWatchStream
 
 INJECTED = "injected fault"
 SPARED = "Faults apply only to clients of the ports, not to put, get and keys of the cluster itself."
@@ -201,7 +209,7 @@ def _find_status(status: str | int | type[EtcdError]) -> tuple[int, str]:
     """Returns the gRPC code and the default message. Raises ValueError."""
     if isinstance(status, type):
         try:
-            return status_of(status())
+            return find_status_of(status())
         except TypeError:
             raise ValueError(f"status {status.__name__}: its message needs arguments; pass a gRPC status") from None
     wanted = str(status).replace("_", "").lower().replace("cancelled", "canceled")  # as Python and Go spell them

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, Protocol, TypedDict
 
 from kvcluster import pb
 from kvcluster.client import prefix_end
+from kvcluster.cluster.shortcuts import to_bytes, to_string
 from kvcluster.support.faults.request_log import compile_pattern, describe_difference
 from kvcluster.support.faults.rules import FaultFrequency, FaultOptions
 
@@ -142,11 +143,3 @@ def find_ranges(message: Any) -> Iterator[KeyRange]:
 
 def describe_keys(ranges: Sequence[KeyRange]) -> str:
     return ", ".join([*map(str, ranges[:MAX_KEYS_SHOWN]), *(["…"] if len(ranges) > MAX_KEYS_SHOWN else [])])
-
-
-def to_bytes(text: str | bytes) -> bytes:
-    return text.encode() if isinstance(text, str) else text
-
-
-def to_string(data: bytes) -> str:
-    return data.decode(errors="backslashreplace")

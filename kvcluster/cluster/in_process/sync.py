@@ -13,47 +13,23 @@ Calls block until they are done; `await etcd.aio.lose_leader()` is the same for 
 from __future__ import annotations
 
 from typing import Any
-from urllib.parse import urlsplit
 
-from kvcluster.cluster.in_process import shortcuts
 from kvcluster.cluster.in_process.aio import AsyncCluster
-from kvcluster.cluster.in_process.faults import LocalFaults
-from kvcluster.cluster.in_process.request_faults import RequestFaults
-from kvcluster.cluster.in_process.request_log import LoggedRequest, RequestLog
-from kvcluster.cluster.in_process.snapshots import Snapshots
+from kvcluster.cluster.in_process.methods import InProcessMethods, Requests
 from kvcluster.support.configuration.arguments import with_arguments_of
-from kvcluster.support.faults.handles import Fault, LogHandle, check_faults_and_stop
+from kvcluster.support.faults.handles import check_faults_and_stop
 from kvcluster.support.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, blocking
 from kvcluster.support.reprs import format_repr
-from kvcluster.support.timing.virtual_clock import Time, VirtualClock, build_clock
+from kvcluster.support.timing.virtual_clock import Time, build_clock
 
 
-class Requests(LogHandle[LoggedRequest]):
-    """The request log of the store, as returned by `etcd.requests`.
-
-    Use it to assert which requests the code under test has sent. Iterating yields the requests, oldest first. Printing
-    shows the most recent ones as a table.
-
-    Example:
-
-        with Cluster() as etcd:
-            assert etcd.requests.count(method="Put", prefix="locks/") == 0
-    """
-
-    count = blocking(RequestLog.count)
-    filter = blocking(RequestLog.filter)
-    wait = blocking(RequestLog.wait)
-    tail = blocking(RequestLog.tail)
-    clear = blocking(RequestLog.clear)
-
-
-class ClusterFacade(SyncFacade):
+class ClusterFacade(InProcessMethods, SyncFacade):
     """The methods of `Cluster` and of its awaitable form."""
 
     _inner: AsyncCluster
 
     def __repr__(self) -> str:
-        return format_repr(self, lambda: self._inner.summary)
+        return format_repr(self, lambda: self._inner._summary)
 
     def __exit__(self, *error: object) -> None:
         check_faults_and_stop(self, error[1])
@@ -67,19 +43,7 @@ class ClusterFacade(SyncFacade):
     def url(self) -> str:
         """The client URL of the first member."""
         self._check_started()
-        return self.urls[0]
-
-    @property
-    def host(self) -> str:
-        """The host of `url`, for clients that take no URL."""
-        return str(urlsplit(self.url).hostname)
-
-    @property
-    def port(self) -> int:
-        """The port of `url`."""
-        return int(self.url.rpartition(":")[2])
-
-    # -- members ------------------------------------------------------------------------------------------------------
+        return super().url
 
     status = blocking(AsyncCluster.status)
     leader = blocking(AsyncCluster.leader)
@@ -92,48 +56,11 @@ class ClusterFacade(SyncFacade):
     promote = blocking(AsyncCluster.promote)
     remove_member = blocking(AsyncCluster.remove_member)
 
-    # -- faults of members and the store --------------------------------------------------------------------------------
-
-    kill = blocking(LocalFaults.kill, of="faults")
-    pause = blocking(LocalFaults.pause, of="faults")
-    resume = blocking(LocalFaults.resume, of="faults")
-    lose_leader = blocking(LocalFaults.lose_leader, of="faults")
-    partition = blocking(LocalFaults.partition, of="faults")
-    heal = blocking(LocalFaults.heal, of="faults")
-    delay_member = blocking(LocalFaults.delay_member, of="faults")
-    drop = blocking(LocalFaults.drop, of="faults")
-    fill_quota = blocking(LocalFaults.fill_quota, of="faults")
-    free_quota = blocking(LocalFaults.free_quota, of="faults")
-    compact = blocking(LocalFaults.compact, of="faults")
-    expire = blocking(LocalFaults.expire, of="faults")
-
-    # -- requests and their faults ------------------------------------------------------------------------------------
-
     @property
     def requests(self) -> Requests:
         """The requests to the client ports since the start or the last `reset`. `put`, `get` and `keys` send none."""
         self._check_started()
-        return Requests(self._thread, self._inner.requests)
-
-    fail = blocking(RequestFaults.fail, of="request_faults", handle=Fault)
-    delay = blocking(RequestFaults.delay, of="request_faults", handle=Fault)
-    hang = blocking(RequestFaults.hang, of="request_faults", handle=Fault)
-    lose_response = blocking(RequestFaults.lose_response, of="request_faults", handle=Fault)
-    drop_watches = blocking(RequestFaults.drop_watches, of="request_faults", handle=Fault)
-    end_faults = blocking(RequestFaults.clear, of="request_faults")
-
-    # -- state and time -----------------------------------------------------------------------------------------------
-
-    snapshot = blocking(Snapshots.create, of="snapshots")
-    restore = blocking(Snapshots.restore, of="snapshots")
-    reset = blocking(Snapshots.reset, of="snapshots")
-    advance = blocking(VirtualClock.advance, of="clock")
-
-    # -- shortcuts for setup and assertions --------------------------------------------------------------------------
-
-    put = blocking(shortcuts.put)
-    get = blocking(shortcuts.get)
-    keys = blocking(shortcuts.keys)
+        return Requests(self._thread, self._inner._intercepted.log)
 
     @property
     def aio(self) -> AwaitableCluster:

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Self
 
 from kvcluster.client import RemoteClient
+from kvcluster.cluster.methods import ClusterMethods
 from kvcluster.cluster.processes.children import Children
 from kvcluster.cluster.processes.connections import connect_as_admin, find_learners, is_responsive
 from kvcluster.cluster.processes.data_dir import MemberSpec, lock_data_dir
@@ -40,11 +41,13 @@ from kvcluster.cluster.processes.readiness import (
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir, default_state_dir
 from kvcluster.cluster.replacement import add_learner, find_member, promote, remove_member_at
 from kvcluster.cluster.roles import MemberRef, find_roles, name_of, resolve_roles
+from kvcluster.cluster.shortcuts import Shortcuts
 from kvcluster.cluster.status.members import MemberStatus, cluster_status, etcdctl_environment
 from kvcluster.errors import ConfigError
 from kvcluster.links import Links
-from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.argument_types import checked, checked_except
 from kvcluster.support.process.daemon import POLL_S, is_running, kill_processes, terminate_processes
+from kvcluster.support.process.loop_thread import DirectCaller, blocking
 from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing import unpatched
@@ -55,13 +58,16 @@ PORT_ATTEMPTS = 3
 """Another process can take a free port before a member binds it. That is rare, so the third failure is raised."""
 
 
-class ProcessCluster:
+class ProcessCluster(DirectCaller, ClusterMethods):
     """An etcd cluster whose members are local processes, named m0, m1, …
 
     Use it for real crashes, signals and data on disk. `async with` starts and stops it, and the members exit even if
     this process is killed. After a plain `start` they outlive this process, as with `kvcluster up`. Methods take a
     member as its name or number, and raise ClusterError if there is no such member, or if they time out.
     Coroutines also accept "leader" and "follower": see `resolve`.
+
+    It has the methods of `Cluster` as coroutines, except for those that need the members in this process: the faults and
+    the log of requests, `snapshot`, `restore`, `reset` and `advance`. In place of `leader`, use `wait_leader`.
 
     Args:
         members: The number of members, from 1 to 5. A new cluster has 3 by default.
@@ -77,7 +83,7 @@ class ProcessCluster:
         serve_args: Additional flags for every member. See `kvcluster serve --help`.
         client_urls: The client URLs of each member, instead of ports derived from `base_port`. Port 0 means any free
             port. The first URL is used for health checks.
-        faults: Route peer traffic through a proxy, so that `faults` can partition, delay and drop it.
+        faults: Route peer traffic through a proxy, which `partition`, `delay_member` and `drop` need.
         ready_s: The timeout in seconds for the start and for membership changes.
         credentials: The name and password of a user with the root role. With authentication enabled, they are needed
             to change the membership, to replace a member and to transfer leadership.
@@ -124,6 +130,7 @@ class ProcessCluster:
         self._owns_state_dir = False
         """Whether `stop` may terminate the processes in the state directory."""
         self.faults = ProcessFaults(self, self._directory, self._connect)
+        self._shortcuts = Shortcuts(self.faults.open_client)
         if faults and self._planner.peer_scheme == "https":
             raise ConfigError("link fault injection requires peer connections without TLS")
 
@@ -147,6 +154,10 @@ class ProcessCluster:
         cluster._has_proxy = cluster._directory.proxy() is not None
         cluster._planner = MemberPlanner.from_member(cluster._directory, first)
         return cluster
+
+    @property
+    def _inner(self) -> ProcessCluster:
+        return self
 
     def __repr__(self) -> str:
         return format_repr(self, self._summarize)
@@ -181,6 +192,8 @@ class ProcessCluster:
     def client_urls(self) -> list[str]:
         """The client URL of each member."""
         return [member.client_url for member in self.members]
+
+    urls = client_urls
 
     @property
     def log_files(self) -> dict[str, Path]:
@@ -338,16 +351,16 @@ class ProcessCluster:
 
     # -- one member ---------------------------------------------------------------------------------------------------
 
-    async def stop_member(self, name: MemberRef) -> None:
+    async def stop_member(self, member: MemberRef) -> None:
         """Stops a member gracefully with SIGTERM. A leader first transfers leadership.
 
         Args:
-            name: The member's name or number.
+            member: The member's name or number.
         """
-        (name,) = await self.resolve(name)
+        (name,) = await self.resolve(member)
         await terminate_processes([check_running(self.member(name))])
 
-    async def start_member(self, name: MemberRef) -> bool:
+    async def start_member(self, member: MemberRef) -> bool:
         """Starts a member that has exited.
 
         With its data on disk, or as the only member, it keeps its identity. Otherwise a new member with the same name
@@ -355,18 +368,18 @@ class ProcessCluster:
         is gone, because the store would be empty.
 
         Args:
-            name: The member's name or number.
+            member: The member's name or number.
 
         Returns:
             Whether the member was replaced.
         """
-        (name,) = await self.resolve(name, down_state="exited")
-        member = self.member(name)
-        if is_running(member):
+        (name,) = await self.resolve(member, down_state="exited")
+        process = self.member(name)
+        if is_running(process):
             raise ClusterError(f"member {name} is running")
         if self.data_dir is not None and len(self.members) == 1 and not self._planner.has_data(name):
             raise ClusterError(
-                f"{name} is the only member, and its data in {member.flags['data-dir']} is gone. Put the directory back. "
+                f"{name} is the only member, and its data in {process.flags['data-dir']} is gone. Put the directory back. "
                 "For a new cluster: kvcluster down, kvcluster up"
             )
         proxy, links = self._directory.proxy(), self.faults.links
@@ -374,10 +387,10 @@ class ProcessCluster:
             await wait_applied(self._directory, self._spawn_proxy(links, self.members))
         if self._must_replace(name):
             learners = await find_learners(self.members)
-            self._check_replaceable(member, learners)
-            await self._replace(member, is_learner=name in learners)
+            self._check_replaceable(process, learners)
+            await self._replace(process, is_learner=name in learners)
             return True
-        started = self._spawn(member)
+        started = self._spawn(process)
         if sum(map(is_running, self.members)) > len(self.members) // 2:  # otherwise there is no leader yet
             await wait_ready([started], self._ready_s, self.wait_exited)
         return False
@@ -465,21 +478,21 @@ class ProcessCluster:
         if not is_learner:
             await wait_while_learner(started)
 
-    async def restart_member(self, name: MemberRef) -> bool:
+    async def restart_member(self, member: MemberRef) -> bool:
         """Stops a member if it is running, and starts it again. A member that could not rejoin is not stopped.
 
         Args:
-            name: The member's name or number.
+            member: The member's name or number.
 
         Returns:
             Whether the member was replaced, as for `start_member`.
         """
-        (name,) = await self.resolve(name)
-        member = self.member(name)
+        (name,) = await self.resolve(member)
+        process = self.member(name)
         if self._must_replace(name):
-            self._check_replaceable(member, await find_learners(self.members))
+            self._check_replaceable(process, await find_learners(self.members))
             await (await self._connect(exclude=name)).close()  # fails without the permission to replace it
-        if is_running(member):
+        if is_running(process):
             await self.stop_member(name)
         return await self.start_member(name)
 
@@ -508,11 +521,15 @@ class ProcessCluster:
         """
         return etcdctl_environment(self.members if name == "" else [self.member(name)])
 
-    async def wait_leader(self, *, other_than: MemberRef | None = None) -> str:
+    lose_leader = blocking(ProcessFaults.lose_leader, of="faults")
+
+    @checked_except("other_than")
+    async def wait_leader(self, *, other_than: MemberRef | None = None, timeout_s: float | None = None) -> str:
         """Waits until a quorum follows a leader.
 
         Args:
             other_than: The name or number of a former leader to ignore.
+            timeout_s: The timeout in seconds. The default is the cluster's `ready_s`.
 
         Returns:
             The leader's name.
@@ -523,8 +540,10 @@ class ProcessCluster:
         ignored = [] if other_than is None else [name_of(other_than)]
         if ignored and ignored[0] not in self.log_files:  # those include removed members
             ignored = await self.resolve(*ignored)
+        if timeout_s is None:
+            timeout_s = self._ready_s
         try:
-            async with asyncio.timeout(self._ready_s):
+            async with asyncio.timeout(timeout_s):
                 while True:
                     learners = await find_learners(self.members)
                     running, voters = self._count_votes(learners)
@@ -540,19 +559,20 @@ class ProcessCluster:
                             return row.name
                     await unpatched.sleep(POLL_S)
         except TimeoutError:
-            raise ClusterError(f"no leader with a quorum after {self._ready_s:g} s: see kvcluster status") from None
+            raise ClusterError(f"no leader with a quorum after {timeout_s:g} s: see kvcluster status") from None
 
-    async def move_leader(self, name: MemberRef = "") -> str:
+    async def move_leader(self, member: MemberRef | None = None) -> str:
         """Transfers leadership.
 
         Args:
-            name: The new leader. By default, the follower with the most recent log.
+            member: The new leader. By default, the follower with the most recent log.
 
         Returns:
             The new leader's name.
         """
-        if name != "":
-            (name,) = await self.resolve(name)
+        name = ""
+        if member is not None:
+            (name,) = await self.resolve(member)
         leader = await self.wait_leader()
         if leader == name:
             return name
@@ -603,40 +623,40 @@ class ProcessCluster:
             raise
         return spec.name
 
-    async def promote(self, name: MemberRef) -> None:
+    async def promote(self, member: MemberRef) -> None:
         """Promotes a learner to a voter once it has caught up.
 
         Args:
-            name: The learner's name or number.
+            member: The learner's name or number.
         """
-        (name,) = await self.resolve(name)
-        member = self.member(name)
+        (name,) = await self.resolve(member)
+        process = self.member(name)
         await self.wait_leader()
         try:
             async with asyncio.timeout(self._ready_s), await self._connect() as client:
-                membership = await find_member(client, member.peer_url)
+                membership = await find_member(client, process.peer_url)
                 if membership is None or not membership.is_learner:
                     raise ClusterError(
                         f"member {name} is {'not a learner' if membership else 'no longer in the cluster'}"
                     )
                 await promote(client, membership.id)
-                await wait_while_learner(member)
+                await wait_while_learner(process)
         except TimeoutError:
-            raise build_process_error(member, f"did not catch up within {self._ready_s:g} s") from None
+            raise build_process_error(process, f"did not catch up within {self._ready_s:g} s") from None
 
-    async def remove_member(self, name: MemberRef) -> None:
+    async def remove_member(self, member: MemberRef) -> None:
         """Removes a member from the cluster and terminates its process. A leader first transfers leadership.
 
         Args:
-            name: The member's name or number.
+            member: The member's name or number.
         """
-        (name,) = await self.resolve(name)
-        member = self.member(name)
+        (name,) = await self.resolve(member)
+        process = self.member(name)
         if len(self.members) == 1:
             raise ClusterError(f"member {name} is the only one")
         if await self.wait_leader() == name:
             await self.move_leader()
-        await self._remove_and_terminate(member)
+        await self._remove_and_terminate(process)
         await self._unregister(name)
 
     async def _remove_and_terminate(self, member: MemberProcess) -> None:

@@ -75,7 +75,7 @@ class ProcessFaults(ClusterFaults[str]):
         return edit_links(self._directory)
 
     @asynccontextmanager
-    async def _client(self) -> AsyncIterator[RemoteClient]:
+    async def open_client(self) -> AsyncIterator[RemoteClient]:
         async with await self._connect() as client:
             yield client
 

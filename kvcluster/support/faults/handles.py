@@ -62,10 +62,10 @@ class LogHandle(Handle, Generic[Entry]):
     """The base class of the handles for request logs."""
 
     def __iter__(self) -> Iterator[Entry]:
-        return iter(self._call(list, self._inner))
+        return iter(self._read(list))
 
     def __len__(self) -> int:
-        return int(self._call(len, self._inner))
+        return self._read(len)
 
     def __repr__(self) -> str:
         return format_repr(self, lambda: self._inner.summary)
@@ -74,11 +74,11 @@ class LogHandle(Handle, Generic[Entry]):
 def with_fault_rules(cluster: SyncFacade, function: Callable[[FaultRules], object]) -> None:
     """Calls a function with the fault rules of a cluster: in the cluster's thread, or in this one after `stop`.
 
-    It does nothing if the facade's inner object has no `fault_rules`, or if they are None.
+    It does nothing if the facade's inner object has no `_fault_rules`, or if they are None.
     """
 
     def call() -> None:
-        rules = getattr(cluster._inner, "fault_rules", None)
+        rules = getattr(cluster._inner, "_fault_rules", None)
         if rules is not None:
             function(rules)
 

@@ -7,6 +7,12 @@ thread.stop()
 
 class ClusterFacade(SyncFacade):
     leader = blocking(AsyncCluster.leader)     # same arguments, same errors, but it blocks
+
+The class of the instance decides how a method that `blocking` has declared is called. So one declaration serves all forms:
+
+    SyncFacade     in the loop of a thread; the caller waits
+    AsyncFacade    in the loop of a thread; the caller awaits the result in a loop of its own
+    DirectCaller   in the caller's loop, without a thread
 """
 
 from __future__ import annotations
@@ -33,6 +39,7 @@ from kvcluster.support.timing import unpatched
 P = ParamSpec("P")
 R = TypeVar("R")
 Result = TypeVar("Result", covariant=True)
+DirectResult = TypeVar("DirectResult", covariant=True)
 
 
 class Service(Protocol):
@@ -95,11 +102,7 @@ class LoopThread:
             assert task is not None
             self._calls[task] = None
             try:
-                result = function(*arguments, **options)
-                return await result if inspect.isawaitable(result) else result
-            except TypeError:
-                check_call(function, arguments, options)
-                raise
+                return await _call_and_await(function, arguments, options)
             except asyncio.CancelledError:
                 if (error := self._calls[task]) is not None:
                     raise error from None
@@ -158,6 +161,16 @@ class LoopThread:
         self.loop.close()
 
 
+async def _call_and_await(function: Callable[..., Any], arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    """Calls a function or a coroutine function. A misspelt argument raises a TypeError that suggests the right name."""
+    try:
+        result = function(*arguments, **options)
+        return await result if inspect.isawaitable(result) else result
+    except TypeError:
+        check_call(function, arguments, options)
+        raise
+
+
 def _copy_outcome(outcome: Future[Any], task: asyncio.Task[Any]) -> None:
     """Passes the result or the exception of a task to the future that other threads wait for."""
     if task.cancelled():
@@ -188,10 +201,30 @@ class LoopCaller:
     def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         return self._convert(function, self._thread.run(function, *arguments, **options))
 
+    def _read(self, function: Callable[[Any], R]) -> R:
+        """Applies a function to the inner object, for special methods such as `__len__`, which cannot be coroutines."""
+        result: R = self._thread.run(function, self._inner)
+        return result
+
     def _convert(self, function: Callable[..., Any], result: Any) -> Any:
         """Wraps a result in a Handle if its own methods must be called in the loop too."""
         handle = getattr(function, "handle", None)
         return result if handle is None else handle(self._thread, result)
+
+
+class DirectCaller(LoopCaller):
+    """Base class for objects in the caller's own event loop. The methods that `blocking` has created are coroutines.
+
+    They return the objects of the loop, such as fault rules, without a Handle.
+    """
+
+    def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
+        coroutine: Any = _call_and_await(function, arguments, options)
+        coroutine.__qualname__ = f"{type(self).__name__}.{function.__name__}"  # for the warning "was never awaited"
+        return coroutine
+
+    def _read(self, function: Callable[[Any], R]) -> R:
+        return function(self._inner)
 
 
 class SyncFacade(LoopCaller):
@@ -303,7 +336,7 @@ class Handle(LoopCaller):
         self._inner = inner
 
     def __str__(self) -> str:
-        return str(self._call(str, self._inner))
+        return self._read(str)
 
     def __repr__(self) -> str:
         return repr(self._inner)
@@ -320,9 +353,11 @@ class BlockHandle(Handle):
         self._call(self._inner.__exit__, *error)
 
 
-class BlockingMethod(Protocol[P, Result]):
+class BlockingMethod(Protocol[P, Result, DirectResult]):
     """The static type of a method that `blocking` has created: it blocks, or can be awaited."""
 
+    @overload
+    def __get__(self, instance: DirectCaller, owner: Any) -> Callable[P, Coroutine[Any, Any, DirectResult]]: ...
     @overload
     def __get__(self, instance: AsyncFacade, owner: Any) -> Callable[P, Coroutine[Any, Any, Result]]: ...
     @overload
@@ -344,20 +379,27 @@ H = TypeVar("H", bound=Handle)
 
 @overload
 def blocking(
-    method: Callable[Concatenate[Any, P], Any],
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]],
+    of: str = "",
+    *,
+    handle: Callable[[LoopThread, Any], H],
+) -> BlockingMethod[P, H, R]: ...
+@overload
+def blocking(
+    method: Callable[Concatenate[Any, P], R],
     of: str = "",
     *,
     handle: Callable[[LoopThread, Any], H],
     prepare: str = ...,
-) -> BlockingMethod[P, H]: ...
+) -> BlockingMethod[P, H, R]: ...
 @overload
 def blocking(
     method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]], of: str = "", *, effect: Effect = ...
-) -> BlockingMethod[P, R]: ...
+) -> BlockingMethod[P, R, R]: ...
 @overload
 def blocking(
     method: Callable[Concatenate[Any, P], R], of: str = "", *, effect: Effect = ...
-) -> BlockingMethod[P, R]: ...
+) -> BlockingMethod[P, R, R]: ...
 def blocking(
     method: Callable[..., Any],
     of: str = "",

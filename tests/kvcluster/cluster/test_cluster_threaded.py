@@ -14,8 +14,6 @@ import pytest
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, connect
 from kvcluster.cli.app import app
 from kvcluster.client.sync import connect as connect_blocking
-from kvcluster.cluster.in_process.faults import LocalFaults
-from kvcluster.cluster.processes.faults import ProcessFaults
 from kvcluster.errors import CompactedError, ConfigError, LeaseNotFoundError, NoSpaceError
 from kvcluster.support.process.loop_thread import LoopThread
 from tests.waiting import WAIT_S
@@ -222,15 +220,14 @@ def test_members_can_be_added_promoted_and_removed():
 
 
 def test_clusters_have_a_method_for_each_command():
-    """`kvcluster kill m0` is `etcd.kill("m0")` for a Cluster, and `cluster.faults.kill("m0")` for the others."""
+    """`kvcluster kill m0` is `etcd.kill("m0")`."""
     others = {"serve", "up", "run", "down", "bench", "snapshot"}  # these do not act on one running cluster
     files = {"env", "logs"}  # only processes have files
     for name in app.commands.keys() - others - files:
         method = name.replace("-", "_")
         method = f"{method}_member" if hasattr(Cluster, f"{method}_member") else method
-        assert callable(getattr(Cluster, method, None)), f"Cluster has no {method}"
-        for cluster, faults in ((AsyncCluster, LocalFaults), (ProcessCluster, ProcessFaults)):
-            assert hasattr(cluster, method) != hasattr(faults, method), f"{cluster.__name__} and its faults: {method}"
+        for cluster in (Cluster, AsyncCluster, ProcessCluster):
+            assert callable(getattr(cluster, method, None)), f"{cluster.__name__} has no {method}"
 
 
 def test_a_paused_leader_is_replaced_and_can_resume():

@@ -47,7 +47,6 @@ from kvcluster.member.incoming_snapshot import IncomingSnapshot
 from kvcluster.member.keyspace import Keyspace, read_keyspace, replace_keyspace
 from kvcluster.member.member import Member
 from kvcluster.member.peer_messages import (
-    TIME_TO_LIVE,
     LeaseRequest,
     LeaseResponse,
     PeerMessage,

@@ -94,6 +94,8 @@ nav:
           - api/errors.md
           - api/bench.md
           - api/raft.md
+      - testing-reference.md
+      - bench-reference.md
       - apiserver.md
       - explore-reference.md
       - operator-pod.md

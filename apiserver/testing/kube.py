@@ -166,7 +166,7 @@ class KubeCluster(SyncFacade):
         The defaults that the Python client libraries keep name this cluster too, even if `load_kube_config()` was called
         before the block. A client object that was built before the block cannot be redirected: if it opens a connection to
         a cluster of your own kubeconfig, it gets a RuntimeError. A connection that is already open is not covered
-        (docs/testing.md). The end of the block restores everything.
+        (docs/testing-reference.md). The end of the block restores everything.
 
         Args:
             service_account: An existing ServiceAccount, as "NAMESPACE/NAME". Clients then use its token and its

@@ -160,7 +160,7 @@ class ObjectCommands:
         """Applies the manifests of an operator, and provides what they expect of a cluster.
 
         A fake cluster issues cert-manager's certificates, ignores monitoring objects without a CRD, creates missing
-        namespaces, and applies webhooks last. It logs a note about what it has added or left out (docs/testing.md). To
+        namespaces, and applies webhooks last. It logs a note about what it has added or left out (docs/testing-reference.md). To
         test that manifests are correct, use `apply`. On a real cluster, `install` only renders charts, and applies.
 
         Args:

@@ -113,7 +113,6 @@ def test_snippets_with_tests_pass(tmp_path: Path):
             (tmp_path / page / file).write_text(
                 code.replace(MANY_NODES, "nodes=50")
             )  # the slow test below has them all
-    (tmp_path / "devices/gpu_queue.py").symlink_to(ROOT / "examples/gpu_queue/gpu_queue.py")  # as the page says
     command = [*RUN_PYTEST, "--ignore=examples"]
     run = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_S)
     assert run.returncode == 0, run.stdout + run.stderr

@@ -53,24 +53,30 @@ async def render() -> str:
 
 
 async def _render_resources(prober: Prober) -> list[str]:
-    lines = [
-        "| resource | verbs | as table, metadata, protobuf | subresources |",
-        "|---|---|---|---|",
-    ]
+    """Returns a table of the resources of each API group, and a table of everything that they do not fully support."""
+    groups: dict[str, list[str]] = {}
+    gaps = []
     table = orjson.loads(files("apiserver.objects.kinds").joinpath("resources.json").read_bytes())
     for name, entry in table["resources"].items():
         resource = Resource(name, entry)
         verbs = await prober.verbs(resource)
         formats = await prober.formats(resource)
-        subresources = []
+        cells = {name: _cell(verbs, tuple(verb for verb in ITEM_VERBS if verb in resource.verbs))}
+        if formats:
+            cells[f"{name} as table, metadata and protobuf"] = _cell(formats, FORMATS)
+        supported = []
         for subresource, subresource_verbs in _list_subresources(entry):
             results = await prober.subresource(resource, subresource, subresource_verbs)
             cell = _with_reason(_cell(results, subresource_verbs), f"{resource.plural}/{subresource}")
-            subresources.append(f"{subresource}: {cell}")
-        verbs_cell = _cell(verbs, tuple(verb for verb in ITEM_VERBS if verb in resource.verbs))
-        formats_cell = _cell(formats, FORMATS) if formats else ""
-        lines.append(f"| {name} | {verbs_cell} | {formats_cell} | {'; '.join(subresources)} |")
-    return lines
+            cells[f"{name}/{subresource}"] = cell
+            if cell == YES:
+                supported.append(subresource)
+        gaps += [f"| {title} | {cell} |" for title, cell in cells.items() if cell != YES]
+        group_version, plural = name.split()
+        groups.setdefault(group_version, []).append(f"{plural} ({', '.join(supported)})" if supported else plural)
+    lines = ["| API group | resources, and their subresources that work |", "|---|---|"]
+    lines += [f"| {group_version} | {', '.join(resources)} |" for group_version, resources in groups.items()]
+    return [*lines, "", "| exception | supported |", "|---|---|", *gaps]
 
 
 def _list_subresources(entry: Any) -> list[tuple[str, tuple[str, ...]]]:
@@ -81,9 +87,12 @@ def _list_subresources(entry: Any) -> list[tuple[str, tuple[str, ...]]]:
 
 
 async def _render_options(prober: Prober) -> list[str]:
-    lines = ["| options | |", "|---|---|"]
+    lines = ["| options | supported |", "|---|---|"]
     for group, results in (await probe_options(prober)).items():
-        lines += [f"| {group}: {name} | {_with_reason(result, name)} |" for name, result in results.items()]
+        lines.append(f"| {group} | {'; '.join(name for name, result in results.items() if result == YES)} |")
+        for name, result in results.items():
+            if result != YES:
+                lines.append(f"| {group}: {name} | {_with_reason(result, name)} |")
     return lines
 
 

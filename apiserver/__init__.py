@@ -42,10 +42,10 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.server.fault_injection import LoggedRequest
     from apiserver.server.fault_injection.matching import FaultMatch, Match
     from apiserver.server.fault_injection.watches import WatchMatch
-    from apiserver.testing.aio import AsyncLocalCluster
-    from apiserver.testing.handles import Requests
+    from apiserver.testing.embedded import AsyncLocalCluster
+    from apiserver.testing.handles import AsyncRequests, Requests
     from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
-    from apiserver.testing.node_handles import Device, Node, Pods, Rule
+    from apiserver.testing.node_handles import AsyncDevice, AsyncNode, AsyncPods, Device, Node, Pods, Rule
     from apiserver.testing.objects import ObjectCommands
     from apiserver.testing.operator.runner import AwaitableOperator, Operator
     from apiserver.testing.sync import AwaitableLocalCluster, LocalCluster
@@ -81,9 +81,17 @@ else:
             "apiserver.server.fault_injection": ["LoggedRequest"],
             "apiserver.server.fault_injection.matching": ["FaultMatch", "Match"],
             "apiserver.server.fault_injection.watches": ["WatchMatch"],
-            "apiserver.testing.aio": ["AsyncLocalCluster"],
-            "apiserver.testing.handles": ["Requests"],
-            "apiserver.testing.node_handles": ["Device", "Node", "Pods", "Rule"],
+            "apiserver.testing.embedded": ["AsyncLocalCluster"],
+            "apiserver.testing.handles": ["AsyncRequests", "Requests"],
+            "apiserver.testing.node_handles": [
+                "AsyncDevice",
+                "AsyncNode",
+                "AsyncPods",
+                "Device",
+                "Node",
+                "Pods",
+                "Rule",
+            ],
             "apiserver.testing.kube": ["AwaitableKubeCluster", "KubeCluster"],
             "apiserver.testing.objects": ["ObjectCommands"],
             "apiserver.testing.operator.runner": ["AwaitableOperator", "Operator"],
@@ -99,7 +107,11 @@ __all__ = [
     "ApiServerConfig",
     "ArchiveError",
     "AssumedOutcomeWarning",
+    "AsyncDevice",
     "AsyncLocalCluster",
+    "AsyncNode",
+    "AsyncPods",
+    "AsyncRequests",
     "AuditConfig",
     "AwaitableKubeCluster",
     "AwaitableLocalCluster",

@@ -20,9 +20,9 @@ from typing import Any
 
 import uvloop
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import Client
 from apiserver.config import ApiServerConfig
+from apiserver.testing.aio import LocalBackend
 from benchmarks.pairs import write
 from benchmarks.scheduler import create_all
 
@@ -75,7 +75,7 @@ async def wait_running(client: Client, count: int) -> None:
 
 async def measure_pods(count: int) -> float:
     """Returns the memory of this process in MB when `count` pods are running."""
-    async with AsyncLocalCluster(nodes=-(-count // PODS_PER_NODE), tune_gc=True) as cluster:
+    async with LocalBackend(nodes=-(-count // PODS_PER_NODE), tune_gc=True) as cluster:
         client = cluster.client()
         for number in range(count // PODS_PER_DEPLOYMENT):
             await client.create("apps/v1/deployments", build_deployment(number))
@@ -86,7 +86,7 @@ async def measure_pods(count: int) -> float:
 
 async def measure_events(count: int) -> float:
     """Returns the memory in kB that each of `count` events needs."""
-    async with AsyncLocalCluster(nodes=0, tune_gc=True) as cluster:
+    async with LocalBackend(nodes=0, tune_gc=True) as cluster:
         client = cluster.client(user_agent="kube-scheduler")  # the events of other clients have managedFields
         await create_all(client, "events", [_event(number) for number in range(1000)])
         before_kb = resident_kb()
@@ -98,7 +98,7 @@ async def measure_events(count: int) -> float:
 
 async def measure_deleted(count: int) -> float:
     """Returns the memory in MB that the process retains after `count` ConfigMaps were created and deleted."""
-    async with AsyncLocalCluster(
+    async with LocalBackend(
         nodes=0, server=ApiServerConfig(compaction_interval_s=COMPACTION_S), tune_gc=True
     ) as cluster:
         client = cluster.client()

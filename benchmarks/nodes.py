@@ -18,8 +18,8 @@ import asyncio
 import time
 from statistics import median
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import Client, Object, is_ready, resource_name, wait_for
+from apiserver.testing.aio import LocalBackend
 
 SERVE = """
 import socket
@@ -114,7 +114,7 @@ async def _measure_idle() -> float:
     return (time.process_time() - busy_s) / IDLE_S
 
 
-async def _measure_service(cluster: AsyncLocalCluster) -> float:
+async def _measure_service(cluster: LocalBackend) -> float:
     """Returns the share of pod-to-pod throughput that a Service costs, as the median of alternating measurements."""
     await cluster.objects.apply(SERVICE)
     await cluster.objects.apply(_pod("receiver", RECEIVE, startupProbe={"tcpSocket": {"port": 80}, "periodSeconds": 1}))
@@ -130,14 +130,14 @@ def _print_row(work: str, measured: str) -> None:
 
 
 async def main() -> None:
-    async with AsyncLocalCluster(nodes=1, runtime="process"):
+    async with LocalBackend(nodes=1, runtime="process"):
         pass  # loads the modules
-    async with AsyncLocalCluster(nodes=0):
+    async with LocalBackend(nodes=0):
         without_nodes = await _measure_idle()
     _print_row("real nodes", "measured")
     _print_row("-" * 34, "-" * 8)
     started = time.perf_counter()
-    async with AsyncLocalCluster(nodes=3, runtime="process") as cluster:
+    async with LocalBackend(nodes=3, runtime="process") as cluster:
         client = cluster.client()
         await client.create(DEPLOYMENTS, _deployment("few", 3))
         await _wait_ready(client, 1)
@@ -152,7 +152,7 @@ async def main() -> None:
         idle = await _measure_idle()
         _print_row(f"idle kubelets with {MANY} pods", f"{idle - without_nodes:.1%}")
         _print_row("the rest of the idle cluster", f"{without_nodes:.1%}")
-    async with AsyncLocalCluster(nodes=1, runtime="process") as cluster:
+    async with LocalBackend(nodes=1, runtime="process") as cluster:
         _print_row("throughput lost through a Service", f"{await _measure_service(cluster):.1%}")
 
 

@@ -32,8 +32,8 @@ from typing import Any, NamedTuple
 
 import uvloop
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import Client
+from apiserver.testing.aio import LocalBackend
 from benchmarks.pairs import write
 
 CREATORS = 32
@@ -252,7 +252,7 @@ async def churn(client: Client) -> None:
 
 
 async def measure(work: Workload, profiler: cProfile.Profile | None = None) -> Object:
-    async with AsyncLocalCluster(nodes=0, controllers=None, tune_gc=True) as cluster, asyncio.TaskGroup() as group:
+    async with LocalBackend(nodes=0, controllers=None, tune_gc=True) as cluster, asyncio.TaskGroup() as group:
         client = cluster.client()
         bindings = Bindings(cluster.client())
         tasks = [group.create_task(bindings.run())]
@@ -282,7 +282,7 @@ async def measure_requests(backlog: int) -> Object:
 
     Meanwhile nodes are created and deleted, and the scheduler has to check for each event whether these pods fit now.
     """
-    async with AsyncLocalCluster(nodes=0, controllers=None, tune_gc=True) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, tune_gc=True) as cluster:
         client = cluster.client()
         await create_nodes(client, 10)
         found: Object = {"work": "scheduler_requests", "pods": backlog}

@@ -19,7 +19,8 @@ from typing import Any
 from PIL import Image
 from playwright.sync_api import Browser, Page, sync_playwright
 
-from apiserver import AsyncLocalCluster, LocalCluster, ObjectCommands
+from apiserver import LocalCluster, ObjectCommands
+from apiserver.testing.aio import LocalBackend
 from tests.apiserver.dashboard.broken_shop import create_broken_shop
 
 HELLO = """
@@ -67,7 +68,7 @@ class ScreenshotSession:
         page = self._browser.new_page(
             viewport={"width": width, "height": height}, color_scheme="dark" if is_dark else "light"
         )
-        page.goto(self.kube._call(AsyncLocalCluster.dashboard, self.kube._inner.backend))
+        page.goto(self.kube._call(LocalBackend.dashboard, self.kube._inner.backend))
         page.get_by_role("region", name="node node-0").wait_for()
         page.get_by_text("leader", exact=True).wait_for()  # arrives with the first diagnosis
         yield page

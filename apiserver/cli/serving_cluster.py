@@ -10,7 +10,7 @@ from apiserver.cli.serve_flags import ServeOptions
 from apiserver.cluster.store import OpenStore
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server import ApiServer
-from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from kvcluster import AsyncCluster
 from kvcluster.client import Client as KvClient
 from kvcluster.support.process.private_dir import write_private_file
@@ -33,7 +33,7 @@ def serve_cluster(
     controllers = list(options.components.controllers)
     if nodes:
         controllers.append(NODE_CONTROLLER)
-    cluster = AsyncLocalCluster(
+    cluster = LocalBackend(
         nodes=nodes,
         controllers=controllers or None,
         scheduler=SchedulerConfig() if nodes else None,
@@ -48,7 +48,7 @@ def serve_cluster(
 
 
 @asynccontextmanager
-async def _serving(cluster: AsyncLocalCluster, options: ServeOptions) -> AsyncIterator[ApiServer]:
+async def _serving(cluster: LocalBackend, options: ServeOptions) -> AsyncIterator[ApiServer]:
     """Runs the cluster inside the block. It is healthy only once the nodes are Ready and the test API is served."""
     async with cluster, AsyncExitStack() as stack:
         server = cluster.api_server

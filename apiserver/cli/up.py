@@ -45,7 +45,7 @@ from apiserver.nodes.simulated import DeviceSource
 from apiserver.objects.kinds import Catalog, catalog_of
 from apiserver.scheduler import PluginError
 from apiserver.server.registry import find_unreadable
-from apiserver.testing.aio import AsyncLocalCluster, add_extra_mounts, fail_unknown_outcomes
+from apiserver.testing.aio import LocalBackend, add_extra_mounts, fail_unknown_outcomes
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.cli.running import STOP_S, UsageError
 from kvcluster.client import TlsConfig
@@ -81,7 +81,7 @@ class RunningCluster(NamedTuple):
         test_url: The URL of the test API; "" if it is disabled.
     """
 
-    cluster: AsyncLocalCluster | SupervisedCluster
+    cluster: LocalBackend | SupervisedCluster
     client: Client
     kubeconfig: Path
     test_url: str
@@ -116,7 +116,7 @@ def _choose_port(options: UpOptions) -> int:
 
 def _build_cluster(
     options: UpOptions, runtime: str, directory: Path, clock: VirtualClock | None
-) -> AsyncLocalCluster | SupervisedCluster:
+) -> LocalBackend | SupervisedCluster:
     """Creates the cluster, in this process or as several processes. `directory` holds the store's Unix sockets."""
     if options.members not in (1, 3):
         raise UsageError(f"--members {options.members}: the store must have 1 or 3 members")
@@ -129,7 +129,7 @@ def _build_cluster(
     config = load_scheduler_config(options.scheduler, server.version)
     port = _choose_port(options)
     if not options.has_processes:
-        cluster = AsyncLocalCluster(
+        cluster = LocalBackend(
             nodes=options.node_count, devices=options.devices, members=options.members,
             runtime=options.runtime.kind, runtime_socket=options.runtime.socket, host=server.host, port=port,
             store_port=options.store_port, socket_dir=directory, scheduler=None if options.is_api_server_only else config,
@@ -192,10 +192,10 @@ async def _wait_ready(what: str, waiting: Awaitable[object]) -> None:
 
 
 def _maybe_serve_test_api(
-    cluster: AsyncLocalCluster | SupervisedCluster, options: UpOptions
+    cluster: LocalBackend | SupervisedCluster, options: UpOptions
 ) -> AbstractAsyncContextManager[str]:
     """Serves the test API and yields its URL; yields "" without --test-api."""
-    if not options.test_api or not isinstance(cluster, AsyncLocalCluster):
+    if not options.test_api or not isinstance(cluster, LocalBackend):
         return nullcontext("")
     from apiserver.testing.test_api import serve_test_api  # noqa: PLC0415 - aiohttp is slow to load
 
@@ -216,7 +216,7 @@ async def _start_dashboard(client: Client, stack: AsyncExitStack) -> str:
 
 @asynccontextmanager
 async def _bring_up(
-    cluster: AsyncLocalCluster | SupervisedCluster, options: UpOptions, kubeconfig: Path, objects: list[dict[str, Any]],
+    cluster: LocalBackend | SupervisedCluster, options: UpOptions, kubeconfig: Path, objects: list[dict[str, Any]],
     name_lock: ExitStack, prepare: Prepare | None,
 ) -> AsyncIterator[RunningCluster]:  # fmt: skip
     """Runs the cluster inside the block. Releases `name_lock` once the cluster's files exist."""

@@ -58,7 +58,7 @@ MAX_DORMANT_NODES = 20
 
 
 class ComponentSettings(NamedTuple):
-    """The validated arguments of AsyncLocalCluster that configure its components."""
+    """The validated arguments of LocalBackend that configure its components."""
 
     controllers: Sequence[str | type[Controller]] | None
     scheduler: SchedulerConfig | None
@@ -212,7 +212,7 @@ class BuiltinComponents:
         self.supervisor.start(builders)
 
     async def wait_ready(self, client: Client, stall_s: float) -> None:
-        """Waits as `AsyncLocalCluster.wait_ready` does. Dormant nodes are Ready."""
+        """Waits as `LocalBackend.wait_ready` does. Dormant nodes are Ready."""
         if NODES in self._dormant:
             return
         settings = self.settings

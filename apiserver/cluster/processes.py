@@ -114,9 +114,9 @@ async def _log_alarms(store: ProcessCluster) -> None:
 
 
 class SupervisedCluster:
-    """A multi-process cluster, with the same url, store_urls, store_tls, client, start and stop as AsyncLocalCluster.
+    """A multi-process cluster, with the same url, store_urls, store_tls, client, start and stop as LocalBackend.
 
-    Arguments that are not listed here are those of AsyncLocalCluster.
+    Arguments that are not listed here are those of LocalBackend.
 
     Args:
         socket_dir: The directory for the store's Unix sockets. It is required, because the API server uses them.

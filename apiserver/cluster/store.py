@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class StoreSettings(NamedTuple):
-    """The store of a cluster. `AsyncLocalCluster` documents these arguments; `port` is its `store_port`."""
+    """The store of a cluster. `LocalBackend` documents these arguments; `port` is its `store_port`."""
 
     members: int
     port: int | None

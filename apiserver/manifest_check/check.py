@@ -68,7 +68,7 @@ class Commands(Protocol):
 
 
 class Target(Protocol):
-    """The cluster to which the manifests are applied: an `AsyncLocalCluster` with a manual clock."""
+    """The cluster to which the manifests are applied: a `LocalBackend` with a manual clock."""
 
     @property
     def clock(self) -> VirtualClock: ...

@@ -3,7 +3,8 @@
 kube              KubeCluster: what a test can do with any cluster. Read its docstring first
 backend           AsyncKubeCluster: its side in the event loop, and the interface of a backend
 sync              LocalCluster: the fake cluster, which adds fault injection, virtual time and simulated nodes
-aio               AsyncLocalCluster: the fake backend, which also runs in the caller's event loop
+embedded          AsyncLocalCluster: the fake cluster in the caller's event loop, with the same methods as coroutines
+aio               LocalBackend: the fake backend, on which these two are built
 real/             the real backend: a namespace of a real cluster
 access            what applications may use of a LocalCluster besides its public methods
 applied           the objects of the argument `apply`, which the clusters of a process share
@@ -23,8 +24,8 @@ states            the states that `wait` accepts
 waiting           waits until applied workloads have their pods
 pod_logs          chooses a container, and reads its log
 node_commands     the commands for simulated nodes
-node_handles      nodes, devices and pod rules, as blocking objects
-handles           the request log, as a blocking object
+node_handles      nodes, devices and pod rules, as blocking and as awaitable objects
+handles           the request log, as a blocking and as an awaitable object
 webhooks          points webhook manifests at a local server
 service_accounts  the kubeconfig of a ServiceAccount
 """

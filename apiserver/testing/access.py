@@ -10,7 +10,7 @@ from copy import copy
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from apiserver.testing.sync import FakeCluster, LocalCluster
 from kvcluster.support.process.loop_thread import LoopThread
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from apiserver.nodes.simulated import PodRule
 
 
-def backend_of(kube: FakeCluster) -> AsyncLocalCluster:
+def backend_of(kube: FakeCluster) -> LocalBackend:
     """Returns the asynchronous cluster. Its methods must be called in the event loop of `thread_of(kube)`."""
     return kube._inner.backend
 
@@ -41,7 +41,7 @@ def copy_pod_rules(kube: FakeCluster) -> list[PodRule]:
     return [copy(rule) for rule in fleet.rules.active]
 
 
-def find_containerd_dir(cluster: AsyncLocalCluster) -> Path | None:
+def find_containerd_dir(cluster: LocalBackend) -> Path | None:
     """Returns the state directory of the containerd that a running cluster has started, or None if it has none."""
     nodes = cluster._started_plane.builtin.real_nodes
     return None if nodes is None else nodes.containerd_dir

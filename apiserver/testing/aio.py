@@ -1,6 +1,7 @@
-"""AsyncLocalCluster: a store, API server, scheduler, controllers and nodes in the caller's event loop.
+"""LocalBackend: a store, API server, scheduler, controllers and nodes in one event loop.
 
-It is the backend of `LocalCluster` (sync.py), which runs it in a thread. It assembles the parts in apiserver/cluster/.
+It is the backend of `LocalCluster` (sync.py), which runs it in a thread, and of `AsyncLocalCluster` (embedded.py), which runs
+it in the caller's event loop. Our commands use it directly. It assembles the parts in apiserver/cluster/.
 
 The class itself holds only the *front* of the cluster: the settings, addresses and credentials, which never change. A
 restore replaces everything else: the members of the store, and the ControlPlane (apiserver/cluster/control_plane.py). So
@@ -122,20 +123,8 @@ class AttachedOperator(Protocol):
         """Returns the operator's section of a failure report."""
 
 
-class AsyncLocalCluster:
-    """A Kubernetes cluster that runs in the caller's event loop.
-
-    Use it in asyncio applications, or to call the API server in process, without sockets. For tests and scripts, prefer
-    `LocalCluster`, which has its own thread and a virtual clock. `async with` starts and stops the cluster; an instance
-    can be started only once.
-
-    Example:
-
-        async with AsyncLocalCluster(nodes=3) as cluster:
-            await cluster.wait_ready()
-            print(cluster.url)  # http://127.0.0.1:PORT, for any Kubernetes client
-            nodes, _ = await cluster.client().list_all("nodes")
-    """
+class LocalBackend:
+    """A fake Kubernetes cluster with access to its parts. `async with` starts and stops it, and it can be started only once."""
 
     account_token_s = 365 * 86_400
     """The lifetime of a ServiceAccount's token. It is long, because a test may advance the clock by months."""
@@ -409,7 +398,7 @@ class AsyncLocalCluster:
         if server not in applied.stored_crds:
             # The CRDs are validated once in a process, by a scratch cluster. If this cluster validated them, its history and
             # its resourceVersions would differ from those of the later clusters, which only copy the result.
-            async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, server=server) as scratch:
+            async with LocalBackend(nodes=0, controllers=None, scheduler=None, server=server) as scratch:
                 await scratch.objects.apply(map(orjson.loads, applied.crds))  # a string would be parsed as YAML
                 applied.stored_crds[server] = await read_crds(scratch.api_server.registry)
         await store_crds(applied.stored_crds[server], plane.server.registry, plane.kv)
@@ -954,8 +943,7 @@ class AsyncLocalCluster:
     async def reset(self) -> None:
         """Restores the baseline as `restore` does, and then the faults, pod rules and failed nodes that it had.
 
-        Use it between tests that need the same address. `LocalCluster` sets the baseline at startup; with
-        `AsyncLocalCluster`, call `set_baseline` first, or pass `apply`.
+        Use it between tests that need the same address. The first baseline is the state after the start.
 
         Raises:
             RuntimeError: There is no baseline, or the cluster uses `etcd_servers`.
@@ -968,11 +956,11 @@ class AsyncLocalCluster:
         await self.restore(self.baseline)
 
 
-def add_extra_mounts(cluster: AsyncLocalCluster, mounts: Sequence[ExtraMount]) -> None:
+def add_extra_mounts(cluster: LocalBackend, mounts: Sequence[ExtraMount]) -> None:
     """Adds mounts to a cluster that has not started. Unlike those of `extra_mounts`, they can be for a single node."""
     cluster._settings = cluster._settings._replace(extra_mounts=(*cluster._settings.extra_mounts, *mounts))
 
 
-def fail_unknown_outcomes(cluster: AsyncLocalCluster) -> None:
+def fail_unknown_outcomes(cluster: LocalBackend) -> None:
     """Makes a cluster that has not started fail each pod that runs to completion, if the pod's outcome is unknown."""
     cluster._settings = cluster._settings._replace(assume_success=False)

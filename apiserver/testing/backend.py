@@ -1,7 +1,7 @@
 """AsyncKubeCluster: the side of a `KubeCluster` that runs in the event loop, with a fake or a real backend.
 
 It implements what is the same for a fake and a real cluster, such as the kubeconfigs of ServiceAccounts, and delegates
-the rest to its Backend. The fake backend is `AsyncLocalCluster` (aio.py), and the real one is `RealNamespace`
+the rest to its Backend. The fake backend is `LocalBackend` (aio.py), and the real one is `RealNamespace`
 (real/namespace.py).
 """
 

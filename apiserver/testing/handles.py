@@ -1,14 +1,14 @@
-"""The handle of the request log, which LocalCluster returns. node_handles.py has those of nodes and pods.
+"""The handle of the request log, which LocalCluster and AsyncLocalCluster return. node_handles.py has those of nodes and pods.
 
-Like the cluster's own methods, its methods block until they are done and can be called from any thread.
+Like the cluster's own methods, those of `Requests` block until they are done and can be called from any thread.
 """
 
 from __future__ import annotations
 
 from apiserver.server.fault_injection import LoggedRequest, RequestLog
-from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.faults.handles import LogHandle
-from kvcluster.support.process.loop_thread import LoopThread, blocking
+from kvcluster.support.process.loop_thread import DirectCaller, LoopThread, blocking
 
 
 class Requests(LogHandle[LoggedRequest]):
@@ -23,7 +23,7 @@ class Requests(LogHandle[LoggedRequest]):
         print(kube.requests)
     """
 
-    def __init__(self, thread: LoopThread, cluster: AsyncLocalCluster) -> None:
+    def __init__(self, thread: LoopThread, cluster: LocalBackend) -> None:
         self._thread = thread
         self._cluster = cluster
 
@@ -36,3 +36,16 @@ class Requests(LogHandle[LoggedRequest]):
     wait = blocking(RequestLog.wait)
     tail = blocking(RequestLog.tail)
     clear = blocking(RequestLog.clear)
+
+
+class AsyncRequests(DirectCaller, Requests):
+    """The request log of an `AsyncLocalCluster`. It has the methods of `Requests` as coroutines.
+
+    Example:
+
+        async with AsyncLocalCluster(nodes=0) as cluster:
+            patches = await cluster.requests.count(verb="patch")
+    """
+
+    def __init__(self, cluster: LocalBackend) -> None:
+        self._cluster = cluster

@@ -1,6 +1,6 @@
 """KubeCluster: what a test can do with any cluster, fake or real. It is the synchronous wrapper of AsyncKubeCluster.
 
-    KubeCluster ──▶ AsyncKubeCluster ──▶ Backend: AsyncLocalCluster (aio.py) or RealNamespace (real/namespace.py)
+    KubeCluster ──▶ AsyncKubeCluster ──▶ Backend: LocalBackend (aio.py) or RealNamespace (real/namespace.py)
     the test's thread    the event loop of the cluster's thread (backend.py)
 
 The subclasses of KubeCluster are further views of the same two objects. They exist so that a type checker knows which
@@ -10,8 +10,8 @@ methods a test may call, and whether it must await them:
     any cluster         KubeCluster      AwaitableKubeCluster
     the fake cluster    LocalCluster     AwaitableLocalCluster      (sync.py; FakeCluster has what these two share)
 
-A new command is a method of `ObjectCommands`, and one line here. The awaitable views, real clusters, the test API and
-`explore` all get the command from that line.
+A new command is a method of `ObjectCommands`, and one line in `KubeMethods`. The awaitable views, `AsyncLocalCluster`
+(embedded.py), real clusters, the test API and `explore` all get the command from that line.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.states import Until
 from kvcluster.support.faults.handles import check_faults_and_stop
 from kvcluster.support.kubeconfig import list_servers
-from kvcluster.support.process.loop_thread import AsyncFacade, Effect, LoopCaller, SyncFacade, blocking
+from kvcluster.support.process.loop_thread import AsyncFacade, DirectCaller, Effect, LoopCaller, SyncFacade, blocking
 from kvcluster.support.reprs import format_repr
 
 OBJECTS = "backend.objects"
@@ -58,7 +58,7 @@ class _WaitMethod(Protocol):
 
     @overload
     def __get__(
-        self, instance: AsyncFacade, owner: Any
+        self, instance: AsyncFacade | DirectCaller, owner: Any
     ) -> _Wait[Coroutine[Any, Any, Object], Coroutine[Any, Any, list[Object]]]: ...
     @overload
     def __get__(self, instance: LoopCaller, owner: Any) -> _Wait[Object, list[Object]]: ...
@@ -78,7 +78,30 @@ def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> 
             names[name] = before
 
 
-class KubeCluster(SyncFacade):
+class KubeMethods(LoopCaller):
+    """Declares the methods that any cluster has. The subclass decides whether they block, or are coroutines."""
+
+    kubeconfig = blocking(AsyncKubeCluster.kubeconfig)
+    now_s = blocking(AsyncKubeCluster.now_s)
+
+    apply = blocking(ObjectCommands.apply, of=OBJECTS, effect=Effect.WRITES)
+    install = blocking(ObjectCommands.install, of=OBJECTS, effect=Effect.WRITES)
+    create = blocking(ObjectCommands.create, of=OBJECTS, effect=Effect.WRITES)
+    patch = blocking(ObjectCommands.patch, of=OBJECTS, effect=Effect.WRITES)
+    set_status = blocking(ObjectCommands.set_status, of=OBJECTS, effect=Effect.WRITES)
+    scale = blocking(ObjectCommands.scale, of=OBJECTS, effect=Effect.WRITES)
+    wait: _WaitMethod = blocking(ObjectCommands.wait, of=OBJECTS, effect=Effect.WAITS)  # type: ignore[assignment]
+    get = blocking(ObjectCommands.get, of=OBJECTS, effect=Effect.READS)
+    list = blocking(ObjectCommands.list, of=OBJECTS, effect=Effect.READS)
+    logs = blocking(ObjectCommands.logs, of=OBJECTS, effect=Effect.READS)
+    events = blocking(ObjectCommands.events, of=OBJECTS, effect=Effect.READS)
+    delete = blocking(ObjectCommands.delete, of=OBJECTS, effect=Effect.WRITES | Effect.WAITS)
+    dump = blocking(ObjectCommands.dump, of=OBJECTS, effect=Effect.READS)
+    why = blocking(ObjectCommands.why, of=OBJECTS, effect=Effect.READS)
+    install_webhooks = blocking(ObjectCommands.install_webhooks, of=OBJECTS)
+
+
+class KubeCluster(KubeMethods, SyncFacade):
     """What a test can do with any cluster: the fake one, or a namespace of a real one (`pytest --kvcluster-kubeconfig=FILE`).
 
     Use this class in the annotations of tests, fixtures and helpers that must work on both kinds of cluster. A type
@@ -216,27 +239,6 @@ class KubeCluster(SyncFacade):
             A client that the caller must close, usually with `async with kube.client() as client`.
         """
         return Client(self._inner.backend.connect(self.kubeconfig_path), user_agent=user_agent)
-
-    kubeconfig = blocking(AsyncKubeCluster.kubeconfig)
-    now_s = blocking(AsyncKubeCluster.now_s)
-
-    # -- objects --------------------------------------------------------------------------------------------------------
-
-    apply = blocking(ObjectCommands.apply, of=OBJECTS, effect=Effect.WRITES)
-    install = blocking(ObjectCommands.install, of=OBJECTS, effect=Effect.WRITES)
-    create = blocking(ObjectCommands.create, of=OBJECTS, effect=Effect.WRITES)
-    patch = blocking(ObjectCommands.patch, of=OBJECTS, effect=Effect.WRITES)
-    set_status = blocking(ObjectCommands.set_status, of=OBJECTS, effect=Effect.WRITES)
-    scale = blocking(ObjectCommands.scale, of=OBJECTS, effect=Effect.WRITES)
-    wait: _WaitMethod = blocking(ObjectCommands.wait, of=OBJECTS, effect=Effect.WAITS)  # type: ignore[assignment]
-    get = blocking(ObjectCommands.get, of=OBJECTS, effect=Effect.READS)
-    list = blocking(ObjectCommands.list, of=OBJECTS, effect=Effect.READS)
-    logs = blocking(ObjectCommands.logs, of=OBJECTS, effect=Effect.READS)
-    events = blocking(ObjectCommands.events, of=OBJECTS, effect=Effect.READS)
-    delete = blocking(ObjectCommands.delete, of=OBJECTS, effect=Effect.WRITES | Effect.WAITS)
-    dump = blocking(ObjectCommands.dump, of=OBJECTS, effect=Effect.READS)
-    why = blocking(ObjectCommands.why, of=OBJECTS, effect=Effect.READS)
-    install_webhooks = blocking(ObjectCommands.install_webhooks, of=OBJECTS)
 
     @property
     def aio(self) -> AwaitableKubeCluster:

@@ -1,4 +1,4 @@
-"""The blocking handles of simulated nodes, devices, pod selections and rules.
+"""The handles of simulated nodes, devices, pod selections and rules: blocking ones, and those of `AsyncLocalCluster`.
 
 This module imports the whole simulation of nodes, so it is loaded only when a command of node_commands.py returns a handle.
 """
@@ -8,7 +8,8 @@ from __future__ import annotations
 import sys
 
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
-from kvcluster.support.process.loop_thread import BlockHandle, Handle, blocking
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.process.loop_thread import BlockHandle, DirectHandle, Handle, blocking
 
 
 class Rule(BlockHandle):
@@ -127,3 +128,39 @@ class Node(Handle):
     remove = blocking(NodeHandle.remove)
     device = blocking(NodeHandle.device, handle=Device)
     devices = blocking(NodeHandle.devices)
+
+
+class AsyncPods(DirectHandle, Pods):
+    """A selection of the pods of an `AsyncLocalCluster`. It has the methods of `Pods` as coroutines.
+
+    Example:
+
+        async with AsyncLocalCluster() as cluster:
+            rule = await cluster.pods("app=web").crash_loop(optional=True)
+            rule.end()
+    """
+
+
+class AsyncDevice(DirectHandle, Device):
+    """A device of an `AsyncLocalCluster`. It has the methods of `Device` as coroutines.
+
+    Example:
+
+        async with AsyncLocalCluster(devices="h100") as cluster:
+            await cluster.node("node-0").device("gpu-3").fail()
+    """
+
+
+class AsyncNode(DirectHandle, Node):
+    """A node of an `AsyncLocalCluster`. It has the methods of `Node` as coroutines, except that `device` needs no `await`.
+
+    Example:
+
+        async with AsyncLocalCluster() as cluster:
+            await cluster.node("node-0").fail()
+    """
+
+    @checked
+    def device(self, name: str, driver: str = "") -> AsyncDevice:  # type: ignore[override]
+        """Returns a handle for one of the node's devices. `Node.device` has the details."""
+        return AsyncDevice(self._inner.device(name, driver))

@@ -70,7 +70,7 @@ def _reject_name(reference: str) -> None:
 
 
 class ObjectCommands:
-    """kubectl-like commands on top of a client, as returned by `AsyncLocalCluster.objects`.
+    """kubectl-like commands on top of a client. The methods of a cluster, such as `kube.apply`, call them.
 
     Args:
         client: The client that sends the requests.

@@ -21,7 +21,7 @@ import pytest
 
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.testing.access import arguments_of, backend_of, thread_of
-from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from apiserver.testing.env_blocks import EnvBlock, end_env_blocks, list_unentered_blocks
 from apiserver.testing.sync import LocalCluster
 from kvcluster.support.faults.handles import with_fault_rules
@@ -41,7 +41,7 @@ def check_arguments(cluster: LocalCluster, wanted: Mapping[str, Any]) -> None:
         if name in actual:
             is_same = value == actual[name]
         else:
-            parameter = inspect.signature(AsyncLocalCluster).parameters.get(name)
+            parameter = inspect.signature(LocalBackend).parameters.get(name)
             is_same = parameter is not None and value == parameter.default
         if not is_same:
             pytest.fail(

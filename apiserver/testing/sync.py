@@ -1,6 +1,6 @@
 """LocalCluster: a fake Kubernetes cluster for tests and scripts, which runs in a background thread.
 
-It is a KubeCluster (kube.py) whose backend is an AsyncLocalCluster (aio.py), so it also has methods for faults, time and
+It is a KubeCluster (kube.py) whose backend is a LocalBackend (aio.py), so it also has methods for faults, time and
 simulated nodes. Its role resembles that of controller-runtime's envtest, but it also has a scheduler, controllers and nodes.
 """
 
@@ -17,10 +17,10 @@ from apiserver.config import PATIENCE_S
 from apiserver.errors import AssumedOutcomeWarning
 from apiserver.nodes.simulated.assumptions import Assumptions, Outcome
 from apiserver.server.fault_injection import ApiFaults
-from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from apiserver.testing.backend import AsyncKubeCluster
 from apiserver.testing.handles import Requests
-from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
+from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster, KubeMethods
 from apiserver.testing.node_commands import NodeCommands, wrap_node, wrap_pods
 from apiserver.testing.objects import WAIT_S
 from kvcluster.support.configuration.arguments import with_arguments_of
@@ -38,7 +38,7 @@ PREPARE = "backend.prepare_fault"
 """The path to the method that wakes the dormant components which a fault selects. It is called before each fault."""
 
 
-async def _open_dashboard(cluster: AsyncLocalCluster) -> str:
+async def _open_dashboard(cluster: LocalBackend) -> str:
     import webbrowser  # noqa: PLC0415 - clusters start faster without it
 
     url = await cluster.dashboard()
@@ -46,14 +46,10 @@ async def _open_dashboard(cluster: AsyncLocalCluster) -> str:
     return url
 
 
-class FakeCluster(KubeCluster):
-    """The methods that no real cluster has, which `LocalCluster` and `AwaitableLocalCluster` share.
+class FakeMethods(KubeMethods):
+    """Declares the methods that only the fake cluster has, for `LocalCluster` and `AsyncLocalCluster`."""
 
-    `AwaitableLocalCluster` cannot inherit them from `LocalCluster`. A type checker would then let a test pass `kube.aio` to
-    a function that calls the methods without awaiting them.
-    """
-
-    _inner: AsyncKubeCluster[AsyncLocalCluster]
+    _inner: AsyncKubeCluster[LocalBackend]
 
     async def _start(self) -> None:
         await self._inner.start()
@@ -62,6 +58,41 @@ class FakeCluster(KubeCluster):
         await backend.set_baseline()
         # A reset leaves the request log empty. A new cluster must look the same, so the requests of the start are dropped.
         backend.fault_injector.requests.clear()
+
+    service = blocking(LocalBackend.service, of="backend")
+    history = blocking(LocalBackend.history, of="backend")
+
+    fail = blocking(ApiFaults.fail, of=FAULTS, handle=Fault, prepare=PREPARE)
+    delay = blocking(ApiFaults.delay, of=FAULTS, handle=Fault, prepare=PREPARE)
+    hang = blocking(ApiFaults.hang, of=FAULTS, handle=Fault, prepare=PREPARE)
+    cut = blocking(ApiFaults.cut, of=FAULTS, handle=Fault, prepare=PREPARE)
+    goaway = blocking(ApiFaults.goaway, of=FAULTS, handle=Fault, prepare=PREPARE)
+    silence_connections = blocking(ApiFaults.silence_connections, of=FAULTS, handle=Fault, prepare=PREPARE)
+    lose_response = blocking(ApiFaults.lose_response, of=FAULTS, handle=Fault, prepare=PREPARE)
+    fence = blocking(ApiFaults.fence, of=FAULTS, handle=Fault, prepare=PREPARE)
+    drop_watches = blocking(ApiFaults.drop_watches, of=FAULTS, handle=Fault, prepare=PREPARE)
+    expire_watches = blocking(ApiFaults.expire_watches, of=FAULTS, handle=Fault, prepare=PREPARE)
+    delay_watches = blocking(ApiFaults.delay_watches, of=FAULTS, handle=Fault, prepare=PREPARE)
+    hold_events = blocking(ApiFaults.hold_events, of=FAULTS, handle=Fault, prepare=PREPARE)
+    lag = blocking(ApiFaults.lag, of=FAULTS, handle=Fault, prepare=PREPARE)
+    end_faults = blocking(ApiFaults.clear, of=FAULTS)
+
+    advance = blocking(VirtualClock.advance, of="backend.clock")
+    settle = blocking(VirtualClock.settle, of="backend.clock", effect=Effect.READS)
+    snapshot = blocking(LocalBackend.snapshot, of="backend")
+    restore = blocking(LocalBackend.restore, of="backend")
+    set_baseline = blocking(LocalBackend.set_baseline, of="backend")
+    reset = blocking(LocalBackend.reset, of="backend")
+
+
+class FakeCluster(FakeMethods, KubeCluster):
+    """The methods that no real cluster has, which `LocalCluster` and `AwaitableLocalCluster` share.
+
+    `AwaitableLocalCluster` cannot inherit them from `LocalCluster`. A type checker would then let a test pass `kube.aio` to
+    a function that calls the methods without awaiting them.
+    """
+
+    _inner: AsyncKubeCluster[LocalBackend]
 
     def _take_warnings(self) -> list[Warning]:
         take = self._inner.backend.take_new_assumptions
@@ -95,8 +126,6 @@ class FakeCluster(KubeCluster):
         url: str = self._call(_open_dashboard, self._inner.backend)
         return url
 
-    service = blocking(AsyncLocalCluster.service, of="backend")
-
     def _build_runner(
         self,
         command: Sequence[str | os.PathLike[str]],
@@ -121,44 +150,15 @@ class FakeCluster(KubeCluster):
         self._thread.unstarted_calls.add(runner, message)
         return runner
 
-    # -- simulated nodes -----------------------------------------------------------------------------------------------
-
     node = blocking(NodeCommands.node, of="backend.node_commands", handle=wrap_node)
     pods = blocking(NodeCommands.pods, of="backend.node_commands", handle=wrap_pods)
     add_node = blocking(NodeCommands.add_node, of="backend.node_commands", handle=wrap_node)
-
-    # -- requests and faults --------------------------------------------------------------------------------------------
 
     @property
     def requests(self) -> Requests:
         """The request log since the start or the last `reset`. Requests of the built-in components are excluded."""
         self._check_started()
         return Requests(self._thread, self._inner.backend)
-
-    history = blocking(AsyncLocalCluster.history, of="backend")
-    fail = blocking(ApiFaults.fail, of=FAULTS, handle=Fault, prepare=PREPARE)
-    delay = blocking(ApiFaults.delay, of=FAULTS, handle=Fault, prepare=PREPARE)
-    hang = blocking(ApiFaults.hang, of=FAULTS, handle=Fault, prepare=PREPARE)
-    cut = blocking(ApiFaults.cut, of=FAULTS, handle=Fault, prepare=PREPARE)
-    goaway = blocking(ApiFaults.goaway, of=FAULTS, handle=Fault, prepare=PREPARE)
-    silence_connections = blocking(ApiFaults.silence_connections, of=FAULTS, handle=Fault, prepare=PREPARE)
-    lose_response = blocking(ApiFaults.lose_response, of=FAULTS, handle=Fault, prepare=PREPARE)
-    fence = blocking(ApiFaults.fence, of=FAULTS, handle=Fault, prepare=PREPARE)
-    drop_watches = blocking(ApiFaults.drop_watches, of=FAULTS, handle=Fault, prepare=PREPARE)
-    expire_watches = blocking(ApiFaults.expire_watches, of=FAULTS, handle=Fault, prepare=PREPARE)
-    delay_watches = blocking(ApiFaults.delay_watches, of=FAULTS, handle=Fault, prepare=PREPARE)
-    hold_events = blocking(ApiFaults.hold_events, of=FAULTS, handle=Fault, prepare=PREPARE)
-    lag = blocking(ApiFaults.lag, of=FAULTS, handle=Fault, prepare=PREPARE)
-    end_faults = blocking(ApiFaults.clear, of=FAULTS)
-
-    # -- time and state -------------------------------------------------------------------------------------------------
-
-    advance = blocking(VirtualClock.advance, of="backend.clock")
-    settle = blocking(VirtualClock.settle, of="backend.clock", effect=Effect.READS)
-    snapshot = blocking(AsyncLocalCluster.snapshot, of="backend")
-    restore = blocking(AsyncLocalCluster.restore, of="backend")
-    set_baseline = blocking(AsyncLocalCluster.set_baseline, of="backend")
-    reset = blocking(AsyncLocalCluster.reset, of="backend")
 
     @property
     def aio(self) -> AwaitableLocalCluster:
@@ -194,10 +194,10 @@ class LocalCluster(FakeCluster):
             kube.reset()
     """
 
-    @with_arguments_of(AsyncLocalCluster)
+    @with_arguments_of(LocalBackend)
     def __init__(self, *, time: Time = "real", **options: Any) -> None:
         clock = build_clock(time)
-        backend = AsyncLocalCluster(time=clock, **options)
+        backend = LocalBackend(time=clock, **options)
         super().__init__(LoopThread("the cluster", clock.new_event_loop), AsyncKubeCluster(backend))
         self._arguments = {**options, "time": clock.mode}  # a copy of this cluster needs a clock of its own
 

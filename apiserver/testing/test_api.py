@@ -40,7 +40,7 @@ from apiserver.nodes.simulated import Fleet, NodeHandle, PodRule
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
 from apiserver.protocols.method_calls import ApiMethod, call_method
 from apiserver.server.fault_injection import LoggedRequest
-from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from apiserver.testing.backend import AsyncKubeCluster
 from apiserver.testing.sync import LocalCluster
 from apiserver.testing.webhooks import WebhookEndpoint
@@ -81,7 +81,7 @@ def _methods(target: object) -> dict[str, ApiMethod]:
 class ApiHandler:
     """The request handler of the test API. The cluster runs in the same event loop."""
 
-    def __init__(self, cluster: AsyncLocalCluster) -> None:
+    def __init__(self, cluster: LocalBackend) -> None:
         self._cluster = cluster
         self._ids = map(str, itertools.count(1))
         self._rules: dict[str, FaultRule[Any] | PodRule] = {}
@@ -224,7 +224,7 @@ def _describe_request(request: LoggedRequest) -> dict[str, Any]:
 
 
 @asynccontextmanager
-async def serve_test_api(cluster: AsyncLocalCluster) -> AsyncIterator[str]:
+async def serve_test_api(cluster: LocalBackend) -> AsyncIterator[str]:
     """Serves the test API inside the block, and yields its URL. The current state becomes the baseline for `reset`."""
     await cluster.set_baseline()
     methods = ApiHandler(cluster)

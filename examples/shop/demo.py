@@ -109,16 +109,14 @@ async def visitors(session: aiohttp.ClientSession, url: str):
 
 async def run_demo(cluster: AsyncLocalCluster, directories: Collection[str]) -> None:
     async with cluster, aiohttp.ClientSession(connector=aiohttp.TCPConnector(force_close=True)) as session:
-        await cluster.wait_ready()
         if cluster.limitations:
             raise SystemExit(f"The demo cannot run here. {cluster.limitations}")
-        kube = cluster.objects
         print(f"The cluster has three nodes. Watch what happens there: {await cluster.dashboard()}")
         print("Deploying the shop …")
-        await kube.apply(load_shop(directories))
+        await cluster.apply(load_shop(directories))
         for name in ("deployment/prices", "deployment/web", "statefulset/orders"):
-            await kube.wait(name, is_rolled_out, timeout_s=ROLLOUT_S)
-        service = await kube.wait("service/web", lambda service: service["status"]["loadBalancer"].get("ingress"))
+            await cluster.wait(name, is_rolled_out, timeout_s=ROLLOUT_S)
+        service = await cluster.wait("service/web", lambda service: service["status"]["loadBalancer"].get("ingress"))
         url = await find_url(service)
         await wait_page(session, url)
         await visit(session, f"{url}/apple", "POST")
@@ -128,15 +126,15 @@ async def run_demo(cluster: AsyncLocalCluster, directories: Collection[str]) -> 
 
         print("Deploying version 2, while visitors use the shop …")
         async with visitors(session, url) as seen:
-            web = await kube.get("deployment/web")
+            web = await cluster.get("deployment/web")
             web["spec"]["template"]["spec"]["containers"][0]["env"] = [{"name": "VERSION", "value": "2"}]
             await cluster.client().update("apps/v1/deployments", web)
-            await kube.wait("deployment/web", is_rolled_out, timeout_s=ROLLOUT_S)
+            await cluster.wait("deployment/web", is_rolled_out, timeout_s=ROLLOUT_S)
         print("Visits:", ", ".join(f"{count} × {what}" for what, count in sorted(seen.items())))
         if set(seen) != {"version 1", "version 2"}:
             raise SystemExit("some requests of the visitors failed")
 
-        orders = await kube.get("pod/orders-0")
+        orders = await cluster.get("pod/orders-0")
         node = orders["spec"]["nodeName"]
         print(f"Killing {node}, which stores the orders …")
         await cluster.client().raw(f"/kvcluster/{node}/kill", method="POST")  # what `apiserver kill` sends
@@ -144,7 +142,7 @@ async def run_demo(cluster: AsyncLocalCluster, directories: Collection[str]) -> 
         taint = {"key": "node.kubernetes.io/out-of-service", "value": "nodeshutdown", "effect": "NoExecute"}
         await cluster.client().patch("nodes", node, {"spec": {"taints": [taint]}})
         async with asyncio.timeout(60):
-            while not has_recovered(node, pods := await kube.list("pods", namespace="default")):  # noqa: ASYNC110
+            while not has_recovered(node, pods := await cluster.list("pods", namespace="default")):  # noqa: ASYNC110
                 await asyncio.sleep(0.1)
         (count,) = re.findall("Orders so far: ([0-9]+)", await wait_page(session, url))
         others = sorted({pod["spec"]["nodeName"] for pod in pods})

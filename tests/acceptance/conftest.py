@@ -16,9 +16,9 @@ from typing import NamedTuple
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.cluster import write_kubeconfig
 from apiserver.server import Credentials
+from apiserver.testing.aio import LocalBackend
 from tests.processes import etcd_command, find_binary
 from tests.waiting import WAIT_S
 
@@ -98,14 +98,14 @@ class Etcd:
 
 
 @asynccontextmanager
-async def local_cluster(store: str, directory: Path, **options: object) -> AsyncIterator[AsyncLocalCluster]:
+async def local_cluster(store: str, directory: Path, **options: object) -> AsyncIterator[LocalBackend]:
     """A cluster whose store has "one" member or "three" members, or is a real "etcd"."""
     if store == "etcd":
         with Etcd(directory) as etcd:
-            async with AsyncLocalCluster(etcd_servers=[etcd.url], **options) as cluster:
+            async with LocalBackend(etcd_servers=[etcd.url], **options) as cluster:
                 yield cluster
     else:
-        async with AsyncLocalCluster(members={"one": 1, "three": 3}[store], **options) as cluster:
+        async with LocalBackend(members={"one": 1, "three": 3}[store], **options) as cluster:
             yield cluster
 
 
@@ -116,11 +116,11 @@ def open_cluster(tmp_path: Path):
 
 
 @pytest.fixture(params=[*(pytest.param(store, marks=pytest.mark.slow) for store in ("one", "three")), "etcd"])
-async def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[AsyncLocalCluster]:
+async def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[LocalBackend]:
     async with local_cluster(request.param, tmp_path, nodes=3) as running:
         yield running
 
 
 @pytest.fixture
-async def kubectl(cluster: AsyncLocalCluster, tmp_path: Path) -> Kubectl:
+async def kubectl(cluster: LocalBackend, tmp_path: Path) -> Kubectl:
     return Kubectl(tmp_path, cluster.url)

@@ -16,21 +16,21 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from kubernetes.client.rest import ApiException
 
-from apiserver import AsyncLocalCluster
 from apiserver.config import AccessConfig
 from apiserver.server import Credentials
+from apiserver.testing.aio import LocalBackend
 from tests.acceptance.conftest import Kubectl
 from tests.waiting import WAIT_S
 
 
 @pytest.fixture
-async def cluster() -> AsyncIterator[AsyncLocalCluster]:
-    async with AsyncLocalCluster(nodes=0, authorization="RBAC") as running:
+async def cluster() -> AsyncIterator[LocalBackend]:
+    async with LocalBackend(nodes=0, authorization="RBAC") as running:
         yield running
 
 
 @pytest.fixture
-def admin(cluster: AsyncLocalCluster, tmp_path) -> Kubectl:
+def admin(cluster: LocalBackend, tmp_path) -> Kubectl:
     """kubectl with the rights of an administrator."""
     return Kubectl(tmp_path, cluster.url, credentials=cluster.credentials)
 
@@ -83,7 +83,7 @@ async def test_the_view_role_covers_deployments_but_not_secrets(admin: Kubectl):
 
 
 async def test_a_service_account_token_works_until_its_account_is_deleted(
-    admin: Kubectl, cluster: AsyncLocalCluster, tmp_path
+    admin: Kubectl, cluster: LocalBackend, tmp_path
 ):
     await admin("create", "serviceaccount", "bot")
     token = (await admin("create", "token", "bot", "--duration", "10m")).strip()
@@ -113,7 +113,7 @@ async def test_a_service_account_token_works_until_its_account_is_deleted(
     assert json.loads(caught.value.body)["reason"] == "Unauthorized"
 
 
-async def test_a_user_logs_in_with_an_approved_certificate(admin: Kubectl, cluster: AsyncLocalCluster, tmp_path):
+async def test_a_user_logs_in_with_an_approved_certificate(admin: Kubectl, cluster: LocalBackend, tmp_path):
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "ada")])
     request = x509.CertificateSigningRequestBuilder().subject_name(subject).sign(key, hashes.SHA256())
@@ -138,7 +138,7 @@ async def test_a_user_logs_in_with_an_approved_certificate(admin: Kubectl, clust
     assert "ada" in await ada("auth", "whoami")
 
 
-async def test_the_ca_certificate_is_in_a_config_map(admin: Kubectl, cluster: AsyncLocalCluster):
+async def test_the_ca_certificate_is_in_a_config_map(admin: Kubectl, cluster: LocalBackend):
     """Pods mount kube-root-ca.crt to verify the API server."""
     found = json.loads(await succeeds(admin, "get", "configmap", "kube-root-ca.crt", "-o", "json"))
     assert found["data"]["ca.crt"].encode() == cluster.credentials.ca
@@ -148,7 +148,7 @@ async def test_a_token_from_a_token_file_is_accepted(tmp_path):
     tokens = tmp_path / "tokens.csv"
     tokens.write_text("s3cret,ada,7,system:masters\n")
     access = AccessConfig(tls=True, token_auth_file=str(tokens), authorization_modes=("RBAC",))
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, access=access) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None, access=access) as cluster:
         kubectl = Kubectl(tmp_path, cluster.url, credentials=Credentials(ca=cluster.credentials.ca))
         assert (await kubectl.run("get", "pods")).code == 1
         assert "No resources" in (await kubectl.run("get", "pods", "--token", "s3cret")).err

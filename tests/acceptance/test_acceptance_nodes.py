@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from tests.acceptance.conftest import Kubectl
 from tests.acceptance.player import play_all
 from tests.acceptance.script import load_scenarios
@@ -14,6 +14,6 @@ pytestmark = pytest.mark.integration
 
 @pytest.mark.timeout(900)
 async def test_kubectl_works_with_running_containers(tmp_path):
-    async with AsyncLocalCluster(nodes=1, runtime="process") as cluster:
+    async with LocalBackend(nodes=1, runtime="process") as cluster:
         kubectl = Kubectl(tmp_path, cluster.url, credentials=cluster.credentials)
         await play_all(kubectl, load_scenarios("nodes"))

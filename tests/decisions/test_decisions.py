@@ -12,8 +12,8 @@ from functools import cache
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.decisions.asker import Asker
 from tests.decisions.player import Player
@@ -52,9 +52,9 @@ def version(request: pytest.FixtureRequest) -> KubernetesVersion:
 
 
 @pytest.fixture(scope="module")
-def cluster(runner: asyncio.Runner, version: KubernetesVersion) -> Iterator[AsyncLocalCluster]:
-    async def start() -> AsyncLocalCluster:
-        cluster = AsyncLocalCluster(nodes=2, time=CLOCK, version=version)
+def cluster(runner: asyncio.Runner, version: KubernetesVersion) -> Iterator[LocalBackend]:
+    async def start() -> LocalBackend:
+        cluster = LocalBackend(nodes=2, time=CLOCK, version=version)
         await cluster.start()
         await cluster.wait_ready()
         return cluster
@@ -75,7 +75,7 @@ def recorded(scenario: Scenario) -> list[str]:
     return sorted(lines)
 
 
-async def play(cluster: AsyncLocalCluster, scenario: Scenario, kill_at: int = 0) -> tuple[list[str], int]:
+async def play(cluster: LocalBackend, scenario: Scenario, kill_at: int = 0) -> tuple[list[str], int]:
     """Returns the decisions, and the number of requests of the controllers in the namespace of the scenario.
 
     After the request `kill_at`, all controllers are killed, whatever they do. New ones start PAUSE_S later.
@@ -100,12 +100,12 @@ async def play(cluster: AsyncLocalCluster, scenario: Scenario, kill_at: int = 0)
 
 
 @cache
-def undisturbed(runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario) -> tuple[list[str], int]:
+def undisturbed(runner: asyncio.Runner, cluster: LocalBackend, scenario: Scenario) -> tuple[list[str], int]:
     return runner.run(play(cluster, scenario))
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
-def test_decisions_are_those_of_kubernetes(runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario):
+def test_decisions_are_those_of_kubernetes(runner: asyncio.Runner, cluster: LocalBackend, scenario: Scenario):
     assert without_added(undisturbed(runner, cluster, scenario)[0]) == recorded(scenario)
 
 
@@ -126,7 +126,7 @@ def objects(lines: list[str]) -> list[str]:
     ids=lambda scenario: scenario.__name__,
 )
 def test_restarted_controllers_converge_to_the_same_state(
-    runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario, runs: int
+    runner: asyncio.Runner, cluster: LocalBackend, scenario: Scenario, runs: int
 ):
     """In each run, their predecessors are killed after a random one of their requests."""
     _, count = undisturbed(runner, cluster, scenario)
@@ -142,7 +142,7 @@ def transcript(question: Question, responses: Iterable[list[str]]) -> list[str]:
     ]
 
 
-def check_question(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str, version: str) -> None:
+def check_question(runner: asyncio.Runner, cluster: LocalBackend, name: str, version: str) -> None:
     """A question may differ for a stated reason. Remove the reason once the responses are equal."""
     question = QUESTIONS[name]
 
@@ -159,7 +159,7 @@ def check_question(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str
 
 
 @pytest.mark.parametrize("name", integration_if(lambda name: not name.endswith(("-0", "-1")), QUESTIONS))
-def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str):
+def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster: LocalBackend, name: str):
     check_question(runner, cluster, name, DEFAULT_VERSION)
 
 
@@ -167,7 +167,7 @@ def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster:
 @pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_the_recorded_version_decides_without_differences(
-    runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario
+    runner: asyncio.Runner, cluster: LocalBackend, scenario: Scenario
 ):
     assert runner.run(play(cluster, scenario))[0] == sorted(KUBERNETES[scenario.__name__.replace("_", "-")])
 
@@ -180,5 +180,5 @@ def question_param(name: str) -> object:
 
 @pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)
 @pytest.mark.parametrize("name", [question_param(name) for name in QUESTIONS])
-def test_probes_of_the_recorded_version(runner: asyncio.Runner, cluster: AsyncLocalCluster, name: str):
+def test_probes_of_the_recorded_version(runner: asyncio.Runner, cluster: LocalBackend, name: str):
     check_question(runner, cluster, name, RECORDED_VERSION)

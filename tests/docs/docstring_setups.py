@@ -18,7 +18,8 @@ client = (await stack.enter_async_context(kvcluster.AsyncCluster(members=1))).cl
 """
 CLUSTER = """
 import apiserver
-cluster = await stack.enter_async_context(apiserver.AsyncLocalCluster(devices="h100"))
+from apiserver.testing.aio import LocalBackend
+cluster = await stack.enter_async_context(LocalBackend(devices="h100"))
 await cluster.wait_ready()
 client, fleet, faults, requests = cluster.client(), cluster.fleet, cluster.fault_injector.faults, cluster.fault_injector.requests
 """
@@ -61,8 +62,8 @@ TABLES = "from apiserver.objects.kinds.tables import AGE, NAME, table_of"
 SETUPS = {
     "apiserver.explore.comparing.comparison": CLUSTER + RECORDED_STATES,
     "apiserver.explore.comparing.end_state": CLUSTER,
-    "apiserver.testing.handles": HANDLES,
-    "apiserver.testing.node_handles": HANDLES,
+    "apiserver.testing.handles": HANDLES + "from apiserver import AsyncLocalCluster",
+    "apiserver.testing.node_handles": HANDLES + "from apiserver import AsyncLocalCluster",
     "apiserver.client.client": CLUSTER,
     "apiserver.client.discovery": CLUSTER,
     "apiserver.client.events": CLUSTER,
@@ -117,7 +118,7 @@ cluster = await stack.enter_async_context(kvcluster.AsyncCluster(members=3))
     "kvcluster.cluster.in_process.methods": "from kvcluster import AsyncCluster, Cluster",
     "kvcluster.cluster.in_process.request_log": "import kvcluster\netcd = stack.enter_context(kvcluster.Cluster())",
     "kvcluster.support.configuration.arguments": """
-from apiserver import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.process.loop_thread import SyncFacade
 """,
     "kvcluster.support.configuration.settings": "from apiserver.config import AuditConfig",

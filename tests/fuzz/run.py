@@ -12,13 +12,13 @@ import os
 import sys
 from pathlib import Path
 
-from apiserver import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 
 HERE = Path(__file__).parent
 EXAMPLES = 20
 
 
-async def fuzz(cluster: AsyncLocalCluster, document: str, seconds: float, seed: int) -> tuple[int, str]:
+async def fuzz(cluster: LocalBackend, document: str, seconds: float, seed: int) -> tuple[int, str]:
     """Runs schemathesis with one document. Returns its exit code and its output."""
     process = await asyncio.create_subprocess_exec(
         *(str(Path(sys.executable).with_name("schemathesis")), "run", f"{cluster.url}/openapi/v3/{document}"),
@@ -42,7 +42,7 @@ async def fuzz(cluster: AsyncLocalCluster, document: str, seconds: float, seed: 
 async def run(seconds: float, seed: int, only: str = "") -> int:
     """Returns the number of documents with failures. only: uses the documents whose names contain this text."""
     failed = 0
-    async with AsyncLocalCluster(nodes=1) as cluster:
+    async with LocalBackend(nodes=1) as cluster:
         index = await cluster.client().raw("/openapi/v3")
         documents = sorted(document for document in index["paths"] if only in document)
         for number, document in enumerate(documents):

@@ -44,7 +44,7 @@ from apiserver.cluster.runtimes import build_extra_mount
 from apiserver.config import ExtraMount
 from apiserver.features import RELEASES
 from apiserver.testing.access import find_containerd_dir
-from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from kvcluster.cli.click_flags import option, with_flags
 from kvcluster.support.process.child import open_log
 from kvcluster.support.process.fast_exit import fast_exit
@@ -101,7 +101,7 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
         kubeconfig = rename_entries(build_kubeconfig(running.cluster.url, running.cluster.credentials), config.name)
         info = ClusterInfo(list(names), kubeconfig, RELEASES[server.version], options.runtime.kind)
         if options.runtime.kind == "cri":
-            assert isinstance(running.cluster, AsyncLocalCluster)  # --processes is not available
+            assert isinstance(running.cluster, LocalBackend)  # --processes is not available
             info = info._replace(containerd_dir=str(find_containerd_dir(running.cluster) or ""))
         echo(json.dumps(info), flush=True)
         raise await running.wait_failed()

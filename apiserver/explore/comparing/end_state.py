@@ -34,7 +34,7 @@ from kvcluster.client import Event, Watcher
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.aio import LocalBackend
 
 __all__ = ["NODE", "POD", "SECRET", "SERVICE", "Change", "EndState", "StateRecorder"]
 
@@ -140,7 +140,7 @@ class StateRecorder:
         writes: The number of writes that it has recorded so far.
     """
 
-    def __init__(self, cluster: AsyncLocalCluster, tolerances: Tolerances | None = None) -> None:
+    def __init__(self, cluster: LocalBackend, tolerances: Tolerances | None = None) -> None:
         self.writes = 0
         self._last_read: tuple[int, EndState] | None = None  # with the number of writes that it has
         self._tolerances = tolerances or Tolerances()
@@ -259,7 +259,7 @@ class StateRecorder:
             state.secrets.update(list_secret_values(obj))
 
 
-def _find_own_values(cluster: AsyncLocalCluster) -> dict[str, str]:
+def _find_own_values(cluster: LocalBackend) -> dict[str, str]:
     """Returns what differs between the copies of a cluster, and may still agree between references on one copy."""
     ca = cluster.trust.ca
     values = {

@@ -34,7 +34,7 @@ from kvcluster.bench import LoadError, PlanError
 from kvcluster.bench.result import STOPPED_BY_USER
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.aio import LocalBackend
 
 _ANNOTATION_KEY = f'"{ANNOTATION}":"'.encode()
 MAX_COPIES_BYTES = 1024**3
@@ -104,7 +104,7 @@ class Copies:
     """
 
     def __init__(
-        self, cluster: AsyncLocalCluster, sample: Object, count: int, change: FieldChange | None, churn: float = 0.0
+        self, cluster: LocalBackend, sample: Object, count: int, change: FieldChange | None, churn: float = 0.0
     ) -> None:
         resource = cluster.registry.find_kind(sample["apiVersion"], sample["kind"])
         if resource is None:

@@ -28,7 +28,7 @@ from kvcluster.bench.usage import read_waited_s
 from kvcluster.support.process.tasks import cancel_tasks
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.aio import LocalBackend
 
 SAMPLE_S = 0.25
 """The interval of the samples during the changes. Each reads a few files of /proc for each thread, in about 1 ms."""
@@ -48,7 +48,7 @@ class ClientProcess:
     """
 
     def __init__(
-        self, cluster: AsyncLocalCluster, supervisor: Supervisor, copies: Copies, load: ClientLoad, stop: asyncio.Event
+        self, cluster: LocalBackend, supervisor: Supervisor, copies: Copies, load: ClientLoad, stop: asyncio.Event
     ) -> None:
         self.machine = LoadMachine(load, copies.names)
         self._cluster = cluster

@@ -19,7 +19,7 @@ from apiserver.load.client.process import ClientProcess
 from apiserver.load.client.results import REACTION_METRICS, add_slo_claims, build_client_result
 from apiserver.load.client.settings import ClientLoad, parse_change
 from apiserver.scheduler import SchedulerConfig
-from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.redaction import read_hidden_values, redact
@@ -51,7 +51,7 @@ async def run_client_load(
         load: The client, the objects and their changes.
         on_progress: Called with a sentence at the start of each phase.
         stop: Setting this event ends the test early. Once the changes have begun, the result is kept.
-        tune_gc: Whether to tune the garbage collector of this process during the test, as `AsyncLocalCluster` does.
+        tune_gc: Whether to tune the garbage collector of this process during the test, as `LocalBackend` does.
 
     Returns:
         The result. Its `latency_ms` is the time until the client has read a change from its socket, and its `metrics`
@@ -134,10 +134,10 @@ async def _open_session(
         await cluster.stop()
 
 
-async def _start_cluster(load: ClientLoad, *, tune_gc: bool) -> AsyncLocalCluster:
+async def _start_cluster(load: ClientLoad, *, tune_gc: bool) -> LocalBackend:
     """Starts the fake cluster with the setup. Raises PlanError."""
     try:
-        cluster = AsyncLocalCluster(
+        cluster = LocalBackend(
             nodes=load.nodes,
             install=load.setup,
             version=load.version,
@@ -163,7 +163,7 @@ class _Session:
     def __init__(
         self,
         load: ClientLoad,
-        cluster: AsyncLocalCluster,
+        cluster: LocalBackend,
         supervisor: Supervisor,
         sample: Object,
         on_progress: Callable[[str], object],

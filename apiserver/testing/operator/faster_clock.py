@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.aio import LocalBackend
 
 MAX_RATE = 100
 """At this rate, a client's timeout of ten seconds already expires during a short stall of the host."""
@@ -60,7 +60,7 @@ def find_faster_clock(rate: float, operator: Sequence[str]) -> FasterClock | Non
     return FasterClock(rate, library)
 
 
-def set_cluster_rate(cluster: AsyncLocalCluster, rate: float) -> None:
+def set_cluster_rate(cluster: LocalBackend, rate: float) -> None:
     """Makes the cluster's clock keep step with an operator's. With `time="manual"`, it still stands still."""
     cluster.clock.set_rate(rate)
 

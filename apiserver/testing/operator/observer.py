@@ -14,7 +14,7 @@ from kvcluster.support.timing.unpatched import monotonic
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.aio import LocalBackend
 
 
 class Observer:
@@ -31,7 +31,7 @@ class Observer:
                 history.add(await observer.sample(POLL_S + MAX_DELAY_S))
     """
 
-    def __init__(self, cluster: AsyncLocalCluster, supervisor: Supervisor) -> None:
+    def __init__(self, cluster: LocalBackend, supervisor: Supervisor) -> None:
         self._cluster = cluster
         self._supervisor = supervisor
         self._began_s = monotonic()

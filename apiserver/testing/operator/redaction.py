@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from apiserver.client import Object
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.aio import LocalBackend
 
 MIN_SECRET_CHARS = 4
 """Shorter values of Secrets are not redacted in other strings, where they would match by chance."""
@@ -51,7 +51,7 @@ def choose_hidden_values(values: Set[str], object_names: Set[str]) -> list[str]:
     return sorted(values - object_names, key=len, reverse=True)
 
 
-async def read_hidden_values(cluster: AsyncLocalCluster) -> list[str]:
+async def read_hidden_values(cluster: LocalBackend) -> list[str]:
     """Returns the values to pass to `redact` for the Secrets that the cluster has now.
 
     It reads the store, because an injected fault might reject a request to the API server.

@@ -35,7 +35,7 @@ from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.aio import LocalBackend
 
 log = logging.getLogger(__name__)
 
@@ -55,7 +55,7 @@ class OperatorRunner:
 
     def __init__(
         self,
-        cluster: AsyncLocalCluster,
+        cluster: LocalBackend,
         command: Command,
         deployment: str | None,
         timeout_s: float,

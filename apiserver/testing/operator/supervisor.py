@@ -20,7 +20,7 @@ from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing.unpatched import monotonic
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.aio import LocalBackend
 
 MAX_BACKOFF_S = 5.0
 """The longest delay before an operator that keeps exiting is restarted.
@@ -81,7 +81,7 @@ class Supervisor:
         activity: The requests and watches of that process.
     """
 
-    def __init__(self, cluster: AsyncLocalCluster, command: Command) -> None:
+    def __init__(self, cluster: LocalBackend, command: Command) -> None:
         self.process_prefix = f"operator-{next(_run_numbers)}-"
         self.processes = f"{self.process_prefix}*"
         self.requests: list[LoggedRequest] = []

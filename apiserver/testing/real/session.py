@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from apiserver.client import Object, load_manifests
-from apiserver.testing.aio import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from apiserver.testing.backend import AsyncKubeCluster
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.packages import has_chart, render_charts
@@ -65,7 +65,7 @@ class RealSession:
 
         Raises TypeError or ValueError for an unknown argument or clock mode, as the fake cluster does.
         """
-        check_call(AsyncLocalCluster.__init__, (None,), arguments, "LocalCluster")
+        check_call(LocalBackend.__init__, (None,), arguments, "LocalCluster")
         for name, value in arguments.items():
             if name == "time":
                 if build_clock(value).mode != "real":

@@ -8,7 +8,7 @@ from kvcluster.cluster.in_process.request_log import LoggedRequest, RequestLog
 from kvcluster.cluster.in_process.snapshots import Snapshots
 from kvcluster.cluster.methods import ClusterMethods
 from kvcluster.support.faults.handles import Fault, LogHandle
-from kvcluster.support.process.loop_thread import DirectCaller, blocking
+from kvcluster.support.process.loop_thread import DirectHandle, blocking
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 
@@ -31,7 +31,7 @@ class Requests(LogHandle[LoggedRequest]):
     clear = blocking(RequestLog.clear)
 
 
-class AsyncRequests(DirectCaller, Requests):
+class AsyncRequests(DirectHandle, Requests):
     """The request log of an `AsyncCluster`. It has the methods of `Requests` as coroutines.
 
     Example:
@@ -39,9 +39,6 @@ class AsyncRequests(DirectCaller, Requests):
         async with AsyncCluster(port=0, intercept_requests=True) as cluster:
             assert await cluster.requests.count(method="Put") == 0
     """
-
-    def __init__(self, log: RequestLog) -> None:
-        self._inner = log
 
 
 class InProcessMethods(ClusterMethods):

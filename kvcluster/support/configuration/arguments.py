@@ -1,10 +1,10 @@
 """Signature helpers: forwards a constructor's arguments, and suggests the right name for a misspelt one.
 
     class LocalCluster(SyncFacade):
-        @with_arguments_of(AsyncLocalCluster)
+        @with_arguments_of(LocalBackend)
         def __init__(self, **options: Any) -> None: ...
 
-Editors, type checkers, `help` and `inspect.signature` then show the arguments of AsyncLocalCluster, which are listed only there.
+Editors, type checkers, `help` and `inspect.signature` then show the arguments of LocalBackend, which are listed only there.
 """
 
 from __future__ import annotations

@@ -342,6 +342,13 @@ class Handle(LoopCaller):
         return repr(self._inner)
 
 
+class DirectHandle(DirectCaller, Handle):
+    """The form of a handle for the caller's own event loop: `class AsyncNode(DirectHandle, Node)`."""
+
+    def __init__(self, inner: Any) -> None:
+        self._inner = inner
+
+
 class BlockHandle(Handle):
     """A handle for something that is in effect already, such as a fault rule. The end of a `with` block ends it."""
 

@@ -14,12 +14,13 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from click.testing import CliRunner
 
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
 from apiserver.cli import clusters
 from apiserver.cli.app import app
 from apiserver.client import Client
 from apiserver.cluster import write_kubeconfig
 from apiserver.diagnosis.health import Health, check_health, confirm_health
+from apiserver.testing.aio import LocalBackend
 from kvcluster import AsyncCluster
 from kvcluster.client import MemberInfo
 from kvcluster.client.remote import RemoteClient
@@ -68,7 +69,7 @@ async def wait_for_outage(client: Client, ending: str) -> Health:
 async def test_an_external_store_is_down_only_with_evidence_or_after_a_grace_period():
     async with AsyncCluster(members=3) as store:
         urls = [await store.listen(member) for member in range(3)]
-        async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, etcd_servers=urls) as cluster:
+        async with LocalBackend(nodes=0, controllers=None, scheduler=None, etcd_servers=urls) as cluster:
             client = cluster.client()
             for name in ("m0", "m1", "m2"):
                 await store.faults.pause(name)

@@ -15,7 +15,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from apiserver import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from apiserver.testing.test_api import serve_test_api
 from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing.virtual_clock import VirtualClock
@@ -69,7 +69,7 @@ def cluster() -> Iterator[Kube]:
     thread, stack = LoopThread("the cluster", clock.new_event_loop), AsyncExitStack()
 
     async def start() -> Kube:
-        cluster = await stack.enter_async_context(AsyncLocalCluster(nodes=2, time=clock))
+        cluster = await stack.enter_async_context(LocalBackend(nodes=2, time=clock))
         await cluster.wait_ready()
         return Kube(cluster.url, await stack.enter_async_context(serve_test_api(cluster)))
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from apiserver import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 CLOCK = VirtualClock("manual", start_s=1_800_000_056)
@@ -23,9 +23,9 @@ def runner() -> Iterator[asyncio.Runner]:
 
 
 @pytest.fixture(scope="module")
-def cluster(runner: asyncio.Runner) -> Iterator[AsyncLocalCluster]:
-    async def start() -> AsyncLocalCluster:
-        cluster = AsyncLocalCluster(nodes=2, devices="h100", time=CLOCK, seed=1)
+def cluster(runner: asyncio.Runner) -> Iterator[LocalBackend]:
+    async def start() -> LocalBackend:
+        cluster = LocalBackend(nodes=2, devices="h100", time=CLOCK, seed=1)
         await cluster.start()
         await cluster.wait_ready()
         await cluster.set_baseline()

@@ -10,30 +10,30 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 
-from apiserver import AsyncLocalCluster
 from apiserver.server.storage import object_store, store_watch
+from apiserver.testing.aio import LocalBackend
 
-Outage = Callable[[AsyncLocalCluster], AbstractAsyncContextManager[None]]
+Outage = Callable[[LocalBackend], AbstractAsyncContextManager[None]]
 
 USER_AGENTS = {"scheduler": "kube-scheduler", "controllers": "kube-controller-manager", "nodes": "kubelet"}
 
 
 @asynccontextmanager
-async def failing(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+async def failing(user_agent: str, cluster: LocalBackend) -> AsyncIterator[None]:
     """New requests fail, but open watches continue."""
     with cluster.fault_injector.faults.fail(503, user_agent=user_agent, optional=True):
         yield
 
 
 @asynccontextmanager
-async def unreachable(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+async def unreachable(user_agent: str, cluster: LocalBackend) -> AsyncIterator[None]:
     async with failing(user_agent, cluster):
         cluster.fault_injector.faults.drop_watches(user_agent=user_agent, optional=True)
         yield
 
 
 @asynccontextmanager
-async def paused(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+async def paused(user_agent: str, cluster: LocalBackend) -> AsyncIterator[None]:
     """Requests and events arrive when the fault ends, however outdated they are then."""
     faults = cluster.fault_injector.faults
     with faults.hang(user_agent=user_agent, optional=True), faults.hold_events(user_agent=user_agent, optional=True):
@@ -41,21 +41,21 @@ async def paused(user_agent: str, cluster: AsyncLocalCluster) -> AsyncIterator[N
 
 
 @asynccontextmanager
-async def killed(component: str, cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+async def killed(component: str, cluster: LocalBackend) -> AsyncIterator[None]:
     cluster.components.kill_one(component)
     yield
     cluster.components.start_one(component)
 
 
 @asynccontextmanager
-async def store_failing(cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+async def store_failing(cluster: LocalBackend) -> AsyncIterator[None]:
     await cluster.store.faults.fill_quota()
     yield
     await cluster.store.faults.free_quota()
 
 
 @asynccontextmanager
-async def store_unreachable(cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+async def store_unreachable(cluster: LocalBackend) -> AsyncIterator[None]:
     await cluster.store.faults.kill(0)
     yield
     await cluster.store.start_member(0)
@@ -64,7 +64,7 @@ async def store_unreachable(cluster: AsyncLocalCluster) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def store_paused(cluster: AsyncLocalCluster) -> AsyncIterator[None]:
+async def store_paused(cluster: LocalBackend) -> AsyncIterator[None]:
     await cluster.store.faults.pause(0)
     yield
     await cluster.store.faults.resume(0)

@@ -11,10 +11,10 @@ from math import inf
 from textwrap import dedent
 from typing import Any
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import Object, find_condition, is_ready
 from apiserver.controllers.node.lifecycle import LEASES
 from apiserver.objects.meta.times import parse_time
+from apiserver.testing.aio import LocalBackend
 
 STEP_S = 1.0
 LIMIT_S = 1800.0
@@ -39,7 +39,7 @@ class World:
         head_start_s: The part of a timeout that had passed when the scenario began to wait for it.
     """
 
-    def __init__(self, cluster: AsyncLocalCluster) -> None:
+    def __init__(self, cluster: LocalBackend) -> None:
         self.cluster = cluster
         self.head_start_s = 0.0
         self._began_s = cluster.clock.monotonic_s()

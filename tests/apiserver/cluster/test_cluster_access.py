@@ -7,11 +7,11 @@ import asyncio
 import pytest
 import yaml
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import Client, HttpTransport, is_ready, load_kubeconfig
 from apiserver.config import AccessConfig
 from apiserver.scheduler import Scheduler, SchedulerConfig
 from apiserver.server.auth import User
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.security.pki import issue_serving, make_ca, write_pair
 from tests.apiserver.changes import until
 
@@ -45,14 +45,14 @@ async def whoami(kubeconfig, directory):
 
 
 async def test_kubeconfigs_are_for_the_administrator_or_a_named_user(tmp_path):
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
         admin = await whoami(cluster.kubeconfig(), tmp_path)
         assert admin == ("kubernetes-admin", ["system:masters", "system:authenticated"])
         assert await whoami(cluster.kubeconfig("ada", ["dev"]), tmp_path) == ("ada", ["dev", "system:authenticated"])
 
 
 async def test_without_access_control_a_kubeconfig_impersonates_the_user():
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
         document = cluster.kubeconfig("ada", ["dev"])
         assert document["users"][0]["user"] == {"as": "ada", "as-groups": ["dev"]}
 
@@ -63,7 +63,7 @@ async def test_with_a_given_certificate_the_administrator_has_a_token(tmp_path):
     (tmp_path / "tls.crt").write_bytes((tmp_path / "tls.crt").read_bytes() + authority.certificate)
     files = {"tls_cert_file": str(tmp_path / "tls.crt"), "tls_private_key_file": str(tmp_path / "tls.key")}
     access = AccessConfig(**files, authorization_modes=("RBAC",))
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, access=access) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None, access=access) as cluster:
         assert cluster.kubeconfig()["users"][0]["user"].keys() == {"token"}
         assert (await whoami(cluster.kubeconfig(), tmp_path))[0] == "kubernetes-admin"
         with pytest.raises(LookupError):  # the cluster cannot sign certificates for users
@@ -71,7 +71,7 @@ async def test_with_a_given_certificate_the_administrator_has_a_token(tmp_path):
 
 
 async def test_the_bootstrap_role_of_the_scheduler_is_sufficient():
-    async with AsyncLocalCluster(nodes=2, scheduler=None, authorization="RBAC") as cluster:
+    async with LocalBackend(nodes=2, scheduler=None, authorization="RBAC") as cluster:
         user = User("system:kube-scheduler", groups=("system:authenticated",))
         scheduler = asyncio.create_task(Scheduler(cluster.client(user), SchedulerConfig()).run())
         try:

@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from apiserver import AsyncLocalCluster
 from apiserver.server.auth import find_certificate_user
+from apiserver.testing.aio import LocalBackend
 from tests.apiserver.changes import changed
 from tests.waiting import WAIT_S
 
@@ -24,7 +24,7 @@ async def start():
     async with AsyncExitStack() as stack:
 
         async def start_cluster(*controllers, **options):
-            cluster = AsyncLocalCluster(nodes=0, scheduler=None, controllers=controllers, **options)
+            cluster = LocalBackend(nodes=0, scheduler=None, controllers=controllers, **options)
             await stack.enter_async_context(cluster)
             return cluster.client(), cluster
 

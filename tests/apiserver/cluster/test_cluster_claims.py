@@ -9,9 +9,10 @@ from typing import Any
 
 import pytest
 
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
 from apiserver.cluster import wait_devices
 from apiserver.nodes.simulated import DeviceSource
+from apiserver.testing.aio import LocalBackend
 from tests.repetitions import integration_after
 
 TEMPLATE = """
@@ -179,7 +180,7 @@ def test_a_snapshot_has_the_devices_of_all_nodes(kube: LocalCluster):
 
 
 async def test_others_can_wait_for_the_devices_of_all_nodes():
-    async with AsyncLocalCluster(nodes=2) as cluster:
+    async with LocalBackend(nodes=2) as cluster:
         await cluster.wait_ready()
         waiting = asyncio.create_task(wait_devices(cluster.client(), 2, DeviceSource("h100-mig")))
         await cluster.fleet.node("node-0").devices("h100-mig")

@@ -13,10 +13,11 @@ import pytest
 import yaml
 
 import kvcluster
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
 from apiserver.client import Client, HttpTransport, is_ready, load_kubeconfig
 from apiserver.cluster import SupervisedCluster
 from apiserver.errors import StatusError
+from apiserver.testing.aio import LocalBackend
 from tests.apiserver.changes import changed
 from tests.builders import pod
 from tests.waiting import WAIT_S
@@ -125,7 +126,7 @@ def test_cross_origin_requests_are_rejected(kube: LocalCluster):
 
 
 async def test_only_an_administrator_may_inject_faults(tmp_path: Path):
-    async with AsyncLocalCluster(nodes=0, controllers=None, authorization="RBAC") as cluster:
+    async with LocalBackend(nodes=0, controllers=None, authorization="RBAC") as cluster:
         for user, status in (("ada", 403), ("", 200)):
             file = tmp_path / f"kubeconfig-{user}"
             file.write_text(yaml.safe_dump(cluster.kubeconfig(user)))
@@ -136,7 +137,7 @@ async def test_only_an_administrator_may_inject_faults(tmp_path: Path):
 
 
 async def test_a_cluster_whose_store_has_an_alarm_is_not_ready():
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
         client = cluster.client()
         await cluster.store.faults.fill_quota()
         assert (await cluster.objects.why()).startswith("alarm NOSPACE: the store rejects writes")
@@ -151,7 +152,7 @@ async def test_a_cluster_whose_store_has_an_alarm_is_not_ready():
 async def test_the_members_of_another_store_are_shown():
     async with kvcluster.AsyncCluster(members=3) as store:
         urls = [await store.listen(member) for member in range(3)]
-        async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, etcd_servers=urls) as cluster:
+        async with LocalBackend(nodes=0, controllers=None, scheduler=None, etcd_servers=urls) as cluster:
             shown = await cluster.client().raw("/kvcluster/members")
             assert [member["name"] for member in shown["members"]] == ["m0", "m1", "m2"]
             assert sorted(member["role"] for member in shown["members"]) == ["follower", "follower", "leader"]

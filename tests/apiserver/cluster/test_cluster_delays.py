@@ -8,8 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from apiserver import AsyncLocalCluster, LocalCluster, StatusError
+from apiserver import LocalCluster, StatusError
 from apiserver.client import Object
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.timing.virtual_clock import TimeMode, VirtualClock
 
 NAMESPACE = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}
@@ -75,7 +76,7 @@ def test_a_new_crd_is_not_served_at_once_and_its_cache_starts_cold(age_s: float,
     clock = VirtualClock("manual")
 
     async def check() -> None:
-        async with AsyncLocalCluster(nodes=0, time=clock, delays="realistic") as cluster:
+        async with LocalBackend(nodes=0, time=clock, delays="realistic") as cluster:
             transport = cluster.api_server.in_process_transport()
             created_s = clock.monotonic_s()
             await cluster.objects.apply(CRD)  # waits until it is established
@@ -97,7 +98,7 @@ def test_a_new_crd_has_conditions_before_it_is_established():
     clock = VirtualClock("manual")
 
     async def check() -> None:
-        async with AsyncLocalCluster(nodes=0, time=clock, delays="realistic") as cluster:
+        async with LocalBackend(nodes=0, time=clock, delays="realistic") as cluster:
             client, crds = cluster.client(), "apiextensions.k8s.io/v1/customresourcedefinitions"
             await client.create(crds, CRD)
             for expected in ("Installing", "InitialNamesAccepted"):
@@ -114,7 +115,7 @@ def test_the_deletion_of_a_crd_takes_longer_than_a_creation_and_does_not_delay_o
     other = {**CRD, "metadata": {"name": "things.example.org"}, "spec": {**CRD["spec"], "group": "example.org"}}
 
     async def check() -> None:
-        async with AsyncLocalCluster(nodes=0, time=clock, delays="realistic") as cluster:
+        async with LocalBackend(nodes=0, time=clock, delays="realistic") as cluster:
             client, crds = cluster.client(), "apiextensions.k8s.io/v1/customresourcedefinitions"
             await cluster.objects.apply(CRD)
             await client.delete(crds, "things.example.com")
@@ -134,7 +135,7 @@ def test_with_fast_delays_too_the_objects_of_a_deleted_crd_outlast_the_next_requ
     clock = VirtualClock("manual")
 
     async def check() -> None:
-        async with AsyncLocalCluster(nodes=0, time=clock) as cluster:
+        async with LocalBackend(nodes=0, time=clock) as cluster:
             client, crds = cluster.client(), "apiextensions.k8s.io/v1/customresourcedefinitions"
             await cluster.objects.apply(CRD)
             await cluster.objects.apply({"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"name": "a"}})
@@ -169,7 +170,7 @@ def test_a_policy_applies_after_a_second():
     binding = {"policyName": "no", "validationActions": ["Deny"]}
 
     async def check() -> None:
-        async with AsyncLocalCluster(nodes=0, time=clock, delays="realistic") as cluster:
+        async with LocalBackend(nodes=0, time=clock, delays="realistic") as cluster:
             client, metadata = cluster.client(), {"name": "no"}
             await client.create(f"{ADMISSION}/validatingadmissionpolicies", {"metadata": metadata, "spec": policy})
             await client.create(

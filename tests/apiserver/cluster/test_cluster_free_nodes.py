@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import Client
 from apiserver.cluster import find_free_nodes, wait_nodes
+from apiserver.testing.aio import LocalBackend
 from kvcluster.cluster import ClusterError
 
 
@@ -18,7 +18,7 @@ async def create_node(client: Client, name: str, version: str = "") -> None:
 
 
 async def test_free_nodes_have_no_kubelet():
-    async with AsyncLocalCluster(nodes=2, controllers=None) as cluster:
+    async with LocalBackend(nodes=2, controllers=None) as cluster:
         client = cluster.client()
         await wait_nodes(client, 2, ())
         assert await find_free_nodes(client, 3, are_real=False) == 2
@@ -30,7 +30,7 @@ async def test_free_nodes_have_no_kubelet():
 
 
 async def test_only_one_process_runs_the_real_nodes():
-    async with AsyncLocalCluster(nodes=2, controllers=None) as cluster:
+    async with LocalBackend(nodes=2, controllers=None) as cluster:
         client = cluster.client()
         await wait_nodes(client, 2, ())
         await client.patch("nodes", "node-1", {"spec": {"providerID": "local://node-1"}})

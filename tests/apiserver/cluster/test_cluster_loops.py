@@ -1,4 +1,4 @@
-"""An AsyncLocalCluster belongs to one event loop and can be started only once."""
+"""A LocalBackend belongs to one event loop and can be started only once."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from apiserver import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from kvcluster.errors import WrongLoopError
 from tests.waiting import WAIT_S
 
@@ -14,7 +14,7 @@ API_SERVER_ONLY = {"nodes": 0, "controllers": None, "scheduler": None}
 
 
 async def test_using_a_client_in_another_event_loop_raises():
-    async with AsyncLocalCluster(**API_SERVER_ONLY) as cluster:
+    async with LocalBackend(**API_SERVER_ONLY) as cluster:
         client = cluster.client()
         for call in (
             client.list("pods"),
@@ -27,7 +27,7 @@ async def test_using_a_client_in_another_event_loop_raises():
 
 
 async def test_a_local_cluster_cannot_be_started_twice():
-    async with AsyncLocalCluster(**API_SERVER_ONLY) as cluster:
+    async with LocalBackend(**API_SERVER_ONLY) as cluster:
         with pytest.raises(RuntimeError, match="can be started only once; create another one"):
             await cluster.start()
         assert await cluster.client().list("pods")

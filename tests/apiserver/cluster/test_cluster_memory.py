@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import Client, is_ready
 from apiserver.server.storage import encode_value
+from apiserver.testing.aio import LocalBackend
 from tests.apiserver.changes import until
 
 MAX_LEFT = 40
@@ -44,7 +44,7 @@ def find_decoded(name: str) -> list[dict[str, Any]]:
 
 @pytest.mark.integration
 async def test_decoded_pods_and_events_are_released():
-    async with AsyncLocalCluster(nodes=3) as cluster:
+    async with LocalBackend(nodes=3) as cluster:
         client = cluster.client()
         await create_and_delete_pods(client, "deleted", 100)
         assert await count_events(client, "deleted") >= 100

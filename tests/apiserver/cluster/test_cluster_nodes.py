@@ -13,10 +13,11 @@ from typing import Any
 
 import pytest
 
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
 from apiserver.client import wait_for
 from apiserver.cluster import wait_nodes
 from apiserver.server.assembly.in_process import InProcessTransport
+from apiserver.testing.aio import LocalBackend
 
 WEB = """
 apiVersion: apps/v1
@@ -225,7 +226,7 @@ async def test_a_node_is_ready_after_three_requests(monkeypatch):
         return await request(self, method, path, **options)
 
     monkeypatch.setattr(InProcessTransport, "request", count)
-    async with AsyncLocalCluster(nodes=20) as cluster:
+    async with LocalBackend(nodes=20) as cluster:
         await wait_nodes(cluster.client(), 20, ["*"])
         await wait_for(cluster.client(), "events", lambda events: len(events) == 20)
         assert [sent["POST", what] for what in ("nodes", "leases", "events")] == [20, 20, 20]

@@ -9,7 +9,7 @@ import asyncio
 
 import pytest
 
-from apiserver import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from tests.apiserver.cluster.manual_cluster import RECOVERY_S
 from tests.apiserver.cluster.manual_cluster import cluster as cluster
 from tests.apiserver.cluster.manual_cluster import runner as runner
@@ -24,7 +24,7 @@ from tests.repetitions import integration_after
 
 
 @pytest.mark.parametrize("outage", integration_after(4, OUTAGES))
-def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster: AsyncLocalCluster, outage: str):
+def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster: LocalBackend, outage: str):
     """Only an outage of the nodes themselves may make them unready for a while."""
 
     async def check() -> None:
@@ -44,7 +44,7 @@ def test_running_pods_are_ready_after_an_outage(runner: asyncio.Runner, cluster:
 
 @pytest.mark.parametrize("code", [404, 409])
 def test_nodes_retry_writes_that_fail_as_if_the_object_were_gone(
-    runner: asyncio.Runner, cluster: AsyncLocalCluster, code: int
+    runner: asyncio.Runner, cluster: LocalBackend, code: int
 ):
     async def check() -> None:
         await cluster.reset()
@@ -71,9 +71,7 @@ def test_nodes_retry_writes_that_fail_as_if_the_object_were_gone(
     runner.run(check())
 
 
-def test_controllers_resume_soon_however_long_their_backoff_has_grown(
-    runner: asyncio.Runner, cluster: AsyncLocalCluster
-):
+def test_controllers_resume_soon_however_long_their_backoff_has_grown(runner: asyncio.Runner, cluster: LocalBackend):
     async def check() -> None:
         await cluster.reset()
         await cluster.clock.advance(1)
@@ -86,7 +84,7 @@ def test_controllers_resume_soon_however_long_their_backoff_has_grown(
     runner.run(check())
 
 
-def test_a_pod_that_finishes_at_once_has_an_address(runner: asyncio.Runner, cluster: AsyncLocalCluster):
+def test_a_pod_that_finishes_at_once_has_an_address(runner: asyncio.Runner, cluster: LocalBackend):
     async def check() -> None:
         await cluster.reset()
         await cron_job(World(cluster))

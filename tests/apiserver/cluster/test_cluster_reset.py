@@ -14,12 +14,13 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
 from apiserver.client import ManifestError, Object, find_kubectl, is_ready
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.controllers import Controller, ControllerContext
 from apiserver.errors import StatusError
 from apiserver.objects.meta import deep_copy
+from apiserver.testing.aio import LocalBackend
 from kvcluster import connect
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, pod
@@ -66,7 +67,7 @@ def test_an_applied_object_gets_a_new_uid_when_it_is_created_again(kube: LocalCl
 
 async def test_a_cluster_in_the_event_loop_applies_a_directory(tmp_path: Path):
     (tmp_path / "a.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
-    async with AsyncLocalCluster(apply=[tmp_path, pod("web")]) as cluster:
+    async with LocalBackend(apply=[tmp_path, pod("web")]) as cluster:
         await cluster.objects.delete("configmap/a")
         await cluster.reset()
         assert await cluster.objects.get("configmap/a")
@@ -74,7 +75,7 @@ async def test_a_cluster_in_the_event_loop_applies_a_directory(tmp_path: Path):
 
 async def test_the_deletion_of_a_crd_does_not_continue_after_a_reset():
     site = {**SITE, "metadata": {"name": "blog", "finalizers": ["example.com/keep"]}}
-    async with AsyncLocalCluster(apply=[CRD, site], nodes=0, controllers=None, scheduler=None) as cluster:
+    async with LocalBackend(apply=[CRD, site], nodes=0, controllers=None, scheduler=None) as cluster:
         await cluster.client().delete("apiextensions.k8s.io/v1/customresourcedefinitions", "sites.example.com")
         await cluster.objects.wait("site/blog", lambda site: site["metadata"].get("deletionTimestamp"))
         await cluster.reset()
@@ -91,7 +92,7 @@ def test_bad_manifests_fail_the_start():
 
 def test_a_reset_undoes_direct_changes_of_the_store():
     async def main(clock: VirtualClock) -> None:
-        async with AsyncLocalCluster(time=clock, nodes=0, controllers=None, scheduler=None) as cluster:
+        async with LocalBackend(time=clock, nodes=0, controllers=None, scheduler=None) as cluster:
             store = cluster.store.client()
             await cluster.set_baseline()
             await cluster.reset()
@@ -142,7 +143,7 @@ def test_a_controller_watches_an_empty_resource_only_after_its_first_change():
 
 
 async def test_a_write_in_flight_does_not_outlive_a_reset(monkeypatch: pytest.MonkeyPatch):
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
         await cluster.set_baseline()
         registry, has_arrived, may_continue = cluster.api_server.registry, asyncio.Event(), asyncio.Event()
         create = registry.create
@@ -203,7 +204,7 @@ def test_a_request_whose_body_arrives_after_a_reset_changes_nothing(kube: LocalC
 
 
 async def test_during_a_reset_reads_wait_and_writes_fail():
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, apply=config_map("settings")) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None, apply=config_map("settings")) as cluster:
         client = cluster.client()
         await client.delete("configmaps", "settings", "default")
         _, read, write = await asyncio.gather(
@@ -236,7 +237,7 @@ def test_a_reset_keeps_the_connection_ends_watches_with_410_and_lets_no_revision
 
 
 async def test_a_reset_restores_a_store_that_has_lost_its_quorum_on_the_same_ports():
-    async with AsyncLocalCluster(members=3, store_port=0, nodes=0, apply=config_map("settings")) as cluster:
+    async with LocalBackend(members=3, store_port=0, nodes=0, apply=config_map("settings")) as cluster:
         await cluster.objects.delete("configmap/settings")
         for member in range(3):
             await cluster.store.stop_member(member)

@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
 from apiserver.client import Client, is_ready
 from apiserver.cluster import SupervisedCluster, components, processes
 from apiserver.controllers import Controller
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.changes import changed
 from tests.clocks import ManualTimerClock
@@ -107,7 +108,7 @@ def test_the_error_of_a_component_that_always_fails_is_in_cluster_failed():
 
     async def wait_failed() -> None:
         controllers = [crashing(1000)]
-        async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=controllers, time=clock) as cluster:
+        async with LocalBackend(nodes=0, scheduler=None, controllers=controllers, time=clock) as cluster:
             assert cluster.failed is not None
             await cluster.failed
 
@@ -117,7 +118,7 @@ def test_the_error_of_a_component_that_always_fails_is_in_cluster_failed():
 
 
 async def test_a_component_can_be_killed_and_started():
-    async with AsyncLocalCluster(nodes=1) as cluster:
+    async with LocalBackend(nodes=1) as cluster:
         cluster.components.kill_one("scheduler")
         with pytest.raises(ValueError, match="scheduler is not running"):
             cluster.components.kill_one("scheduler")
@@ -131,7 +132,7 @@ def test_a_permanently_failed_component_can_be_started():
     clock, controller = VirtualClock("auto"), crashing(components.MAX_FAILURES)
 
     async def start_it_again() -> None:
-        async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=["*", controller], time=clock) as cluster:
+        async with LocalBackend(nodes=0, scheduler=None, controllers=["*", controller], time=clock) as cluster:
             assert cluster.failed is not None
             with pytest.raises(ExceptionGroup):
                 await cluster.failed

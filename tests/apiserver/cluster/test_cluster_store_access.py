@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from kvcluster import connect
 from kvcluster.client import TlsConfig
 from kvcluster.errors import ConnectionLostError
@@ -34,7 +34,7 @@ def find_listening_ports() -> set[int]:
 @pytest.mark.parametrize("members", [1, 3])
 async def test_the_store_has_no_port_by_default(members: int):
     before = find_listening_ports()
-    async with AsyncLocalCluster(**API_SERVER_ONLY, members=members) as cluster:
+    async with LocalBackend(**API_SERVER_ONLY, members=members) as cluster:
         assert len(find_listening_ports() - before) == 1, "only the API server should have a port"
         with pytest.raises(RuntimeError, match="use store_port=0"):
             _ = cluster.store_url
@@ -42,7 +42,7 @@ async def test_the_store_has_no_port_by_default(members: int):
 
 async def test_without_access_control_anybody_can_use_the_port_of_the_store():
     async with (
-        AsyncLocalCluster(**API_SERVER_ONLY, store_port=0) as cluster,
+        LocalBackend(**API_SERVER_ONLY, store_port=0) as cluster,
         await connect(cluster.store_url) as client,
     ):
         assert cluster.store_url.startswith("http://127.0.0.1:")
@@ -50,7 +50,7 @@ async def test_without_access_control_anybody_can_use_the_port_of_the_store():
 
 
 async def test_with_access_control_the_store_requires_its_own_certificates(tmp_path: Path):
-    async with AsyncLocalCluster(**API_SERVER_ONLY, authorization="RBAC", store_port=0, members=3) as cluster:
+    async with LocalBackend(**API_SERVER_ONLY, authorization="RBAC", store_port=0, members=3) as cluster:
         assert all(url.startswith("https://127.0.0.1:") for url in cluster.store_urls)
         async with await connect(cluster.store_urls, tls=cluster.store_tls) as client:
             assert (await client.get(KEY)).kv is not None
@@ -69,9 +69,9 @@ async def test_with_access_control_the_store_requires_its_own_certificates(tmp_p
 async def test_unix_sockets_get_another_path_if_theirs_is_too_long_or_in_use(tmp_path: Path):
     deep = tmp_path / ("x" * 90)
     async with (
-        AsyncLocalCluster(**API_SERVER_ONLY, socket_dir=str(tmp_path)) as first,
-        AsyncLocalCluster(**API_SERVER_ONLY, socket_dir=tmp_path) as second,
-        AsyncLocalCluster(**API_SERVER_ONLY, socket_dir=deep) as third,
+        LocalBackend(**API_SERVER_ONLY, socket_dir=str(tmp_path)) as first,
+        LocalBackend(**API_SERVER_ONLY, socket_dir=tmp_path) as second,
+        LocalBackend(**API_SERVER_ONLY, socket_dir=deep) as third,
     ):
         assert first.store_url == f"unix://{tmp_path}/store.sock"
         paths = [cluster.store_url.removeprefix("unix://") for cluster in (first, second, third)]

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import is_ready
 from apiserver.cluster.system_pods import update_system_pods
+from apiserver.testing.aio import LocalBackend
 
 SYSTEM = "kube-system"
 NAMES = ["etcd-m0", "kube-apiserver-node-0", "kube-controller-manager-node-0", "kube-scheduler-node-0"]
 
 
-async def ready_pods(cluster: AsyncLocalCluster) -> list[str]:
+async def ready_pods(cluster: LocalBackend) -> list[str]:
     await update_system_pods(cluster.client())
     return [pod["metadata"]["name"] for pod in await cluster.objects.list("pods", namespace=SYSTEM) if is_ready(pod)]
 
 
 async def test_pods_show_which_components_run():
-    async with AsyncLocalCluster(nodes=2) as cluster:
+    async with LocalBackend(nodes=2) as cluster:
         await cluster.wait_ready()
         assert await ready_pods(cluster) == NAMES
         await cluster.client().raw("/kvcluster/scheduler/kill", method="POST")
@@ -28,7 +28,7 @@ async def test_pods_show_which_components_run():
 
 
 async def test_they_disturb_neither_their_node_nor_its_pods():
-    async with AsyncLocalCluster(nodes=1) as cluster:
+    async with LocalBackend(nodes=1) as cluster:
         await cluster.wait_ready()
         await update_system_pods(cluster.client())
         before = await cluster.objects.list("pods", namespace=SYSTEM)

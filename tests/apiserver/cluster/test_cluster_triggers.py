@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import resource_name
 from apiserver.cluster.triggers import (
     ADMISSION,
@@ -27,6 +26,7 @@ from apiserver.cluster.triggers import (
     Ownership,
 )
 from apiserver.controllers import CONTROLLERS, SIMULATED_VOLUMES
+from apiserver.testing.aio import LocalBackend
 from kvcluster.client import Event
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, job, pod, pod_spec, pvc, service
@@ -76,7 +76,7 @@ async def record_changes() -> list[Event]:
         pod("gpu", resourceClaims=[{"name": "gpu", "resourceClaimTemplateName": "gpu"}]),
         {"apiVersion": "v1", "kind": "ReplicationController", "metadata": {"name": "old"}, "spec": {"template": template}},
     ]  # fmt: skip
-    async with AsyncLocalCluster(time=CLOCK, seed=1) as cluster:
+    async with LocalBackend(time=CLOCK, seed=1) as cluster:
         store = cluster.store.client()
         first = (await store.get(b"/")).revision + 1
         await cluster.objects.apply([WORKLOADS, SAMPLES, *objects])
@@ -106,7 +106,7 @@ def test_each_default_controller_has_triggers():
 
 
 async def check_component(name: str, changes: list[Event]) -> None:
-    async with AsyncLocalCluster(time=CLOCK, seed=1) as cluster:
+    async with LocalBackend(time=CLOCK, seed=1) as cluster:
         builtin, dormancy = cluster._plane.builtin, cluster.components.dormancy
         registry, ownership = builtin.server.registry, Ownership()
         triggers = [(resource_name(trigger.resource), trigger) for trigger in TRIGGERS[name]]

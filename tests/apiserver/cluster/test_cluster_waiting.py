@@ -6,14 +6,14 @@ import asyncio
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import wait_for
 from apiserver.cluster import STALL_S, wait_nodes
+from apiserver.testing.aio import LocalBackend
 from tests.clocks import ManualTimerClock
 
 
 async def test_objects_with_the_same_name_in_two_namespaces_count_as_two():
-    async with AsyncLocalCluster(controllers=None) as cluster:
+    async with LocalBackend(controllers=None) as cluster:
         client = cluster.client()
         for namespace in ("kube-system", "default"):
             await client.create("secrets", {"metadata": {"name": "same", "namespace": namespace}})
@@ -22,7 +22,7 @@ async def test_objects_with_the_same_name_in_two_namespaces_count_as_two():
 
 
 async def test_waiting_goes_on_after_a_watch_that_breaks_or_expires():
-    async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=None) as cluster:
+    async with LocalBackend(nodes=0, scheduler=None, controllers=None) as cluster:
         faults, requests = cluster.fault_injector.faults, cluster.fault_injector.requests
         client = cluster.client(user_agent="waiter")
         waiting = asyncio.create_task(wait_for(client, "secrets", lambda secrets: len(secrets) == 1))
@@ -38,7 +38,7 @@ async def test_waiting_goes_on_after_a_watch_that_breaks_or_expires():
 async def test_nodes_are_given_up_only_when_no_further_one_becomes_ready():
     """The wait continues while there is progress, regardless of the total time."""
     clock, ready = ManualTimerClock(), {"conditions": [{"type": "Ready", "status": "True"}]}
-    async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=None) as cluster:
+    async with LocalBackend(nodes=0, scheduler=None, controllers=None) as cluster:
         client = cluster.client(user_agent="waiter")
         waiting = asyncio.create_task(wait_nodes(client, 4, (), clock=clock))
         await cluster.fault_injector.requests.wait(verb="watch", user_agent="waiter")

@@ -15,8 +15,9 @@ from urllib.request import urlopen
 
 import pytest
 
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
 from apiserver.client import is_ready, key_of
+from apiserver.testing.aio import LocalBackend
 from tests.apiserver.dashboard.broken_shop import create_broken_shop
 from tests.builders import deployment, pod, service
 from tests.processes import kubectl_command, run_process
@@ -123,7 +124,7 @@ def open_live(tab: Any, url: str) -> Any:
 
 def url_of(kube: LocalCluster) -> str:
     """The dashboard's URL. `kube.dashboard` would also open it in another browser."""
-    url: str = kube._call(AsyncLocalCluster.dashboard, kube._inner.backend)
+    url: str = kube._call(LocalBackend.dashboard, kube._inner.backend)
     return url
 
 

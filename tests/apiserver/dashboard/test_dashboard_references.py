@@ -7,8 +7,8 @@ from contextlib import aclosing
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.dashboard.events import stream_events
+from apiserver.testing.aio import LocalBackend
 from tests.apiserver.diagnosis.test_diagnosis_references import DATA
 from tests.waiting import WAIT_S
 
@@ -20,7 +20,7 @@ async def test_the_dashboard_warns_about_kinds_that_it_does_not_watch():
         'warning: rolebinding/read: dangling reference in roleRef: role "raeder" not found',
         'warning: cronjob/nightly: dangling reference in configMapKeyRef: configmap "settings" has no key "levle"',
     }
-    async with AsyncLocalCluster(nodes=0) as cluster:
+    async with LocalBackend(nodes=0) as cluster:
         await cluster.objects.apply(DATA / "dangling.yaml")
         async with asyncio.timeout(WAIT_S), aclosing(stream_events(cluster.client())) as messages:
             async for message in messages:

@@ -9,8 +9,9 @@ from urllib.request import urlopen
 
 import pytest
 
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
 from apiserver.protocols.forwarding import POD_CLIENTS
+from apiserver.testing.aio import LocalBackend
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration
@@ -27,7 +28,7 @@ def running():
 
 @pytest.fixture(scope="module")
 def url(running: LocalCluster):
-    return running._call(AsyncLocalCluster.dashboard, running._inner.backend)
+    return running._call(LocalBackend.dashboard, running._inner.backend)
 
 
 def send(url: str, path: str = "", body: str | None = None, client: str = "127.0.0.1", **headers: str) -> int:

@@ -10,20 +10,20 @@ from typing import Any
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import Client
 from apiserver.cluster import SupervisedCluster
 from apiserver.diagnosis.differences import differences
 from apiserver.diagnosis.history import build_history, build_last_changes, read_events
 from apiserver.objects.kinds import catalog
 from apiserver.server.registry import Writers
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.timing.clock import SystemClock
 from tests.builders import config_map
 
 
 @pytest.fixture
-async def cluster() -> AsyncIterator[AsyncLocalCluster]:
-    async with AsyncLocalCluster(nodes=1) as started:
+async def cluster() -> AsyncIterator[LocalBackend]:
+    async with LocalBackend(nodes=1) as started:
         _ = started.fault_injector  # starts the request log
         await started.wait_ready()
         await started.set_baseline()
@@ -31,11 +31,11 @@ async def cluster() -> AsyncIterator[AsyncLocalCluster]:
 
 
 @pytest.fixture
-def operator(cluster: AsyncLocalCluster) -> Client:
+def operator(cluster: LocalBackend) -> Client:
     return cluster.client(user_agent="my-operator/1.0")
 
 
-async def test_each_change_has_its_time_author_and_differences(cluster: AsyncLocalCluster, operator: Client):
+async def test_each_change_has_its_time_author_and_differences(cluster: LocalBackend, operator: Client):
     await operator.create("configmaps", config_map("settings", mode="old"))
     await operator.patch("configmaps", "settings", {"data": {"mode": "new"}}, "default", field_manager="roll-out")
     await operator.delete("configmaps", "settings", "default")
@@ -50,7 +50,7 @@ configmaps/settings
     )
 
 
-async def test_the_history_of_a_pod_names_scheduler_and_kubelet(cluster: AsyncLocalCluster, operator: Client):
+async def test_the_history_of_a_pod_names_scheduler_and_kubelet(cluster: LocalBackend, operator: Client):
     pod = {
         "metadata": {"name": "web-0", "namespace": "default"},
         "spec": {"containers": [{"name": "c", "image": "web"}]},
@@ -66,7 +66,7 @@ async def test_the_history_of_a_pod_names_scheduler_and_kubelet(cluster: AsyncLo
     assert "spec.nodeName: (none) → node-0" in history[1].differences
 
 
-async def test_the_whole_history_begins_with_the_last_reset(cluster: AsyncLocalCluster, operator: Client):
+async def test_the_whole_history_begins_with_the_last_reset(cluster: LocalBackend, operator: Client):
     await operator.create("configmaps", config_map("settings"))
     await operator.create("namespaces", {"metadata": {"name": "team"}})
     await operator.create("configmaps", {"metadata": {"name": "settings", "namespace": "team"}})
@@ -76,13 +76,13 @@ async def test_the_whole_history_begins_with_the_last_reset(cluster: AsyncLocalC
     assert names.isdisjoint(change.object for change in await cluster.history())
 
 
-async def test_the_history_names_who_has_deleted_a_collection(cluster: AsyncLocalCluster, operator: Client):
+async def test_the_history_names_who_has_deleted_a_collection(cluster: LocalBackend, operator: Client):
     await operator.create("configmaps", config_map("settings"))
     await cluster.client(user_agent="cleaner/1.0").delete_collection("configmaps", "default")
     assert [change.by for change in await cluster.history("cm/settings")] == ["my-operator", "cleaner"]
 
 
-async def test_compacted_changes_are_left_out(cluster: AsyncLocalCluster, operator: Client):
+async def test_compacted_changes_are_left_out(cluster: LocalBackend, operator: Client):
     await operator.create("configmaps", config_map("settings", mode="old"))
     await operator.create("configmaps", config_map("later"))  # a compaction keeps the newest revision
     await cluster.store.faults.compact()
@@ -90,7 +90,7 @@ async def test_compacted_changes_are_left_out(cluster: AsyncLocalCluster, operat
     assert [change.action for change in await cluster.history("cm/settings")] == ["changed"]
 
 
-async def test_values_of_secrets_are_hidden(cluster: AsyncLocalCluster, operator: Client):
+async def test_values_of_secrets_are_hidden(cluster: LocalBackend, operator: Client):
     await operator.create("secrets", {"metadata": {"name": "s", "namespace": "default"}, "stringData": {"key": "one"}})
     await operator.patch("secrets", "s", {"stringData": {"key": "two"}}, "default")
     assert (await cluster.history("secret/s"))[-1].differences == ["data.key: changed"]
@@ -136,7 +136,7 @@ def test_each_difference_is_one_line(old: dict[str, Any], new: dict[str, Any], l
 
 
 async def test_of_changes_that_the_server_has_forgotten_the_object_names_the_authors():
-    async with AsyncLocalCluster(nodes=1) as cluster:
+    async with LocalBackend(nodes=1) as cluster:
         await cluster.wait_ready()
         operator = cluster.client(user_agent="my-operator/1.0")
         pod = {

@@ -10,13 +10,14 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
 from apiserver.cli.app import app
 from apiserver.cli.manifest_check import SERVER
 from apiserver.client import find_kubectl, load_manifests
 from apiserver.dashboard.events import stream_events
 from apiserver.manifest_check.check import check_manifests
 from apiserver.manifest_check.files import Finding, Manifest, read_manifests
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import deployment
 from tests.waiting import WAIT_S
@@ -44,7 +45,7 @@ DETAILS = {
 """The reason, the detail and the number of pods in some of the dashboard's rows."""
 
 
-async def prepare(cluster: AsyncLocalCluster, manifests: list[Manifest]) -> None:
+async def prepare(cluster: LocalBackend, manifests: list[Manifest]) -> None:
     """Creates what manifests cannot express: a taint, earlier revisions, deletions and an owner reference."""
     objects, by_name = cluster.objects, {each.name: each.object for each in manifests}
     await objects.patch("node/node-1", {"spec": {"taints": [{"key": "reserved", "effect": "NoSchedule"}]}})
@@ -59,7 +60,7 @@ async def prepare(cluster: AsyncLocalCluster, manifests: list[Manifest]) -> None
     await cluster.clock.advance(5)
 
 
-async def prepare_and_check(cluster: AsyncLocalCluster, manifests: list[Manifest]) -> list[Finding]:
+async def prepare_and_check(cluster: LocalBackend, manifests: list[Manifest]) -> list[Finding]:
     """Runs both in one call. Between two calls, the clock would skip short waits for as long as the host lets it."""
     await prepare(cluster, manifests)
     return await check_manifests(cluster, manifests)
@@ -74,7 +75,7 @@ def matches(expected: str, line: str) -> bool:
     return re.fullmatch(".*".join(map(re.escape, expected.split("…"))), line) is not None
 
 
-async def read_dashboard(cluster: AsyncLocalCluster) -> list[dict]:
+async def read_dashboard(cluster: LocalBackend) -> list[dict]:
     """Returns the dashboard's rows, as soon as it has read the custom resources."""
     async with asyncio.timeout(WAIT_S), aclosing(stream_events(cluster.client())) as messages:
         async for message in messages:

@@ -6,15 +6,15 @@ import asyncio
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import resource_name
 from apiserver.diagnosis.loading import LIST_TIMEOUT_S, diagnose
+from apiserver.testing.aio import LocalBackend
 
 
 async def test_no_kind_is_reported_as_unlisted(monkeypatch: pytest.MonkeyPatch):
     loop = asyncio.get_running_loop()
     read_clock = loop.time
-    async with AsyncLocalCluster(nodes=0) as cluster:
+    async with LocalBackend(nodes=0) as cluster:
         client = cluster.client()
         list_all = client.list_all
 

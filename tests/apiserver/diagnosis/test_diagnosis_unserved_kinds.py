@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import ManifestError
 from apiserver.errors import StatusError
 from apiserver.features.removed_apis import REMOVALS
+from apiserver.testing.aio import LocalBackend
 
 NO_CRD = "its CustomResourceDefinition is not installed; apply the CRD first"
 OTHER_VERSION = "the server does not serve it in this version; use "
@@ -29,7 +29,7 @@ CAUSES = {
 }
 
 
-async def find_cause(cluster: AsyncLocalCluster, api_version: str, kind: str) -> str:
+async def find_cause(cluster: LocalBackend, api_version: str, kind: str) -> str:
     with pytest.raises(ManifestError) as error:
         await cluster.objects.apply({"apiVersion": api_version, "kind": kind, "metadata": {"name": "a"}})
     message, _, cause = str(error.value).partition(": ")
@@ -38,7 +38,7 @@ async def find_cause(cluster: AsyncLocalCluster, api_version: str, kind: str) ->
 
 
 async def test_the_error_says_what_to_use():
-    async with AsyncLocalCluster(nodes=0) as cluster:
+    async with LocalBackend(nodes=0) as cluster:
         for name, cause in CAUSES.items():
             assert (await find_cause(cluster, *name.split())).startswith(cause), name
         for removal in REMOVALS:
@@ -50,7 +50,7 @@ async def test_the_error_says_what_to_use():
 
 
 async def test_the_cause_depends_on_the_served_version():
-    async with AsyncLocalCluster(nodes=0, version="1.34") as cluster:
+    async with LocalBackend(nodes=0, version="1.34") as cluster:
         cause = await find_cause(cluster, "storage.k8s.io/v1beta1", "VolumeAttributesClass")
         assert cause == OTHER_VERSION + "storage.k8s.io/v1"
         cause = await find_cause(cluster, "admissionregistration.k8s.io/v1", "MutatingAdmissionPolicy")

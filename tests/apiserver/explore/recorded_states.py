@@ -9,11 +9,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import Object
 from apiserver.explore.cluster_copy import vary_snapshot
 from apiserver.explore.comparing.end_state import EndState, StateRecorder
 from apiserver.explore.tolerances import Tolerances
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 Action = Object | str | Callable[[Object], Object]
@@ -57,7 +57,7 @@ def crd(kind: str) -> Object:
 def player() -> Iterator[Play]:
     """Yields a function that runs actions as the steps of a run, on a cluster with a seed, and returns the state."""
     clock = VirtualClock("manual")
-    cluster = AsyncLocalCluster(nodes=2, seed=1, time=clock, apply=[crd("Site"), crd("Service")])
+    cluster = LocalBackend(nodes=2, seed=1, time=clock, apply=[crd("Site"), crd("Service")])
     numbers = itertools.count()
 
     async def start() -> None:

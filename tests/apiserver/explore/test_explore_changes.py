@@ -8,10 +8,11 @@ from typing import Any
 import pytest
 import yaml
 
-from apiserver import AsyncLocalCluster, StatusError
+from apiserver import StatusError
 from apiserver.client import Client, Object
 from apiserver.explore.properties.changes import Change, derive_broken, derive_changes, find_rejection, list_unchanged
 from apiserver.objects.meta import merge_patch
+from apiserver.testing.aio import LocalBackend
 from apiserver.testing.objects import ObjectCommands
 from tests.apiserver.differential.choices import Choices
 from tests.apiserver.differential.crds.objects import Values
@@ -164,7 +165,7 @@ async def test_each_change_of_a_schemaless_pod_template_is_a_valid_deployment():
         f"value:{container}.env[MODE].value",
         f"remove-item:{container}.env",
     }
-    async with AsyncLocalCluster() as cluster:
+    async with LocalBackend() as cluster:
         for spec in specs.values():
             deployment = {"metadata": {"name": "web"}, "spec": spec}
             await cluster.client().create("apps/v1/deployments", deployment, "default", dry_run=True)
@@ -197,7 +198,7 @@ async def test_a_dry_run_shows_what_is_immutable_or_undone_by_defaults():
     schema = struct(spec=struct("size", "image", size=size, image=STRING, cache=struct(size=INTEGER | {"default": 1})))
     schema["properties"]["spec"]["properties"]["cache"]["default"] = {}
     sample = site(spec={"size": 1, "image": "web:1", "cache": {"size": 1}})
-    async with AsyncLocalCluster() as cluster:
+    async with LocalBackend() as cluster:
         client = cluster.client()
         await install(client, schema)
         stored = await client.create(SITES, sample)
@@ -216,7 +217,7 @@ async def test_a_dry_run_shows_what_is_immutable_or_undone_by_defaults():
 @pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 1000), marks=pytest.mark.slow)])
 async def test_the_server_accepts_the_changes_of_generated_samples(seeds):
     accepted = 0
-    async with AsyncLocalCluster() as cluster:
+    async with LocalBackend() as cluster:
         client = cluster.client()
         for seed in seeds:
             choices, plural, kind = Choices(seed), f"site{seed}s", f"Site{seed}"

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from apiserver import AsyncLocalCluster, Client, ExplorationError
+from apiserver import Client, ExplorationError
 from apiserver.client import ResourceName
 from apiserver.errors import StatusError
 from apiserver.explore.planning.effects import find_changes
@@ -18,6 +18,7 @@ from apiserver.explore.planning.selection import Selection, order_for_execution
 from apiserver.explore.planning.tracker import PointTracker
 from apiserver.explore.results import Point, Step
 from apiserver.server.fault_injection import LoggedRequest
+from apiserver.testing.aio import LocalBackend
 
 pytestmark = pytest.mark.integration
 
@@ -28,7 +29,7 @@ Behavior = Callable[[], Awaitable[object]]
 class Bench:
     """Plays the operator's part in runs of one cluster, which has the ReplicaSet `web` at the start of each."""
 
-    def __init__(self, cluster: AsyncLocalCluster) -> None:
+    def __init__(self, cluster: LocalBackend) -> None:
         self.cluster = cluster
         self.operator: Client = cluster.client(user_agent="operator")
 
@@ -70,7 +71,7 @@ class Bench:
 
 @pytest.fixture
 async def bench() -> AsyncIterator[Bench]:
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
         client, labels = cluster.client(), {"app": "web"}
         template = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "main", "image": "nginx"}]}}
         spec = {"selector": {"matchLabels": labels}, "template": template}

@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
 from apiserver.explore.comparing.comparison import ExpectedState
 from apiserver.explore.comparing.end_state import EndState, StateRecorder
 from apiserver.explore.planning.points import generalize_names
@@ -32,6 +32,7 @@ from apiserver.explore.planning.tracker import match_target
 from apiserver.explore.results import Point
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.faults.rules import FaultRule
 from tests.apiserver.cluster.manual_cluster import RECOVERY_S
 from tests.apiserver.cluster.manual_cluster import cluster as cluster
@@ -83,7 +84,7 @@ class Outcome(NamedTuple):
     state: EndState
 
 
-def list_points(cluster: AsyncLocalCluster, retry_s: float) -> list[Point]:
+def list_points(cluster: LocalBackend, retry_s: float) -> list[Point]:
     """Returns the requests of the components in the last run, by their numbers: these runs are deterministic.
 
     Those in the last `retry_s` seconds are left out, because the run would end before their retry.
@@ -126,13 +127,13 @@ async def broken(faults: ApiFaults, fault: str, point: Point, user_agent: str = 
         ending.cancel()
 
 
-async def reset(cluster: AsyncLocalCluster) -> None:
+async def reset(cluster: LocalBackend) -> None:
     await cluster.reset()
     await cluster.clock.advance(300 - cluster.clock.now_s() % 300)  # for schedules
     cluster.fault_injector.requests.clear()
 
 
-async def run(cluster: AsyncLocalCluster, scenario: Scenario, *fault: Any) -> Outcome:
+async def run(cluster: LocalBackend, scenario: Scenario, *fault: Any) -> Outcome:
     """Runs a scenario. `fault` has the arguments of `broken`, or is empty."""
     await reset(cluster)
     world = World(cluster)
@@ -145,7 +146,7 @@ async def run(cluster: AsyncLocalCluster, scenario: Scenario, *fault: Any) -> Ou
 
 
 async def find_difference(
-    cluster: AsyncLocalCluster, scenario: Scenario, usual: Outcome, fault: str, point: Point, user_agent: str = OWN
+    cluster: LocalBackend, scenario: Scenario, usual: Outcome, fault: str, point: Point, user_agent: str = OWN
 ) -> str:
     """Returns how a fault has changed the outcome; "" if it has not."""
     try:
@@ -173,7 +174,7 @@ class LongFault(NamedTuple):
 class InterruptedWorld(World):
     """A world with an optional outage. `waits` counts the scenario's waits."""
 
-    def __init__(self, cluster: AsyncLocalCluster, fault: LongFault | None) -> None:
+    def __init__(self, cluster: LocalBackend, fault: LongFault | None) -> None:
         super().__init__(cluster)
         self.waits = 0
         self._fault = fault
@@ -197,7 +198,7 @@ class InterruptedWorld(World):
                 await self.cluster.clock.advance(self._fault.duration_s)
 
 
-async def find_damage(cluster: AsyncLocalCluster, scenario: Scenario, usual: Outcome, fault: LongFault) -> str:
+async def find_damage(cluster: LocalBackend, scenario: Scenario, usual: Outcome, fault: LongFault) -> str:
     """Returns how an outage has changed the outcome; "" if it has not."""
     await reset(cluster)
     try:
@@ -216,7 +217,7 @@ SLOW = [pytest.mark.slow, pytest.mark.timeout(3600)]
 @pytest.mark.parametrize("count", [1, pytest.param(None, marks=SLOW, id="all")])
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_one_fault_changes_neither_the_final_state_nor_the_time(
-    runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario, count: int | None
+    runner: asyncio.Runner, cluster: LocalBackend, scenario: Scenario, count: int | None
 ):
     async def compare() -> list[str]:
         usual = await run(cluster, scenario)
@@ -241,7 +242,7 @@ def test_one_fault_changes_neither_the_final_state_nor_the_time(
     ],
 )
 def test_no_outage_changes_the_final_state(
-    runner: asyncio.Runner, cluster: AsyncLocalCluster, scenario: Scenario, count: int | None
+    runner: asyncio.Runner, cluster: LocalBackend, scenario: Scenario, count: int | None
 ):
     async def compare() -> list[str]:
         await reset(cluster)
@@ -266,7 +267,7 @@ def test_no_outage_changes_the_final_state(
     ],
 )
 def test_a_stale_job_in_the_cache_creates_no_extra_pod(
-    runner: asyncio.Runner, cluster: AsyncLocalCluster, user_agent: str, point: Point
+    runner: asyncio.Runner, cluster: LocalBackend, user_agent: str, point: Point
 ):
     """After the watches have expired, the informer of pods can recover before that of Jobs."""
 
@@ -277,7 +278,7 @@ def test_a_stale_job_in_the_cache_creates_no_extra_pod(
 
 
 def test_a_cron_job_records_its_last_schedule_after_a_rejected_status_write(
-    runner: asyncio.Runner, cluster: AsyncLocalCluster
+    runner: asyncio.Runner, cluster: LocalBackend
 ):
     async def compare() -> str:
         point = Point("update", "cronjobs/status", "often", 1)
@@ -286,9 +287,7 @@ def test_a_cron_job_records_its_last_schedule_after_a_rejected_status_write(
     assert runner.run(compare()) == ""
 
 
-def test_a_rejected_taint_is_retried_without_waiting_for_the_rate_limit(
-    runner: asyncio.Runner, cluster: AsyncLocalCluster
-):
+def test_a_rejected_taint_is_retried_without_waiting_for_the_rate_limit(runner: asyncio.Runner, cluster: LocalBackend):
     async def compare() -> str:
         point = Point("patch", "nodes", "*", 3)
         return await find_difference(

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.features import current_features, find_features, is_enabled, using_features
 from apiserver.objects.protobuf import MEDIA_TYPE, encode_object
 from apiserver.scheduler import SUCCESS, SchedulerConfig, Status, simulate
+from apiserver.testing.aio import LocalBackend
 from tests import builders
 from tests.waiting import WAIT_S
 
@@ -38,7 +38,7 @@ class VersionRecorder:
 
 async def test_a_scheduler_keeps_its_version_in_the_thread_for_third_party_plugins():
     plugin = VersionRecorder()
-    async with AsyncLocalCluster(version="1.34", scheduler=SchedulerConfig(plugins=[plugin])) as cluster:
+    async with LocalBackend(version="1.34", scheduler=SchedulerConfig(plugins=[plugin])) as cluster:
         await cluster.objects.apply([builders.pod("web")])
         await cluster.objects.wait("pods/web", "Ready", timeout_s=WAIT_S)
     assert plugin.versions == {"1.34"}
@@ -55,7 +55,7 @@ async def test_a_test_can_use_protobuf_requests_and_watches_outside_of_the_serve
     with using_features(find_features("1.34")):
         body = encode_object("core.v1.ConfigMap", {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}})
     path, headers = "/api/v1/namespaces/default/configmaps", [("Accept", MEDIA_TYPE), ("Content-Type", MEDIA_TYPE)]
-    async with AsyncLocalCluster(version="1.34", nodes=0, scheduler=None, controllers=None) as cluster:
+    async with LocalBackend(version="1.34", nodes=0, scheduler=None, controllers=None) as cluster:
         requests, transport = cluster.fault_injector.requests, cluster.client().transport
         await transport.request("POST", path, headers=headers, body=body)
         (create,) = requests.filter(verb="create", name="c")

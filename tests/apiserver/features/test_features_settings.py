@@ -11,16 +11,16 @@ from typing import Any
 import pytest
 
 import apiserver
-from apiserver import AsyncLocalCluster
 from apiserver.features import GATES, RELEASES, find_features, parse_gates
 from apiserver.features.changes import CHANGES
+from apiserver.testing.aio import LocalBackend
 from kvcluster.errors import ConfigError
 from tests.apiserver.server.parity.api import Api
 
 
 @asynccontextmanager
 async def api_with(**settings: Any) -> AsyncIterator[Api]:
-    async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=None, **settings) as cluster:
+    async with LocalBackend(nodes=0, scheduler=None, controllers=None, **settings) as cluster:
         yield Api(cluster.client().transport)
 
 
@@ -64,7 +64,7 @@ def test_each_gate_of_the_scheduler_that_is_on_by_default_is_read_or_documented_
 )
 def test_an_invalid_gate_is_an_error(version: Any, setting: str, message: str):
     with pytest.raises(ConfigError, match=message):
-        AsyncLocalCluster(version=version, feature_gates=setting)
+        LocalBackend(version=version, feature_gates=setting)
 
 
 def test_a_gate_wins_over_the_value_for_its_stage():

@@ -14,13 +14,14 @@ from typing import Any
 import pytest
 import yaml
 
-from apiserver import AsyncLocalCluster, ClientLoad, assert_sustained, run_client_load, sweep_client_load
+from apiserver import ClientLoad, assert_sustained, run_client_load, sweep_client_load
 from apiserver.load.client import format_client_report
 from apiserver.load.client.copies import Copies, Turn
 from apiserver.load.client.results import OUR_SIDE, SKIPPED, UNREAD
 from apiserver.load.client.samples import ANNOTATION
 from apiserver.load.client.settings import parse_change
 from apiserver.load.client.watches import WatchFollower
+from apiserver.testing.aio import LocalBackend
 from kvcluster.bench import LoadError, PlanError, Sweep
 from kvcluster.bench.report import read_runs
 from tests.apiserver.load.recordings import CLIENT, CRD, EXAMPLES, SITE, SUBJECTS, build_load
@@ -58,7 +59,7 @@ spec:
 
 @pytest.mark.parametrize("change", ["", "spec.servers=1,2"])
 async def test_a_change_keeps_what_the_client_writes_at_the_same_time(change: str) -> None:
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
         copies = Copies(cluster, SITE, 3, parse_change(build_load("reads", change=change)))
         await copies.admit()
         await copies.create()
@@ -83,7 +84,7 @@ async def test_a_change_keeps_what_the_client_writes_at_the_same_time(change: st
 async def test_the_copies_of_a_pod_have_its_defaults_and_its_status() -> None:
     sample = yaml.safe_load((EXAMPLES / "load/clients/pod.yaml").read_text())
     sample["metadata"] |= {"namespace": "shop", "uid": "from-a-real-cluster", "resourceVersion": "7"}
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
         copies = Copies(cluster, sample, 2, None)
         await copies.admit()
         await copies.create()
@@ -104,7 +105,7 @@ async def test_the_copies_of_a_pod_have_its_defaults_and_its_status() -> None:
 
 @pytest.mark.parametrize("finalizers", [[], ["example.com/cleanup"]])
 async def test_churn_replaces_copies_with_new_ones_and_respects_finalizers(finalizers: list[str]) -> None:
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
         copies = Copies(cluster, {**SITE, "metadata": {"name": "blog", "finalizers": finalizers}}, 4, None, churn=0.5)
         await copies.admit()
         await copies.create()
@@ -118,7 +119,7 @@ async def test_churn_replaces_copies_with_new_ones_and_respects_finalizers(final
 
 
 async def test_a_list_before_the_sample_is_admitted_is_served() -> None:
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
         everyone: Any = SimpleNamespace(processes="*")
         cluster.fault_injector.inspector = WatchFollower(everyone, Copies(cluster, SITE, 3, None), lambda: None)
         assert (await cluster.client().list(SITES))["items"] == []
@@ -127,7 +128,7 @@ async def test_a_list_before_the_sample_is_admitted_is_served() -> None:
 @pytest.mark.pure
 async def test_the_store_keeps_a_bounded_history(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("apiserver.load.client.copies.RING_CHANGES", 5)
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None, apply=[CRD]) as cluster:
         copies = Copies(cluster, SITE, 30, None)
         await copies.admit()
         await copies.create()

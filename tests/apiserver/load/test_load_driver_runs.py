@@ -17,7 +17,8 @@ import pytest
 from aiohttp import ClientSession, web
 from aiohttp.test_utils import TestServer
 
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
+from apiserver.testing.aio import LocalBackend
 from kvcluster.bench import BenchProgress, DataSet, LoadError, Model, Plan, Readers, Watchers, Writers, run_plan
 from tests.kvcluster.bench.stub import run_workers
 from tests.waiting import WAIT_S
@@ -32,7 +33,7 @@ SMALL = Plan(
 
 @pytest.fixture
 async def url() -> AsyncIterator[str]:
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
         yield cluster.url
 
 
@@ -56,7 +57,7 @@ async def test_every_informer_gets_every_event(url: str, resource: str):
 async def test_kubeconfig_names_the_server_and_the_client_certificate(tmp_path: Path):
     """The server uses TLS and RBAC, and rejects all other clients."""
     path = tmp_path / "kubeconfig"
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
         path.write_text(json.dumps(cluster.kubeconfig()))
         await check(replace(SMALL, endpoints=[], kubeconfig=str(path)))
 
@@ -68,7 +69,7 @@ async def test_second_run_is_not_affected_by_the_objects_of_the_first(url: str):
 
 
 async def test_result_of_a_run_whose_server_stops_is_kept():
-    async with AsyncLocalCluster(nodes=0, controllers=None, scheduler=None) as cluster:
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
         stopping: list[asyncio.Task[None]] = []
 
         def on_progress(progress: BenchProgress) -> None:

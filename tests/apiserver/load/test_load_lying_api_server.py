@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from apiserver import AsyncLocalCluster
+from apiserver.testing.aio import LocalBackend
 from kvcluster.bench import Plan
 from kvcluster.bench.model import DataSet, Model, Readers, Watchers, Writers
 from tests.apiserver.load.lying_api_server import KUBERNETES, lying_api_server
@@ -20,8 +20,8 @@ pytestmark = pytest.mark.integration
 CONFIG_MAP = {"apiVersion": "v1", "kind": "ConfigMap", "data": {"color": "blue", "size": "12"}}
 
 
-def api_server() -> AsyncLocalCluster:
-    return AsyncLocalCluster(nodes=0, controllers=None, scheduler=None)
+def api_server() -> LocalBackend:
+    return LocalBackend(nodes=0, controllers=None, scheduler=None)
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from apiserver import AsyncLocalCluster
 from apiserver.manifest_check.check import check_manifests
 from apiserver.manifest_check.files import read_manifests
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.diagnosis.test_diagnosis_references import DATA
 
@@ -16,7 +16,7 @@ def check(name: str, *questions: dict[str, str]) -> list[list[str]]:
     clock = VirtualClock("manual")
 
     async def run() -> list[list[str]]:
-        async with AsyncLocalCluster(nodes=2, time=clock) as cluster:
+        async with LocalBackend(nodes=2, time=clock) as cluster:
             await cluster.wait_ready()
             assert await cluster.objects.why() == ""
             findings = await check_manifests(cluster, read_manifests([DATA / name]).manifests)

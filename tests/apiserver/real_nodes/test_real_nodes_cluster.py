@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import pytest
 
-from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver import LocalCluster
 from apiserver.client import Client, Object, TimerClock, is_ready
 from apiserver.features import DEFAULT_VERSION, find_features
 from apiserver.nodes.runtime import RuntimeFailure, Sandbox
@@ -17,6 +17,7 @@ from apiserver.real_nodes.node_host import NodeHost, opened
 from apiserver.real_nodes.nodes import RealNodes
 from apiserver.real_nodes.runtimes.node_network import BareNode
 from apiserver.real_nodes.runtimes.requirements import missing_packages
+from apiserver.testing.aio import LocalBackend
 from tests.apiserver.changes import until
 from tests.apiserver.real_nodes.kubelet.fake_runtime import FakeRuntime
 from tests.processes import kubectl_command
@@ -78,7 +79,7 @@ def local_node(name: str) -> Object:
 
 
 async def test_creating_and_deleting_node_objects_starts_and_stops_nodes():
-    async with AsyncLocalCluster(nodes=1, runtime="process") as cluster:
+    async with LocalBackend(nodes=1, runtime="process") as cluster:
         kube = cluster.objects
 
         async def wait_pods(node: str) -> None:

@@ -21,7 +21,7 @@ from kvcluster import Cluster
 from kvcluster.errors import UnusedFaultError
 from kvcluster.support.faults.handles import with_fault_rules
 from kvcluster.support.faults.rules import FaultRules
-from kvcluster.support.process.loop_thread import LoopCaller
+from kvcluster.support.process.loop_thread import DirectCaller, LoopCaller
 from tests.apiserver.pytest_plugin.real_runs import run_on
 from tests.apiserver.pytest_plugin.runs import run_pytest
 
@@ -117,6 +117,8 @@ def test_every_method_that_returns_a_context_manager_takes_effect_or_fails():
 
     # No handle has such a method that was not tried. The blocking etcd client is no fixture, and explore tests its own view.
     for cls in list_subclasses(LoopCaller):
+        if issubclass(cls, DirectCaller):  # no fixture returns these
+            continue
         if cls.__module__.startswith(("apiserver.testing", "kvcluster.cluster", "kvcluster.support")):
             untried = [name for name, method in find_block_methods(cls).items() if method not in tried]
             assert not untried, f"add a {cls.__name__} to RECEIVERS"

@@ -56,7 +56,7 @@ from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.aio import LocalBackend
 
 LOCALHOST = "127.0.0.1"
 API_PORT = 443
@@ -107,7 +107,7 @@ class OperatorPod:
         has_webhooks: Whether the process serves webhooks. It is valid after the first `start`.
     """
 
-    def __init__(self, cluster: AsyncLocalCluster, deployment: Object | None, executable: str) -> None:
+    def __init__(self, cluster: LocalBackend, deployment: Object | None, executable: str) -> None:
         self.process: OperatorProcess | None = None
         self.webhook_problem = ""
         self.has_webhooks = False

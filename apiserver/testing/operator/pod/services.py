@@ -20,7 +20,7 @@ from apiserver.server.upstreams import Upstream, connect, tls_context
 from kvcluster.support.security import pki
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.aio import LocalBackend
 
 DEFAULT_PORT = 9443
 DEFAULT_CERT_DIR = "k8s-webhook-server/serving-certs"
@@ -55,7 +55,7 @@ class PodServices:
         blocking_webhook: Why a request has failed that needed a webhook of another Deployment; "" if none has.
     """
 
-    def __init__(self, cluster: AsyncLocalCluster, pod: Object | None, address: str, dial: Dial) -> None:
+    def __init__(self, cluster: LocalBackend, pod: Object | None, address: str, dial: Dial) -> None:
         self._registry = cluster.registry
         self._addresses = cluster.service_addresses
         self._pod = pod

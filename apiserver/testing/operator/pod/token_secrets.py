@@ -14,7 +14,7 @@ from apiserver.client import Object
 from apiserver.errors import ignoring
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import AsyncLocalCluster
+    from apiserver.testing.aio import LocalBackend
 
 SECRET_TYPE = "kubernetes.io/service-account-token"
 ACCOUNT_NAME = "kubernetes.io/service-account.name"
@@ -23,7 +23,7 @@ ACCOUNT_NAME = "kubernetes.io/service-account.name"
 class TokenSecrets:
     """The token Secrets as the process with this name sees them."""
 
-    def __init__(self, cluster: AsyncLocalCluster, process: str) -> None:
+    def __init__(self, cluster: LocalBackend, process: str) -> None:
         self._cluster = cluster
         self._process = process
         self._data: dict[str, dict[str, str]] = {}  # by ServiceAccount; a new token would count as a changed file

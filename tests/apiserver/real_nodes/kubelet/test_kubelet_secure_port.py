@@ -13,7 +13,6 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from apiserver import AsyncLocalCluster
 from apiserver.client import LoopClock
 from apiserver.config import AccessConfig
 from apiserver.features import DEFAULT_VERSION, find_features
@@ -21,6 +20,7 @@ from apiserver.protocols.forwarding import POD_CLIENTS
 from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION, has_kubelet
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.real_nodes.nodes import RealNodes
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.security.pki import issue_client, make_ca
 from tests.apiserver.real_nodes.kubelet.fake_runtime import FakeRuntime
 from tests.processes import kubectl_command
@@ -41,12 +41,12 @@ RIGHTS = {"monitor": ["nodes/metrics", "nodes/pods"], "reader": ["nodes/proxy"]}
 
 
 @pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[AsyncLocalCluster]:
+async def cluster(tmp_path: Path) -> AsyncIterator[LocalBackend]:
     """A cluster without nodes."""
     tokens = [*(f"{name},{name},{name}\n" for name in RIGHTS), "admin,admin,admin,system:masters\n"]
     (tmp_path / "tokens.csv").write_text("".join(tokens))
     access = AccessConfig(tls=True, authorization_modes=("RBAC",), token_auth_file=str(tmp_path / "tokens.csv"))
-    async with AsyncLocalCluster(nodes=0, access=access) as cluster:
+    async with LocalBackend(nodes=0, access=access) as cluster:
         yield cluster
 
 
@@ -86,7 +86,7 @@ async def test_logs_commands_and_metrics_are_served_to_an_api_server_on_another_
 
 
 @asynccontextmanager
-async def running_kubelet(cluster: AsyncLocalCluster, directory: Path) -> AsyncIterator[str]:
+async def running_kubelet(cluster: LocalBackend, directory: Path) -> AsyncIterator[str]:
     """Runs the kubelet of a node n1 without pods. Returns the URL of its port."""
     clock = LoopClock()
     kubelet = Kubelet(cluster.client(), FakeRuntime(clock), NodeIdentity("n1", "192.0.2.1", HOST), directory, clock)

@@ -12,11 +12,12 @@ from urllib.parse import urlsplit
 import pytest
 from aiohttp import web
 
-from apiserver import AccessConfig, AsyncLocalCluster
+from apiserver import AccessConfig
 from apiserver.client import Client, discover
 from apiserver.errors import StatusError
 from apiserver.server.auth import User
 from apiserver.server.http import reverse_proxy, watching
+from apiserver.testing.aio import LocalBackend
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca
 from tests.apiserver.server.assembly.conftest import serving
 from tests.waiting import WAIT_S
@@ -86,7 +87,7 @@ async def shop() -> AsyncIterator[Shop]:
         yield shop
 
 
-async def register(cluster: AsyncLocalCluster, url: str, **spec: str) -> None:
+async def register(cluster: LocalBackend, url: str, **spec: str) -> None:
     """Registers the server at this URL for the group version shop.example.com/v1."""
     cluster.service("default/shop", url)
     api = {"group": "shop.example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 10}
@@ -97,9 +98,9 @@ async def register(cluster: AsyncLocalCluster, url: str, **spec: str) -> None:
 
 
 @pytest.fixture
-async def cluster(shop: Shop) -> AsyncIterator[AsyncLocalCluster]:
+async def cluster(shop: Shop) -> AsyncIterator[LocalBackend]:
     """A cluster in which the shop serves shop.example.com/v1."""
-    async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=None) as cluster:
+    async with LocalBackend(nodes=0, scheduler=None, controllers=None) as cluster:
         await register(cluster, shop.url)
         yield cluster
 
@@ -139,7 +140,7 @@ async def test_a_path_with_a_fragment_is_not_forwarded(cluster):
 
 
 async def test_both_servers_authenticate_each_other_with_certificates(shop, tmp_path):
-    async with AsyncLocalCluster(nodes=0, scheduler=None, controllers=None, tls=True) as cluster:
+    async with LocalBackend(nodes=0, scheduler=None, controllers=None, tls=True) as cluster:
         trusted = (await cluster.client().get("configmaps", "extension-apiserver-authentication", "kube-system"))[
             "data"
         ]
@@ -167,7 +168,7 @@ async def test_the_proxy_client_certificate_can_come_from_files(shop, tmp_path):
     context.load_cert_chain(tmp_path / "shop.pem")
     access = AccessConfig(proxy_client_cert_file=f"{tmp_path}/proxy.crt", proxy_client_key_file=f"{tmp_path}/proxy.key")
     async with (
-        AsyncLocalCluster(nodes=0, scheduler=None, controllers=None, access=access) as cluster,
+        LocalBackend(nodes=0, scheduler=None, controllers=None, access=access) as cluster,
         serving(shop.handle, context) as url,
     ):
         await register(cluster, url, caBundle=base64.b64encode(authority.certificate).decode())

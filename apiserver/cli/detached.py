@@ -34,7 +34,9 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
         log, child, is_detached = directory.path / LOG_NAME, None, False
         try:
             log.unlink(missing_ok=True)  # that of a cluster that has crashed
-            up = ["up", f"--kubeconfig={directory.kubeconfig_file}", *arguments, "--json"]
+            up = ["up", *arguments, "--json"]
+            if not any(argument.partition("=")[0] == "--kubeconfig" for argument in arguments):
+                up.append(f"--kubeconfig={directory.kubeconfig_file}")
             child = Child(child_command("apiserver", *up), log=log, pipes_stdout=True)
             record_process(directory, child)
             assert child.stdout is not None

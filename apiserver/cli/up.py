@@ -134,7 +134,7 @@ def _build_cluster(
             runtime=options.runtime.kind, runtime_socket=options.runtime.socket, host=server.host, port=port,
             store_port=options.store_port, socket_dir=directory, scheduler=None if options.is_api_server_only else config,
             access=access, controllers=options.controllers or None, cloud=options.cloud, time=clock or "real",
-            seed=options.seed, server=server,
+            seed=options.seed, server=server._replace(access=access),
             extra_mounts=options.runtime.extra_mounts, snapshot=options.from_snapshot, tune_gc=True,
         )  # fmt: skip
         cluster.name_nodes(options.node_names)

@@ -57,6 +57,16 @@ class ClusterStore:
     """
 
     def __init__(self, settings: StoreSettings) -> None:
+        is_given = {
+            "members": settings.members != 1,
+            "store_port": settings.port is not None,
+            "socket_dir": settings.socket_dir is not None,
+            "snapshot": settings.snapshot is not None,
+            "tune_gc": settings.tune_gc,
+        }
+        for name in is_given:
+            if is_given[name] and settings.etcd_servers:
+                raise ValueError(f"{name} configures the embedded store, so it has no effect with etcd_servers")
         self.settings = settings
         self.adopted: OpenStore | None = None
         self.single_tick_ms = 100

@@ -34,6 +34,8 @@ class ProfileConfig(NamedTuple):
             point is the name of a method, such as "pre_filter".
         percentage_of_nodes_to_score: Filtering stops when this percentage of all nodes is feasible, but not before 100 nodes
             are, as with kube-scheduler's `percentageOfNodesToScore`. With 0, all nodes are filtered and scored.
+        allows_unknown_names: Whether `disabled`, `disabled_at` and `args` may name plugins that do not exist. The profiles
+            of a configuration file may, as in kube-scheduler.
 
     Example:
 
@@ -47,6 +49,7 @@ class ProfileConfig(NamedTuple):
     disabled_at: tuple[tuple[str, str], ...] = ()
     enabled_at: tuple[tuple[str, str, int], ...] = ()
     percentage_of_nodes_to_score: int = 0
+    allows_unknown_names: bool = False
 
 
 class SchedulerConfig(NamedTuple):

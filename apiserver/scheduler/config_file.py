@@ -110,6 +110,7 @@ def _to_profile(profile: Object, default_percentage: int) -> ProfileConfig:
         ),
         enabled_at=tuple((points[point], *entry) for point in points for entry in _entries(profile, point, "enabled")),
         percentage_of_nodes_to_score=profile.get("percentageOfNodesToScore", default_percentage),
+        allows_unknown_names=True,
     )
 
 

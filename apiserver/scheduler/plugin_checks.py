@@ -1,14 +1,16 @@
-"""Validates plugins against the protocols of extension_points.py, so that no method is silently ignored."""
+"""Validates plugins against the protocols of extension_points.py, so that no method or attribute is silently ignored."""
 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Iterator
+import re
+from collections.abc import Callable, Iterator, Sequence
 from difflib import get_close_matches
 from typing import Any, get_args
 
 from apiserver.scheduler.extension_points import OptionalExtension, Plugin
 from apiserver.scheduler.plugin_results import ClusterPlugin
+from kvcluster.support.configuration.argument_types import find_mismatch
 
 
 def _declared_methods(protocols: object) -> dict[str, Callable[..., Any]]:
@@ -25,6 +27,16 @@ PREREQUISITES = {"normalize_scores": "score", "track": "sign", "queueing_hint": 
 
 UPSTREAM_NAMES = {"less": "sort_key", "queuesort": "sort_key", "normalize": "normalize_scores", "signpod": "sign"}
 """Maps upstream's method names to ours. The keys are in lower case and without underscores."""
+
+ATTRIBUTES = {"events": Sequence[str], "binding_limit_s": float}
+"""The types of the optional attributes of a plugin."""
+
+NODE_AND_POD_EVENTS = (
+    "Node/Add", "Node/Update", "Node/UpdateTaint", "Node/Delete", "Pod/Add", "Pod/Update", "Pod/ScaleDown", "Pod/Delete",
+)  # fmt: skip
+"""The events that event_handlers.py sends for nodes and pods."""
+RESOURCE_EVENT = re.compile(r"[a-z0-9./-]+/(Add|Update|Delete)")
+"""An event of any other resource, such as "storage.k8s.io/v1/storageclasses/Update"."""
 
 MIN_SIMILARITY = 0.81
 """The similarity cutoff for typos. It is just above the similarity of "store" and "score"."""
@@ -44,10 +56,34 @@ def find_problems(plugin: object) -> Iterator[str]:
             yield f"has an async method {name!r}, which must be synchronous; do I/O in 'prepare'"
         if name in PREREQUISITES and not hasattr(plugin, PREREQUISITES[name]):
             yield f"has a method {name!r}, which is never called without {PREREQUISITES[name]!r}"
+    yield from _find_attribute_problems(plugin)
     if "pre_score" in present and "sign" in present:
         yield "has a method 'pre_score', which is never called together with 'sign'; remove one of them"
     if EXTENSION_POINTS.keys().isdisjoint(present) and not isinstance(plugin, ClusterPlugin):
         yield f"implements no extension point; expected one of: {', '.join(EXTENSION_POINTS)}"
+
+
+def _find_attribute_problems(plugin: object) -> Iterator[str]:
+    """Yields a reason for each attribute that has the wrong type, an unknown value, or a misspelt name."""
+    for name in METHODS:
+        value = getattr(plugin, name, None)
+        if value is not None and not callable(value) and hasattr(type(plugin), name):
+            yield f"has an attribute {name!r}, which must be a method"
+    for name, hint in ATTRIBUTES.items():
+        if not hasattr(plugin, name):
+            # Only the class is searched, because an instance may keep state of its own, such as an asyncio `event`.
+            for similar in get_close_matches(name, dir(type(plugin)), n=1, cutoff=MIN_SIMILARITY):
+                if not similar.startswith("_") and not callable(getattr(type(plugin), similar)):
+                    yield f"has an attribute {similar!r}, which is never read; did you mean {name!r}?"
+        elif mismatch := find_mismatch(name, getattr(plugin, name), hint):
+            yield f"has {mismatch}"
+            return
+    for event in getattr(plugin, "events", ()):
+        if event != "*" and event not in NODE_AND_POD_EVENTS and not RESOURCE_EVENT.fullmatch(event):
+            yield (
+                f"has the event {event!r}, which never happens; expected one of {', '.join(NODE_AND_POD_EVENTS)}, "
+                "or a resource followed by /Add, /Update or /Delete"
+            )
 
 
 def _find_similar(name: str) -> str | None:

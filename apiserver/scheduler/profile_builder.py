@@ -29,7 +29,7 @@ from apiserver.scheduler.profile import (
     name_of,
     split_weight,
 )
-from kvcluster.support.configuration.argument_types import check_types
+from kvcluster.support.configuration.argument_types import check_types, find_mismatch
 
 
 def check_config(config: SchedulerConfig, *, version: KubernetesVersion = DEFAULT_VERSION) -> None:
@@ -160,6 +160,18 @@ def _merge(defaults: Sequence[tuple[str, int]], enabled: Sequence[tuple[str, int
     return merged
 
 
+def _check_names(config: ProfileConfig, registry: _Registry) -> None:
+    """Raises PluginError if a profile disables or configures something that does not exist."""
+    if mismatch := find_mismatch("disabled", config.disabled, Sequence[str]):
+        raise TypeError(mismatch)
+    for point, _ in config.disabled_at:
+        if point not in POINTS.values():
+            raise PluginError(f"extension point {point} is unknown; there are: {', '.join(POINTS.values())}")
+    for name in (*config.disabled, *(name for _, name in config.disabled_at), *config.args):
+        if name != "*" and registry.resolve(name) not in registry.plugins:
+            raise PluginError(f"plugin {name} is unknown; there are: {', '.join(registry.plugins)}")
+
+
 def _build_profile(
     config: ProfileConfig, scheduler_config: SchedulerConfig, defaults: Sequence[WeightedPlugin]
 ) -> SchedulingProfile:
@@ -168,6 +180,8 @@ def _build_profile(
     everywhere = _merge(kept, [registry.find(*entry) for entry in config.enabled])
     everywhere = _merge(everywhere, [registry.add(plugin) for plugin in scheduler_config.plugins])
     single = [(point, *registry.find(name, weight)) for point, name, weight in config.enabled_at]
+    if not config.allows_unknown_names:
+        _check_names(config, registry)
     plugins = {name: registry.plugins[name] for name in [*dict(everywhere), *(name for _, name, _ in single)]}
     points = {
         method: expand(

@@ -21,7 +21,7 @@ import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, cast
+from typing import TYPE_CHECKING, Any, Literal, Protocol, Self, TypeVar, cast
 from weakref import WeakKeyDictionary
 
 import orjson
@@ -92,6 +92,8 @@ if TYPE_CHECKING:
     from kvcluster.support.security.pki import PrivateKey
 
 log = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 READY_S = 30.0
 """How long `wait_ready` waits for the next node: the default timeout of `kubectl wait`. Then it raises TimeoutError."""
@@ -196,8 +198,8 @@ class LocalBackend:
             socket_dir: A directory for the store's Unix sockets (store.sock for the first member). Only the current
                 user can open them.
             snapshot: A snapshot file of etcd or kvcluster to restore at startup. It may be from a real cluster.
-            etcd_servers: The URLs of an external etcd v3 to use instead of the embedded store. `members` is then
-                ignored.
+            etcd_servers: The URLs of an external etcd v3 to use instead of the embedded store. It cannot be combined
+                with `members`, `store_port`, `socket_dir`, `snapshot` or `tune_gc`, which configure the embedded store.
             scheduler: The scheduler's configuration. None disables it, so that another scheduler, such as
                 kube-scheduler, can take its place.
             controllers: The controllers to run: names, as for kube-controller-manager's --controllers, and subclasses
@@ -212,13 +214,19 @@ class LocalBackend:
             server: The remaining API server settings, such as the audit log.
             tune_gc: Whether to tune Python's garbage collector for thousands of pods. This affects the whole process
                 until the cluster stops: long-lived objects are frozen (`gc.freeze`), including the caller's, whose
-                reference cycles are not freed meanwhile. Ignored with `etcd_servers`.
+                reference cycles are not freed meanwhile.
 
         Raises:
             TypeError: An argument is unknown.
             ValueError: A value is invalid, or conflicts with another argument.
             ManifestError: A manifest of `apply` or `install` is unreadable.
         """
+        # These settings can be arguments, or fields of `server`.
+        host = _choose_setting("host", host, server)
+        port = _choose_setting("port", port, server)
+        seed = _choose_setting("seed", seed, server)
+        access = _choose_setting("access", access, server)
+
         # The shorthands become part of `access` and `server`.
         if tls or authorization:
             access = access._replace(tls=True)
@@ -954,6 +962,17 @@ class LocalBackend:
                 "the cluster has no baseline to restore: it uses an external store, or `set_baseline` was not called"
             )
         await self.restore(self.baseline)
+
+
+def _choose_setting(name: str, argument: T, server: ApiServerConfig) -> T:
+    """Returns the value of an argument, or of the field of `server` with its name. Raises ValueError if they conflict."""
+    default = ApiServerConfig._field_defaults[name]
+    field: T = getattr(server, name)
+    if argument == default:
+        return field
+    if field not in (default, argument):
+        raise ValueError(f"{name} and server.{name} differ; set only one of them")
+    return argument
 
 
 def add_extra_mounts(cluster: LocalBackend, mounts: Sequence[ExtraMount]) -> None:

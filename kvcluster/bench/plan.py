@@ -193,6 +193,8 @@ class Plan:
             raise PlanError(f"read_ratio must be from 0 to 1, not {self.read_ratio}")
         if self.val_size > MAX_VALUE_BYTES:
             raise PlanError(f"val_size must be at most {MAX_VALUE_BYTES}, not {self.val_size}")
+        if isinstance(self.endpoints, str):
+            raise PlanError(f"endpoints must be a list, such as [{self.endpoints!r}]")
         if not self.endpoints and not self.kubeconfig:
             raise PlanError("endpoints must name at least one server; kube-watch also takes it from a kubeconfig")
         if not self.prefix:

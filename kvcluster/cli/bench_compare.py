@@ -16,6 +16,7 @@ import click
 
 from kvcluster.cli.click_flags import (
     PATH,
+    Command,
     option,
 )
 from kvcluster.cli.running import fail
@@ -31,7 +32,7 @@ FAIL_IF_HELP = (
 )
 
 
-@click.command("compare")
+@click.command("compare", cls=Command)
 @click.argument("a", type=PATH, help="The baseline: a result file (--runs 5 --json), or a directory of them.")
 @click.argument("b", type=PATH, help="Result file or directory to compare with the baseline.")
 @option("--fail-if", multiple=True, help=FAIL_IF_HELP)

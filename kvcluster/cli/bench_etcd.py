@@ -159,7 +159,8 @@ def _reject_flags(command: str, flags: list[_Flag], *, has_prefix_switch: bool) 
 
 def _join_endpoints(flags: list[_Flag]) -> list[_Flag]:
     """In etcd's tool, a repeated --endpoints adds to the list."""
-    urls = [flag.value for flag in flags if flag.name == "--endpoints" and flag.value is not None]
-    return [
-        flag._replace(value=",".join(urls)) if flag.name == "--endpoints" and flag.value else flag for flag in flags
-    ]
+    given = [flag for flag in flags if flag.name == "--endpoints" and flag.value is not None]
+    if len(given) < 2:
+        return flags
+    joined = _Flag("--endpoints", ",".join(str(flag.value) for flag in given))
+    return [joined, *(flag for flag in flags if flag not in given)]

@@ -35,7 +35,19 @@ def _write_sections(
             formatter.write_dl(section)
 
 
-class CommandWithSections(click.Command):
+class Command(click.Command):
+    """A command that rejects a repeated flag which takes a single value. click would ignore all values but the last."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        _, _, given = self.make_parser(ctx).parse_args(list(args))
+        for parameter in given:
+            takes_one_value = isinstance(parameter, click.Option) and not parameter.is_flag and not parameter.multiple
+            if takes_one_value and given.count(parameter) > 1:
+                ctx.fail(f"{parameter.opts[0]} takes one value, but is given {given.count(parameter)} times.")
+        return super().parse_args(ctx, args)
+
+
+class CommandWithSections(Command):
     """A command with many flags, which --help shows in sections.
 
     Args:
@@ -55,7 +67,7 @@ class CommandWithSections(click.Command):
         _write_sections(formatter, rows, self.sections)
 
 
-class Group(click.Group):
+class Group(Command, click.Group):
     """A command with subcommands. Its --help shows the whole first sentence of each subcommand's help.
 
     Args:
@@ -63,6 +75,7 @@ class Group(click.Group):
             subcommands in the order of their definition.
     """
 
+    command_class = Command
     group_class = type  # subgroups have this class, too
 
     def __init__(self, *arguments: Any, sections: Mapping[str, str] | None = None, **attributes: Any) -> None:

@@ -20,7 +20,7 @@ from typing import Any, Never
 
 import click
 
-from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, PATH, Group, option
+from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, PATH, Command, Group, option
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.flags import env_var_name, parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
@@ -228,7 +228,7 @@ def up(
     _run(command, TERMINATE_S)
 
 
-class _RunCommand(click.Command):
+class _RunCommand(Command):
     """Gives the arguments after "--" to the parameter `command`. Unknown flags before it are those of `serve`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

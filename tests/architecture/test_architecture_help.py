@@ -138,3 +138,14 @@ print(*sys.modules)
 def test_help_imports_no_application():
     modules = list_modules(PRINT_EVERY_HELP.format(paths=list(COMMANDS)))
     assert modules.intersection(APPLICATIONS) == set()
+
+
+@pytest.mark.parametrize("path", [path for path in COMMANDS if path not in GO_HELP])
+def test_no_flag_with_a_single_value_can_be_repeated(path: str):
+    """The two `serve` commands keep the last value, as etcd and kube-apiserver do."""
+    command = COMMANDS[path]
+    for parameter in command.params:
+        if isinstance(parameter, click.Option) and not parameter.is_flag and not parameter.multiple:
+            flag = parameter.opts[0]
+            with pytest.raises(click.UsageError, match=f"{flag} takes one value, but is given 2 times"):
+                command.make_context(path, [f"{flag}=1", f"{flag}=2"])

@@ -108,8 +108,9 @@ class ClientLoad:
         for name, value in (("rate", self.rate), ("duration", self.duration_s), ("timeout", self.timeout_s)):
             if not 0 < value < math.inf:
                 raise PlanError(f"the {name} must be above 0, not {value:g}")
-        if isinstance(self.incidents, str):
-            raise PlanError(f"incidents must be a list, such as [{self.incidents!r}]")
+        for name in ("incidents", "controllers"):
+            if isinstance(getattr(self, name), str):
+                raise PlanError(f"{name} must be a list, such as [{getattr(self, name)!r}]")
         if not 0 <= self.churn <= 1:
             raise PlanError(f"the churn must be a share from 0 to 1, not {self.churn:g}")
         if self.metrics_url and not _METRICS_URL.fullmatch(self.metrics_url):

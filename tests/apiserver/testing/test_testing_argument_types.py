@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from apiserver import AccessConfig, AsyncLocalCluster, LocalCluster
-from apiserver.scheduler import ProfileConfig, SchedulerConfig
+from apiserver import AccessConfig, ApiServerConfig, AsyncLocalCluster, ClientLoad, LocalCluster
+from apiserver.features import find_features, using_features
+from apiserver.scheduler import PluginError, ProfileConfig, SchedulerConfig, check_config
+from apiserver.scheduler.plugin_checks import ATTRIBUTES, METHODS
+from apiserver.scheduler.profile_builder import build_profiles
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, Session, TlsFiles, connect
+from kvcluster.bench import Plan, PlanError
 from kvcluster.support.configuration.argument_types import check_types, checked
 from kvcluster.support.configuration.arguments import list_arguments
 
@@ -24,7 +30,7 @@ MISTAKES = {
     "LocalCluster(feature_gates={'A': 'false'})": "feature_gates['A'] 'false': expected true or false",
     "LocalCluster(access=AccessConfig(authorization_modes='RBAC'))": "access.authorization_modes 'RBAC': expected a list",
     "LocalCluster(scheduler=SchedulerConfig(profiles=(ProfileConfig(disabled='ImageLocality'),)))": (
-        "config.profiles[0].disabled 'ImageLocality': expected a list"
+        "disabled 'ImageLocality': expected a list"
     ),
     "Cluster(members=True)": "members True: expected a whole number",
     "ProcessCluster(serve_args='--debug')": "serve_args '--debug': expected a list",
@@ -74,6 +80,83 @@ def test_no_simple_argument_of_a_cluster_accepts_another_type(clusters: dict[str
                     with pytest.raises(TypeError, match=f"^{argument} .*: expected"):
                         getattr(cluster, name)(**{argument: wrong[hint]})
     assert tried > 100
+
+
+LIST_OF_STRINGS = re.compile(r"(Sequence|Collection|Iterable)\[(str|MemberRef|Property|FaultKind)\b[^=]*")
+"""The annotation of a parameter for which a single string would be taken as a list of letters."""
+
+
+def test_no_list_of_strings_accepts_a_string(clusters: dict[str, Any], tmp_path: Path):
+    kube = clusters["kube"]
+    valid_calls = [
+        partial(LocalCluster), partial(AsyncLocalCluster), partial(ProcessCluster, state_dir=tmp_path),
+        partial(kube.kubeconfig, "alice"), partial(kube.run_operator), partial(kube.aio.run_operator),
+        partial(kube.explore, print, operator=["true"]), partial(ClientLoad, command=["true"], sample={}),
+        partial(Plan, "put"),
+    ]  # fmt: skip
+    tried = 0
+    for call in valid_calls:
+        for name, parameter in inspect.signature(call.func).parameters.items():
+            if LIST_OF_STRINGS.fullmatch(str(parameter.annotation)):
+                tried += 1
+                with pytest.raises(
+                    (TypeError, ValueError, PlanError), match="list|an executable and its arguments|'ab': expected"
+                ):
+                    call(**{name: "ab"})
+    assert tried >= 16
+
+
+@pytest.mark.parametrize(
+    "argument", [{"members": 3}, {"store_port": 0}, {"socket_dir": "."}, {"snapshot": "a"}, {"tune_gc": True}]
+)
+def test_no_setting_of_the_embedded_store_is_accepted_with_an_external_one(argument: dict[str, Any]):
+    with pytest.raises(ValueError, match=f"{next(iter(argument))} .* has no effect with etcd_servers"):
+        LocalCluster(etcd_servers=["http://127.0.0.1:1"], **argument)
+
+
+def test_a_field_of_server_is_not_overwritten_by_the_default_of_an_argument():
+    with LocalCluster(nodes=0, server=ApiServerConfig(access=AccessConfig(tls=True))) as kube:
+        assert kube.url.startswith("https://")
+    with pytest.raises(ValueError, match="port and server.port differ"):
+        LocalCluster(port=1, server=ApiServerConfig(port=2))
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"disabled": ("Nope",)},
+        {"args": {"Nope": {}}},
+        {"disabled_at": (("filter", "Nope"),)},
+        {"disabled_at": (("Nope", "*"),)},
+    ],
+)
+def test_a_profile_names_only_what_exists(fields: dict[str, Any]):
+    with pytest.raises(PluginError, match="Nope is unknown; there are: "):
+        check_config(SchedulerConfig((ProfileConfig(**fields),)))
+
+
+def check_plugin(**attributes: Any) -> None:
+    plugin = type("Mine", (), {"name": "Mine", "score": lambda *_: 0, **attributes})
+    check_config(SchedulerConfig(plugins=[plugin]))
+
+
+def test_no_attribute_of_a_plugin_accepts_a_string_or_a_misspelt_name():
+    for name in (*ATTRIBUTES, *METHODS):
+        with pytest.raises(PluginError, match=f"Mine has .*{name}"):
+            check_plugin(**{name: "Node/Add"})
+    for name in ATTRIBUTES:
+        with pytest.raises(PluginError, match=f"did you mean '{name}'"):
+            check_plugin(**{name[:-1]: 1})
+
+
+def test_a_plugin_waits_only_for_events_that_can_happen():
+    for event in ("Node/Added", "NodeAdd", "Nodes/Add", "Pod/UpdateTaint", "storageclasses"):
+        with pytest.raises(PluginError, match=f"the event '{event}', which never happens"):
+            check_plugin(events=["Node/Add", event])
+    with using_features(find_features("1.37")):
+        profile = build_profiles(SchedulerConfig(), None)["default-scheduler"]
+    for built_in, _ in profile.plugins:
+        check_plugin(events=getattr(built_in, "events", ["*"]))
 
 
 async def test_the_clients_reject_what_they_would_misread():

@@ -49,17 +49,26 @@ class ProxiedBody:
 
     `initial` sends the available data. Later chunks are pushed to the sink, so that a client that disconnects terminates
     the stream without waiting for the next chunk. The backend is always read at the client's pace.
+
+    If the connection to the backend breaks, the stream is aborted, so that the client does not take a part of the body for all
+    of it. With `ends_if_broken` the stream ends normally instead, as the log of a pod does in Kubernetes.
     """
 
-    def __init__(self, session: aiohttp.ClientSession, response: aiohttp.ClientResponse) -> None:
+    def __init__(
+        self, session: aiohttp.ClientSession, response: aiohttp.ClientResponse, *, ends_if_broken: bool = False
+    ) -> None:
         self._session, self._response = session, response
+        self._ends_if_broken = ends_if_broken
+        self._is_broken = False
         self._closing: asyncio.Future[None] | None = None
         self._next: asyncio.Future[bytes] | None = None
         self._pump: asyncio.Task[None] | None = None
         self._sink: StreamSink | None = None
 
     async def _read(self, timeout_s: float | None = None) -> bytes | None:
-        """Reads the next chunk. Returns b"" at EOF, and None on timeout."""
+        """Reads the next chunk. Returns b"" at EOF or if the connection is broken, and None on timeout."""
+        if self._is_broken:
+            return b""
         if self._next is None:
             self._next = asyncio.ensure_future(self._response.content.readany())
         await asyncio.wait({self._next}, timeout=timeout_s)
@@ -69,7 +78,8 @@ class ProxiedBody:
         try:
             return done.result()
         except (aiohttp.ClientError, OSError):
-            return b""  # the connection broke
+            self._is_broken = True
+            return b""
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
         while chunk := await self._read(QUIET_S):
@@ -87,7 +97,10 @@ class ProxiedBody:
                 self._sink.abort()  # a chunk may end in the middle of an event
                 return
             await self._sink.drain()
-        self._sink.finish()
+        if self._is_broken and not self._ends_if_broken:
+            self._sink.abort()
+        else:
+            self._sink.finish()
 
     async def read_all(self) -> AsyncIterator[bytes]:
         """Yields the whole body in chunks."""
@@ -146,7 +159,7 @@ async def _send(
     try:
         response = await session.request(
             request.method, URL(upstream.url + target, encoded=True), headers=headers, data=request.body or None,
-            allow_redirects=False, skip_auto_headers=("accept", "accept-encoding", "content-type", "user-agent"),
+            allow_redirects=False, skip_auto_headers=("accept", "content-type", "user-agent"),
         )  # fmt: skip
         response_headers = _forwarded_headers(response.headers.items())
         has_no_body = request.method == "HEAD" or response.status in (204, 304)

@@ -125,7 +125,7 @@ class Kubelets:
         try:
             response = await session.get(URL(url, encoded=True), allow_redirects=False)
             if response.status == 200:
-                return ProxiedBody(session, response)
+                return ProxiedBody(session, response, ends_if_broken=True)
             message = (await response.content.read(MAX_REJECTION_BYTES)).decode("utf-8", "replace")
             raise build_rejection(response.status, message, pod, "pods/log")
         except (aiohttp.ClientError, OSError, TimeoutError) as error:

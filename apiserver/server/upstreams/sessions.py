@@ -22,8 +22,11 @@ class _Connector(aiohttp.BaseConnector):
 
 
 def new_session(connect: Connect, *, keeps_connections: bool = False) -> aiohttp.ClientSession:
-    """Creates a session without decompression and timeouts. `keeps_connections` enables keep-alive."""
+    """Creates a session without decompression and timeouts. `keeps_connections` enables keep-alive.
+
+    A proxy passes compressed bodies on as they are. So a request asks for compression only if its caller sets Accept-Encoding.
+    """
     return aiohttp.ClientSession(
         connector=_Connector(connect, keeps_connections=keeps_connections), cookie_jar=aiohttp.DummyCookieJar(),
-        timeout=aiohttp.ClientTimeout(total=None), auto_decompress=False,
+        timeout=aiohttp.ClientTimeout(total=None), auto_decompress=False, skip_auto_headers=("accept-encoding",),
     )  # fmt: skip

@@ -9,6 +9,7 @@ import ssl
 from collections.abc import AsyncIterator
 from urllib.parse import urlsplit
 
+import aiohttp
 import pytest
 from aiohttp import web
 
@@ -44,14 +45,14 @@ class Shop:
         headers: The headers of the last request.
         status: The status of all responses.
         hangs: Whether requests get no response.
-        events: The lines that watches receive.
+        events: The lines that watches receive. None breaks the connection.
     """
 
     def __init__(self) -> None:
         self.headers: list[tuple[str, str]] = []
         self.status = 200
         self.hangs = False
-        self.events: asyncio.Queue[bytes] = asyncio.Queue()
+        self.events: asyncio.Queue[bytes | None] = asyncio.Queue()
         self.url = ""
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
@@ -76,8 +77,10 @@ class Shop:
             return web.json_response({"kind": "OrderList", "apiVersion": "shop.example.com/v1", "items": [ORDER]})
         stream = web.StreamResponse(headers={"Content-Type": "application/json"})
         await stream.prepare(request)
-        while True:
-            await stream.write(await self.events.get())
+        while (line := await self.events.get()) is not None:
+            await stream.write(line)
+        request.transport.close()
+        return stream
 
 
 @pytest.fixture
@@ -188,6 +191,39 @@ async def test_watch_events_are_forwarded_immediately(cluster, shop):
         async with asyncio.timeout(WAIT_S):
             assert (await anext(events)).type == kind
     await stream.close()
+
+
+@pytest.mark.parametrize("quiet_s", [0.0, WAIT_S], ids=["after a pause", "at the start"])
+async def test_a_response_that_breaks_off_does_not_look_complete(cluster, shop, monkeypatch, quiet_s):
+    monkeypatch.setattr(reverse_proxy, "QUIET_S", quiet_s)
+    url = f"{cluster.url}/apis/{ORDERS}?watch=true"
+    async with asyncio.timeout(WAIT_S), aiohttp.ClientSession() as session, session.get(url) as response:
+        shop.events.put_nowait(b"first line\n")
+        assert await response.content.readline() == b"first line\n"
+        shop.events.put_nowait(None)
+        with pytest.raises(aiohttp.ClientPayloadError):
+            await response.read()
+
+
+async def test_a_server_that_compresses_on_request_is_discovered(shop):
+    async def compress(request: web.BaseRequest) -> web.StreamResponse:
+        response = await shop.handle(request)
+        response.enable_compression()
+        return response
+
+    async with LocalBackend(nodes=0, scheduler=None, controllers=None) as cluster, serving(compress) as url:
+        await register(cluster, url)
+        client = cluster.client()
+        assert (await discover(client)).failed == []
+        assert "/apis/shop.example.com/v1/orders" in (await client.raw("/openapi/v2"))["paths"]
+
+        # A client's own Accept-Encoding still reaches the server.
+        async with (
+            aiohttp.ClientSession(headers={"Accept-Encoding": "gzip"}) as session,
+            session.get(f"{cluster.url}/apis/{ORDERS}") as response,
+        ):
+            assert response.headers["Content-Encoding"] == "gzip"
+            assert (await response.json())["items"] == [ORDER]
 
 
 async def test_a_forwarded_watch_is_read_at_the_pace_of_its_client(cluster, shop, monkeypatch):

@@ -108,7 +108,7 @@ def format_alarm(alarm: Alarm, replay: Replay) -> str:
 
 def _format_silencing(alarm: Alarm) -> list[str]:
     """Returns the masks that would silence a result if it is only about a few fields, and otherwise an accepted alarm."""
-    if alarm.tolerance == UNUSED_ENTRY.id:
+    if alarm.tolerance == UNUSED_ENTRY.id or not alarm.symptoms:  # a run that was not checked has no symptom
         return []
     is_about_fields = bool(alarm.runs)
     masks: dict[str, None] = {}

@@ -133,6 +133,12 @@ def test_json_and_junit_have_every_run(exploration: Exploration):
     assert junit_results(exploration) == ["failure", "passed", "passed", *["skipped"] * 3, "failure", "skipped"]
 
 
+def test_junit_suggests_no_accepted_alarm_for_a_run_without_symptoms():
+    junit = FORMATS["junit"](finish(PASSED, Run(fault("429", "b"), "not checked", remark="the write failed by itself")))
+    assert "the write failed by itself" in junit
+    assert "accepted alarms" not in junit
+
+
 def test_a_failed_reference_is_described_with_its_requests_and_its_log(requests: list[LoggedRequest]):
     described = describe_failure(
         "it exited", Run(None, "scenario failed", (), requests[:1], ["the reason", "main.go:42"])

@@ -127,6 +127,11 @@ def _conclude(result: Result) -> list[str]:
             f"The client read all {result.operations:,} changes, but {metrics['unanswered']:,.0f} changed objects have no "
             "reaction, so their handling was not measured."
         )
+    elif metrics.get("untied_writes"):
+        sentences.append(
+            f"The client read all {result.operations:,} changes, but their handling was not measured: it wrote the changed "
+            "objects, but no write counted as a reaction. Check that --reaction names something that these writes contain."
+        )
     else:
         sentences.append(
             f"The client read all {result.operations:,} changes, but their handling was not measured: there are no metrics "

@@ -84,6 +84,12 @@ def test_without_metrics_or_reactions_the_handling_is_not_measured() -> None:
         assert find_outcome(result, f"{metric} > 1e9") is Outcome.INCONCLUSIVE
 
 
+def test_the_report_says_if_no_write_has_counted_as_a_reaction() -> None:
+    result = replay_result("waits")
+    report = report_of(replace(result, metrics={**result.metrics, "untied_writes": 50}))
+    assert "handling was not measured: it wrote the changed objects, but no write counted as a reaction" in report
+
+
 def test_the_metrics_of_a_work_queue_show_its_backlog() -> None:
     result = replay_result("waits-with-metrics")
     assert result.metrics["handled"] == 50

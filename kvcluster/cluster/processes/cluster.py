@@ -405,7 +405,7 @@ class ProcessCluster(DirectCaller, ClusterMethods):
         Returns:
             For each started member, by name, whether it was replaced.
         """
-        skipped = [name_of(member) for member in exclude]
+        skipped = [self.member(name).name for name in exclude]
         exited = [member.name for member in self.members if not is_running(member) and member.name not in skipped]
         exited.sort(key=self._must_replace)  # a replacement needs a quorum of the others
         return {name: await self.start_member(name) for name in exited}

@@ -5,7 +5,15 @@ The code may await. `stack` is an AsyncExitStack that is closed after the exampl
 
 from __future__ import annotations
 
-SKETCHES = {"apiserver.scheduler.devices", "kvcluster.member.member", "kvcluster.raft.rawnode", "kvcluster.wire.client"}
+SKETCHES = {
+    "apiserver.scheduler.devices",
+    "apiserver.testing.operator.idleness",
+    "apiserver.testing.operator.observer",
+    "kvcluster.bench.pacer",
+    "kvcluster.member.member",
+    "kvcluster.raft.rawnode",
+    "kvcluster.wire.client",
+}
 """Modules whose docstrings outline a calling sequence in pseudocode."""
 
 ETCD = """

@@ -813,7 +813,8 @@ class Member:
                 self._replay_end = 0
                 self.auth.tokens.clear()  # tokens created by replayed entries may have expired long ago
         self.log.on_applied(self.applied_index, count, size_bytes)
-        self.disk_room.on_applied(self.applied_index)
+        if self.disk_room.usage is not None:
+            self.disk_room.on_applied(self.applied_index)
         return dones, responses
 
     def check_invariants(self) -> None:

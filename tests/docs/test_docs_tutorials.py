@@ -134,6 +134,7 @@ kvcluster() {
 
 def test_the_tutorial_about_load_tests(tmp_path: Path):
     commands = snippets("bench.md", "sh").replace("kvcluster up", "kvcluster up --base-port 0")
+    commands = re.sub(r" --(streams 100|start 25|put-total 2000)\b", "", commands)  # SHORTEN_LOAD_TESTS sets these
     with run_etcd(tmp_path / "etcd") as url:
         commands = commands.replace("http://127.0.0.1:12379", url)
         output = run(tmp_path, "sh", "-ec", f"{SHORTEN_LOAD_TESTS}trap 'kvcluster down' EXIT\n{commands}trap - EXIT")

@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Two runs of pip must not change one environment at the same time.
 .NOTPARALLEL:
 
-.PHONY: help up demo test integration test-core fast test-fast slow repeat explore-recordings load-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
+.PHONY: help up demo test integration test-core fast test-fast slow third-party repeat explore-recordings load-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -71,7 +71,7 @@ test: $(TEST_STAMP)  ## Test the core, and each application once, on all cores (
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -p tests.without_integration -n auto --dist worksteal $(ARGS)
 
 integration: $(INTEGRATION_STAMP)  ## Run the tests that `make test` leaves out, except the slow ones (ARGS='tests/docs' for a part)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m 'integration and not slow' -n auto --dist worksteal $(ARGS)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m 'integration and not slow and not third_party' -n auto --dist worksteal $(ARGS)
 
 APPLICATIONS := kvcluster/bench apiserver/dashboard apiserver/explore apiserver/load apiserver/manifest_check apiserver/real_nodes
 
@@ -97,9 +97,12 @@ test-fast: fast $(INTEGRATION_STAMP)  ## Run the tests on the compiled packages 
 	PATH="$(CURDIR)/$(BIN):$$PATH" PYTHONSAFEPATH=1 PYTHONPATH="$$(echo $(CURDIR)/build/fast/lib/python3*/site-packages):$(CURDIR)" \
 	  $(BIN)/python -m pytest -n auto --dist worksteal $(or $(ARGS),tests/kvcluster tests/apiserver)
 
-slow: $(INTEGRATION_STAMP) $(if $(ARGS),,test-fast)  ## Run the slow tests: more seeds, kubectl on every store, the compiled build
+slow: $(INTEGRATION_STAMP)  ## Run the slow tests: more seeds and larger sizes of the tests that CI runs
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m 'slow and not third_party' $(or $(ARGS),-n auto --dist worksteal)
+
+third-party: $(INTEGRATION_STAMP)  ## Run the tests that install third-party programs, such as Spark and the components of Kubernetes
 	@$(BIN)/python tools/binaries kubeadm kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler || test -z "$$STRICT_INSTALL"  # or tests skip
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m slow $(or $(ARGS),-n auto --dist worksteal)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m third_party $(or $(ARGS),-n auto --dist worksteal)
 
 repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times
 	cd examples && $(CURDIR)/$(BIN)/python -m pytest faulty_operators website_operator -m repeated $(or $(ARGS),-n auto)

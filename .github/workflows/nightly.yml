@@ -22,6 +22,8 @@ jobs:
       matrix:
         target:
           - slow
+          - third-party
+          - test-fast
           - test-core
           - sim
           - torture

@@ -47,7 +47,14 @@ from apiserver.client.manifests import (
 )
 from apiserver.client.models import Model, is_model
 from apiserver.client.objects import controller_of, is_deleting, is_finished, is_mirror, is_ready, key_of, split_key
-from apiserver.client.reflector import ListOptions, ObjectReceiver, Reflector
+from apiserver.client.reflector import (
+    SHORT_WATCH_S,
+    WATCH_TIMEOUT_S,
+    ListOptions,
+    ObjectReceiver,
+    Reflector,
+    ReflectorBackoff,
+)
 from apiserver.client.resources import ResourceLike, ResourceName, path_of, resource_name
 from apiserver.client.responses import WatchEvent, WatchStream
 from apiserver.client.transport import LineStream, Transport, TransportResponse

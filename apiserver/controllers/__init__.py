@@ -40,6 +40,7 @@ if TYPE_CHECKING:
         CONTROLLERS,
         EXTERNAL_NODE_CONTROLLERS,
         SIMULATED_VOLUMES,
+        as_restarted,
         choose_controllers,
     )
     from apiserver.controllers.controller import (
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
         delete_object,
         set_finalizer,
     )
+    from apiserver.controllers.job.cron_job import build_job
     from apiserver.controllers.manager import ControllerManager
     from apiserver.controllers.volume.local_provisioner import LocalVolumeController
 else:
@@ -63,11 +65,13 @@ else:
                 "set_finalizer",
             ],
             "apiserver.controllers.volume.local_provisioner": ["LocalVolumeController"],
+            "apiserver.controllers.job.cron_job": ["build_job"],
             "apiserver.controllers.manager": ["ControllerManager"],
             "apiserver.controllers.catalog": [
                 "CONTROLLERS",
                 "EXTERNAL_NODE_CONTROLLERS",
                 "SIMULATED_VOLUMES",
+                "as_restarted",
                 "choose_controllers",
             ],
         },

@@ -11,11 +11,18 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar, cast
 
-from apiserver.cluster.snapshots import ClusterSnapshot
-from apiserver.cluster.triggers import ROLE_AGGREGATION
 from apiserver.diagnosis.verdicts import name_of
-from apiserver.testing.access import arguments_of, backend_of, copy_pod_rules, set_store_tick, thread_of
-from apiserver.testing.sync import FakeCluster, LocalCluster
+from apiserver.testing.access import (
+    ROLE_AGGREGATION,
+    ClusterSnapshot,
+    FakeCluster,
+    LocalCluster,
+    arguments_of,
+    backend_of,
+    copy_pod_rules,
+    set_store_tick,
+    thread_of,
+)
 from kvcluster.support.process.loop_thread import Effect, effect_of
 
 Result = TypeVar("Result")

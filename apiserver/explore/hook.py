@@ -23,11 +23,10 @@ from apiserver.explore.results import Exploration, FaultKind, Property
 from apiserver.explore.running.driver import Settings
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.tolerances import Tolerances
-from apiserver.testing.access import backend_of, thread_of
+from apiserver.testing.access import LocalCluster, backend_of, thread_of
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.pod.operator_pod import describe_limitations
 from apiserver.testing.operator.supervisor import build_command
-from apiserver.testing.sync import LocalCluster
 from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing.unpatched import monotonic
 

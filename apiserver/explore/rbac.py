@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from apiserver.client import Object
 from apiserver.explore.results import Exploration
 from apiserver.objects.meta import encode_yaml
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 
 ROLE_NAME = "operator"
 PUBLIC_PATHS = re.compile(r"/(api|apis|openapi|version)(/.*)?|/(healthz|livez|readyz)")

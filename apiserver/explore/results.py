@@ -7,7 +7,7 @@ from math import inf
 from typing import Literal, NamedTuple, get_args
 
 from apiserver.explore.differences import Difference, NotCompared
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 
 FaultKind = Literal[
     "kill", "lost-response", "500", "429", "409", "stale-cache", "down", "expired", "early", "stale-restart"

@@ -25,7 +25,7 @@ from apiserver.client import ManifestError, Object, load_manifests
 from apiserver.errors import StatusError
 from apiserver.explore.cluster_copy import RESTART
 from apiserver.explore.list_files import read_list
-from apiserver.nodes.simulated.annotations import EXIT_CODE, SIMULATE
+from apiserver.nodes.simulated import EXIT_CODE, SIMULATE
 from apiserver.objects.meta import parse_label_selector
 
 

@@ -23,7 +23,7 @@ from apiserver.explore.kopf import PEERING_KINDS
 from apiserver.explore.paths import ANNOTATIONS, SPEC, STATUS, Path, is_within
 from apiserver.explore.results import Run
 from apiserver.explore.running.stack_traces import StackTrace
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.permissions import MissingRule
 
 Facts = ParamSpec("Facts")

@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from apiserver.client import Client, ManifestError, Object, Objects, controller_of, discover
-from apiserver.controllers.job.cron_job import build_job
+from apiserver.controllers import build_job
 from apiserver.diagnosis.dangling import is_redundant
 from apiserver.diagnosis.dependents import has_address, has_class
 from apiserver.diagnosis.known_objects import is_custom

@@ -19,11 +19,10 @@ from pathlib import Path
 
 from apiserver.client import Client, LoopClock, TimerClock
 from apiserver.config import ExtraMount
-from apiserver.controllers import ControllerManager, LocalVolumeController
-from apiserver.controllers.catalog import as_restarted
+from apiserver.controllers import ControllerManager, LocalVolumeController, as_restarted
 from apiserver.controllers.clouds import UNINITIALIZED, LocalCloud, LocalInstanceController, cloud_controllers
 from apiserver.features import FeatureSet, using_features
-from apiserver.nodes.pods.hosts import ClusterDns
+from apiserver.nodes.pods import ClusterDns
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.real_nodes.node_files import PROVISIONED_VOLUMES
 from apiserver.real_nodes.node_host import NodeHost, open_node_host

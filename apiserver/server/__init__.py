@@ -8,7 +8,7 @@ registry        the steps of every write, including admission
 storage         the objects in the store, and the watch cache
 assembly        wires these together into an `ApiServer`
 
-Modules are imported on first use.
+Applications import only the module `interception`. Modules are imported on first use.
 
 Upstream: cmd/kube-apiserver and apiserver/pkg/server.
 """

@@ -6,7 +6,7 @@ sync              LocalCluster: the fake cluster, which adds fault injection, vi
 embedded          AsyncLocalCluster: the fake cluster in the caller's event loop, with the same methods as coroutines
 aio               LocalBackend: the fake backend, on which these two are built
 real/             the real backend: a namespace of a real cluster
-access            what applications may use of a LocalCluster besides its public methods
+access            the interface of the fake cluster for applications
 applied           the objects of the argument `apply`, which the clusters of a process share
 client_files      the kubeconfig and kubectl's cache of a fake cluster
 env_blocks        when `env` begins and ends

@@ -1,6 +1,6 @@
-"""What an application, such as `explore`, may use of a LocalCluster besides its public methods.
+"""The interface of the fake cluster for applications, such as `explore`: its classes, and access to some internals.
 
-These are functions and not attributes, so that editors do not offer them to the authors of tests.
+The internals are behind functions and not attributes, so that editors do not offer them to the authors of tests.
 """
 
 from __future__ import annotations
@@ -10,6 +10,9 @@ from copy import copy
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from apiserver.cluster.snapshots import ClusterSnapshot
+from apiserver.cluster.triggers import ROLE_AGGREGATION
+from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.aio import LocalBackend
 from apiserver.testing.sync import FakeCluster, LocalCluster
 from kvcluster.support.process.loop_thread import LoopThread

@@ -14,15 +14,19 @@ measurements  the result's components records           results as JSON         
 ownership     which keys are ours     claims            what a pass asserts     pacer             when an operation is due
 
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.
+The load tests for Kubernetes (apiserver/load) import only `driver` and this module, which has more names than `__all__` for them.
 
 Upstream: etcd's tools/benchmark.
 """
 
+from kvcluster.bench.backlog import MAX_GROWTH, LatencyTrend
 from kvcluster.bench.cleanup import delete_keys
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.dask import run_on_dask
+from kvcluster.bench.environment import describe_host
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import (
+    STOPPED_BY_USER,
     GeneratorUsage,
     GroupResult,
     Host,
@@ -38,13 +42,26 @@ from kvcluster.bench.measurements import (
     Violation,
     WatchResult,
 )
-from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watchers, Writers
+from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watched, Watchers, Writers
 from kvcluster.bench.model_file import read_model_file
-from kvcluster.bench.plan import Plan, PlanError
+from kvcluster.bench.pacer import Pacer
+from kvcluster.bench.plan import CLIENT_WORKLOAD, Plan, PlanError
 from kvcluster.bench.progress import progress_display
+from kvcluster.bench.recorder import Recorder, merge, merge_series
 from kvcluster.bench.records import Record
-from kvcluster.bench.result import Result, build_result
+from kvcluster.bench.report.metrics import (
+    METRICS,
+    FailCondition,
+    describe_environment,
+    format_number,
+    is_latency,
+    metrics_of,
+)
+from kvcluster.bench.result import SATURATED, Result, build_result
 from kvcluster.bench.sweep import Curve, Step, Sweep, run_sweep
+from kvcluster.bench.sweep.settings import build_search, parse_slo
+from kvcluster.bench.sweep.steps import MIN_SENT_SHARE, evaluate_step
+from kvcluster.bench.usage import CpuUsage, read_waited_s
 from kvcluster.bench.workers import BenchProgress, run_plan
 from kvcluster.support.claims import Claim, Outcome
 

@@ -19,8 +19,8 @@ from kvcluster.bench.engine.preparation import DRIVERS
 from kvcluster.bench.measurements import Host
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.server_metrics import ReadMetrics, etcd_sources
+from kvcluster.client import STATUS_MARKER
 from kvcluster.errors import KvClusterError
-from kvcluster.status_marker import STATUS_MARKER
 
 STATUS = "/etcdserverpb.Maintenance/Status"
 VERSION_TIMEOUT_S = 5.0

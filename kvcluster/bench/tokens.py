@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Protocol
 
 from kvcluster import pb
-from kvcluster.client.errors import TOKEN_ERRORS, error_of
+from kvcluster.client import TOKEN_ERRORS, error_of
 from kvcluster.errors import AuthNotEnabledError
 from kvcluster.wire import ClientConnection, Outcome
 

@@ -28,7 +28,15 @@ if TYPE_CHECKING:
     from kvcluster.client.channel import Channel, open_channel
     from kvcluster.client.concurrency import Election, Lock, NoLeader, NotLeader, Session, SessionExpired, Stm, run_stm
     from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
-    from kvcluster.client.errors import ClientClosedError, RpcError, UnavailableError, error_of, is_retryable
+    from kvcluster.client.errors import (
+        TOKEN_ERRORS,
+        UNAVAILABLE,
+        ClientClosedError,
+        RpcError,
+        UnavailableError,
+        error_of,
+        is_retryable,
+    )
     from kvcluster.client.interface import (
         Client,
         Compare,
@@ -59,6 +67,7 @@ if TYPE_CHECKING:
     from kvcluster.client.namespace import Namespaced
     from kvcluster.client.queue import WatchQueue
     from kvcluster.client.remote import RemoteClient, connect
+    from kvcluster.status_marker import STATUS_MARKER
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -79,6 +88,8 @@ else:
             ],
             "kvcluster.client.endpoints": ["Endpoint", "TlsConfig", "parse_endpoints"],
             "kvcluster.client.errors": [
+                "TOKEN_ERRORS",
+                "UNAVAILABLE",
                 "ClientClosedError",
                 "RpcError",
                 "UnavailableError",
@@ -115,5 +126,6 @@ else:
             "kvcluster.client.namespace": ["Namespaced"],
             "kvcluster.client.queue": ["WatchQueue"],
             "kvcluster.client.remote": ["RemoteClient", "connect"],
+            "kvcluster.status_marker": ["STATUS_MARKER"],
         },
     )

@@ -34,7 +34,7 @@ from kvcluster.client import Event, Watcher
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import LocalBackend
+    from apiserver.testing.access import LocalBackend
 
 __all__ = ["NODE", "POD", "SECRET", "SERVICE", "Change", "EndState", "StateRecorder"]
 

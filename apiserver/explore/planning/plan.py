@@ -8,8 +8,7 @@ from typing import Any
 from apiserver.explore.planning.points import Trace, find_points
 from apiserver.explore.planning.tracker import NO_EFFECT, READS, UPDATES
 from apiserver.explore.results import FaultKind, PlannedFault, Point
-from apiserver.server.fault_injection import LoggedRequest
-from apiserver.server.fault_injection.matching import is_builtin_component
+from apiserver.server.interception import LoggedRequest, is_builtin_component
 from apiserver.testing.operator.writes import ChangeFilter, is_write
 
 COMMANDS_CLIENT = "test"

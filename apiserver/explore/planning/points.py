@@ -14,7 +14,7 @@ from typing import NamedTuple
 from apiserver.explore.planning.effects import Change
 from apiserver.explore.planning.tracker import CONFLICT, Observation
 from apiserver.explore.results import Point, Step
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 
 
 class Trace(NamedTuple):

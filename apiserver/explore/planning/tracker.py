@@ -13,11 +13,21 @@ from typing import Any, NamedTuple, Self
 from apiserver.errors import StatusError
 from apiserver.explore.planning.effects import Change, find_changes
 from apiserver.explore.results import Point
-from apiserver.server.auth.user import MASTERS, User
-from apiserver.server.fault_injection import ApiFaultInjector, FaultMatch
-from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
-from apiserver.server.fault_injection.contents import object_name, read_body, sent_name
-from apiserver.server.http import Request, Response, Serve, decode_content, error_response
+from apiserver.server.interception import (
+    MASTERS,
+    ROUTINE_RESOURCES,
+    ApiFaultInjector,
+    FaultMatch,
+    Request,
+    Response,
+    Serve,
+    User,
+    decode_content,
+    error_response,
+    object_name,
+    read_body,
+    sent_name,
+)
 from apiserver.testing.operator.writes import is_write
 
 READS = ("get", "list")

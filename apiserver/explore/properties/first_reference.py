@@ -32,7 +32,7 @@ from apiserver.explore.running.pods import list_pending_pods
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.references import ReferenceFailedError
 from apiserver.explore.steps import build_scenario
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.durations import BACKOFF_S, SLEEP_S
 from apiserver.testing.operator.writes import REJECTIONS, is_write
 

@@ -23,7 +23,7 @@ from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.reporting.json_report import describe_run, format_json
 from apiserver.explore.reporting.report import format_report, replay_in_shell
 from apiserver.explore.results import Exploration, Run
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 
 MAX_NAME_CHARS = 200
 """File systems allow 255 bytes in a name, and the name of an object alone can have 253."""

@@ -22,7 +22,7 @@ from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 
 from apiserver.explore.results import Alarm, Run
-from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from apiserver.server.interception import ROUTINE_RESOURCES
 from apiserver.testing.operator.permissions import READS
 
 

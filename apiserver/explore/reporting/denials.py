@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable, Sequence
 from apiserver.explore.planning.plan import COMMANDS_CLIENT
 from apiserver.explore.results import FAILURES, Run
 from apiserver.objects.kinds.builtin import catalog
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
 from apiserver.testing.operator.writes import is_write
 

@@ -9,8 +9,7 @@ from itertools import groupby
 from apiserver.explore.differences import Difference
 from apiserver.explore.reporting.layout import pluralize, section
 from apiserver.explore.results import Run
-from apiserver.server.fault_injection import LoggedRequest
-from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from apiserver.server.interception import ROUTINE_RESOURCES, LoggedRequest
 from apiserver.testing.operator.permissions import READS, find_missing_rule, list_missing_rules
 from apiserver.testing.operator.redaction import LOG_LINES
 from kvcluster.support.terminal import align, sanitize

@@ -25,7 +25,7 @@ from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import ObjectName
 from apiserver.explore.planning.points import Trace
 from apiserver.explore.results import Check, PlannedFault, Step
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 
 Symptoms = frozenset[Hashable]
 """What is wrong, in a form that is equal in two runs: the keys of the differences, or else the run's `Ending`."""

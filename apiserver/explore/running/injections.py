@@ -9,7 +9,7 @@ from typing import Any
 from apiserver.explore.planning.tracker import PointTracker, in_any_group
 from apiserver.explore.results import Check, Point, Step
 from apiserver.explore.running.experiment import Trial
-from apiserver.server.fault_injection import ApiFaults, FaultMatch, LoggedRequest
+from apiserver.server.interception import ApiFaults, FaultMatch, LoggedRequest
 from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.support.faults.rules import FaultRule
 

@@ -12,7 +12,7 @@ from apiserver.explore.differences import ObjectName
 from apiserver.explore.planning.tracker import Observation
 from apiserver.explore.results import Step
 from apiserver.explore.running.experiment import Recording, Trial
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.samples import ClientSample
 
 

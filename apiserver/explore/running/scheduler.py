@@ -19,7 +19,7 @@ from apiserver.explore.running.cases import Case
 from apiserver.explore.running.confirmation import Confirmation, describe_miss
 from apiserver.explore.running.experiment import Ending, Profile, Recording
 from apiserver.explore.running.pool import ClusterPool
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.durations import POLL_S
 from apiserver.testing.operator.permissions import list_missing_rules
 from kvcluster.support.timing import unpatched

@@ -11,7 +11,7 @@ from apiserver.explore.running.messages import RunSample, ScenarioStatus
 from apiserver.explore.running.step_log import StepLog
 from apiserver.explore.running.trials import Trials
 from apiserver.explore.tolerances import Tolerances
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.durations import SLEEP_S
 from apiserver.testing.operator.idleness import LOOP_RATE, ClientHistory, ClientState, IdleCriteria, judge_client
 from apiserver.testing.operator.samples import ClientSample

@@ -13,7 +13,7 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 
 _PYTHON_START = "Traceback (most recent call last):"
 _PYTHON_CHAINS = ("During handling of the above exception", "The above exception was the direct cause")

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from apiserver.explore.running.experiment import Activity, Experiment
-from apiserver.server.fault_injection import LoggedRequest
-from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
+from apiserver.server.interception import ROUTINE_RESOURCES, LoggedRequest
 from apiserver.testing.operator.idleness import ClientHistory, find_frequent_request
 from apiserver.testing.operator.samples import ClientSample
 from apiserver.testing.operator.writes import REJECTIONS, is_write

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from apiserver.load.client.results import REACTION_METRICS, explain_unmeasured_work, has_queue, is_sync_ours
-from kvcluster.bench import Result
-from kvcluster.bench.report.metrics import FailCondition, is_latency
+from kvcluster.bench import FailCondition, Result, is_latency
 from kvcluster.support.claims import Claim, Outcome
 
 

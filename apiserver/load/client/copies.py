@@ -28,13 +28,11 @@ from apiserver.load.client.samples import ANNOTATION, INDEX_DIGITS, Change, Copy
 from apiserver.load.client.settings import MAX_OBJECTS, FieldChange
 from apiserver.objects.kinds import Resource
 from apiserver.objects.meta import format_time
-from apiserver.server.http import parse_selection
-from apiserver.server.storage import Stored, WatchCache, encode_value
-from kvcluster.bench import LoadError, PlanError
-from kvcluster.bench.result import STOPPED_BY_USER
+from apiserver.server.interception import Stored, WatchCache, encode_value, parse_selection
+from kvcluster.bench import STOPPED_BY_USER, LoadError, PlanError
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import LocalBackend
+    from apiserver.testing.access import LocalBackend
 
 _ANNOTATION_KEY = f'"{ANNOTATION}":"'.encode()
 MAX_COPIES_BYTES = 1024**3

@@ -23,9 +23,7 @@ from apiserver.load.client.reactions import ClientRequests
 from apiserver.load.client.samples import CopyNames, LoadSample
 from apiserver.load.client.settings import ClientLoad
 from apiserver.testing.operator.idleness import ClientHistory, ClientState, IdleCriteria, judge_client
-from kvcluster.bench import Plan
-from kvcluster.bench.backlog import LatencyTrend
-from kvcluster.bench.recorder import Recorder
+from kvcluster.bench import LatencyTrend, Plan, Recorder
 
 REACTIONS = "reactions"
 """The name of the series of reaction times."""

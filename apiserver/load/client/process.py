@@ -21,14 +21,11 @@ from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.redaction import read_hidden_values, redact
 from apiserver.testing.operator.samples import ProcessUsage
 from apiserver.testing.operator.supervisor import Supervisor
-from kvcluster.bench import Incident, LoadError, Plan
-from kvcluster.bench.measurements import STOPPED_BY_USER
-from kvcluster.bench.pacer import Pacer
-from kvcluster.bench.usage import read_waited_s
+from kvcluster.bench import STOPPED_BY_USER, Incident, LoadError, Pacer, Plan, read_waited_s
 from kvcluster.support.process.tasks import cancel_tasks
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import LocalBackend
+    from apiserver.testing.access import LocalBackend
 
 SAMPLE_S = 0.25
 """The interval of the samples during the changes. Each reads a few files of /proc for each thread, in about 1 ms."""

@@ -23,7 +23,7 @@ from typing import Any
 
 from apiserver.load.client.samples import ANNOTATION, INDEX_DIGITS, Change, CopyNames
 from apiserver.load.client.settings import ClientLoad, ReactionCondition, parse_change, parse_reaction
-from apiserver.server.fault_injection import LoggedRequest
+from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.permissions import find_missing_rule
 from apiserver.testing.operator.writes import is_write
 

@@ -14,9 +14,7 @@ from apiserver.load.client.results import (
     is_handling_measured,
     is_sync_ours,
 )
-from kvcluster.bench import Result
-from kvcluster.bench.backlog import MAX_GROWTH
-from kvcluster.bench.report.metrics import METRICS, describe_environment, format_number, is_latency, metrics_of
+from kvcluster.bench import MAX_GROWTH, METRICS, Result, describe_environment, format_number, is_latency, metrics_of
 
 SECTIONS = {
     "The start, from the client's first request for the objects": (

@@ -6,14 +6,20 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from apiserver.load.client.machine import REACTIONS, LoadMachine
-from kvcluster.bench import Plan, Result
-from kvcluster.bench.backlog import MAX_GROWTH
-from kvcluster.bench.measurements import STOPPED_BY_USER, GeneratorUsage
-from kvcluster.bench.recorder import merge, merge_series
-from kvcluster.bench.report.metrics import FailCondition
-from kvcluster.bench.result import SATURATED
-from kvcluster.bench.sweep.settings import parse_slo
-from kvcluster.bench.sweep.steps import MIN_SENT_SHARE, evaluate_step
+from kvcluster.bench import (
+    MAX_GROWTH,
+    MIN_SENT_SHARE,
+    SATURATED,
+    STOPPED_BY_USER,
+    FailCondition,
+    GeneratorUsage,
+    Plan,
+    Result,
+    evaluate_step,
+    merge,
+    merge_series,
+    parse_slo,
+)
 from kvcluster.support.claims import Claim
 
 TICK_S = 0.02

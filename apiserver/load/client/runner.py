@@ -18,17 +18,25 @@ from apiserver.load.client.machine import Phase
 from apiserver.load.client.process import ClientProcess
 from apiserver.load.client.results import REACTION_METRICS, add_slo_claims, build_client_result
 from apiserver.load.client.settings import ClientLoad, parse_change
-from apiserver.scheduler import SchedulerConfig
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.access import LocalBackend, SchedulerConfig
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.errors import OperatorStartError
 from apiserver.testing.operator.redaction import read_hidden_values, redact
 from apiserver.testing.operator.supervisor import Supervisor, build_command
-from kvcluster.bench import Curve, Plan, PlanError, Result, Step, Sweep, run_sweep
-from kvcluster.bench.environment import describe_host
-from kvcluster.bench.plan import CLIENT_WORKLOAD
-from kvcluster.bench.sweep.settings import build_search, parse_slo
-from kvcluster.bench.usage import CpuUsage
+from kvcluster.bench import (
+    CLIENT_WORKLOAD,
+    CpuUsage,
+    Curve,
+    Plan,
+    PlanError,
+    Result,
+    Step,
+    Sweep,
+    build_search,
+    describe_host,
+    parse_slo,
+    run_sweep,
+)
 
 WEBHOOK_CONFIGURATIONS = (
     "mutatingwebhookconfigurations.admissionregistration.k8s.io",

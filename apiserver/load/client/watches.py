@@ -22,8 +22,9 @@ from typing import NamedTuple
 
 from apiserver.load.client.copies import Copies, Written
 from apiserver.load.client.samples import WatchState
-from apiserver.server.http import (
+from apiserver.server.interception import (
     BodyStream,
+    EncodedLines,
     Request,
     Response,
     SelectionPredicate,
@@ -33,7 +34,6 @@ from apiserver.server.http import (
     parse_number,
     parse_selection,
 )
-from apiserver.server.storage import EncodedLines
 from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.support.process.socket_probe import SocketProbe
 

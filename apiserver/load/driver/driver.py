@@ -18,9 +18,8 @@ from apiserver.load.driver.pods import find_way_to_node, may_create_pods
 from apiserver.load.driver.reflector import Reflectors
 from apiserver.load.driver.requests import DELETE_AT_ONCE, DELETE_POLL_S, Collection, ObjectReader, ObjectWriter
 from apiserver.load.driver.servers import MAX_RETRIES, RequestError, Servers
-from kvcluster.bench import LoadError
+from kvcluster.bench import LoadError, Readers, Watchers, Writers
 from kvcluster.bench.driver import Deliveries, DriverContext, Read, ReadDone, Watcher, Write, WriteDone
-from kvcluster.bench.model import Readers, Watchers, Writers
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.terminal import echo
 

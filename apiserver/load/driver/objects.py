@@ -12,8 +12,7 @@ from typing import Any
 from apiserver.client import Object
 from apiserver.load.driver.isolation import RUN_LABEL, isolate
 from apiserver.load.driver.pods import keep_off_nodes, unreal_node_name
-from kvcluster.bench import LoadError
-from kvcluster.bench.model import Model, Watched
+from kvcluster.bench import LoadError, Model, Watched
 
 SHARD_LABEL = "kvcluster/shard"
 STAMP_ANNOTATION = "kvcluster/written"

@@ -22,16 +22,14 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from http import HTTPStatus
 
-from apiserver.client import INITIAL_EVENTS_END, LoopClock
-from apiserver.client.reflector import SHORT_WATCH_S, WATCH_TIMEOUT_S, ReflectorBackoff
+from apiserver.client import INITIAL_EVENTS_END, SHORT_WATCH_S, WATCH_TIMEOUT_S, LoopClock, ReflectorBackoff
 from apiserver.load.driver.connection import Connection, StreamError
 from apiserver.load.driver.contents import VERBS, EventParser
 from apiserver.load.driver.encodings import ENCODINGS, DecodeError, revision_of
 from apiserver.load.driver.requests import Collection
 from apiserver.load.driver.servers import RequestError
-from kvcluster.bench import LoadError
+from kvcluster.bench import LoadError, Watchers
 from kvcluster.bench.driver import Batch, Deliveries, DriverContext, Listed, Watcher
-from kvcluster.bench.model import Watchers
 from kvcluster.support.process.tasks import Tasks
 
 MAX_STARTING = 100

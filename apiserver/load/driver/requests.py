@@ -18,9 +18,8 @@ from apiserver.load.driver.contents import EventParser, find_lineage
 from apiserver.load.driver.encodings import ENCODINGS, JSON, DecodeError, Encoding, Page, revision_of
 from apiserver.load.driver.objects import RunObjects
 from apiserver.load.driver.servers import MAX_RETRIES, Query, RequestError, Servers
-from kvcluster.bench import LoadError
+from kvcluster.bench import LoadError, Readers, Writers
 from kvcluster.bench.driver import CREATE, UPDATE, DriverContext, Failure, Listed, ReadDone, WriteDone
-from kvcluster.bench.model import Readers, Writers
 from kvcluster.support.process.tasks import Tasks
 
 OPEN_LOOP_CONNECTIONS = 64

@@ -34,6 +34,7 @@ from typing import TYPE_CHECKING
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
+    from apiserver.nodes.simulated.annotations import EXIT_CODE, SIMULATE
     from apiserver.nodes.simulated.device_driver import dry_run_devices
     from apiserver.nodes.simulated.device_handle import DeviceHandle
     from apiserver.nodes.simulated.devices import Devices, DeviceSource
@@ -45,6 +46,7 @@ else:
     __getattr__ = lazy_getattr(
         __name__,
         {
+            "apiserver.nodes.simulated.annotations": ["EXIT_CODE", "SIMULATE"],
             "apiserver.nodes.simulated.device_driver": ["dry_run_devices"],
             "apiserver.nodes.simulated.device_handle": ["DeviceHandle"],
             "apiserver.nodes.simulated.devices": ["Devices", "DeviceSource"],

@@ -10,8 +10,17 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from apiserver.client import Object
-from apiserver.nodes.pods import IMAGE, POD, RESOURCES, ActionFailure, SizeLimit, expand_words, max_expansion_of
-from apiserver.nodes.pods.hosts import ClusterDns, hostname_of
+from apiserver.nodes.pods import (
+    IMAGE,
+    POD,
+    RESOURCES,
+    ActionFailure,
+    ClusterDns,
+    SizeLimit,
+    expand_words,
+    hostname_of,
+    max_expansion_of,
+)
 from apiserver.nodes.runtime import (
     ContainerConfig,
     DnsConfig,

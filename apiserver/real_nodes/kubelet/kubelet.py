@@ -32,8 +32,7 @@ from apiserver.client import (
     key_of,
 )
 from apiserver.config import ExtraMount
-from apiserver.nodes.pods import MIN_GRACE_S, ActionFailure, HostInfo, Sources
-from apiserver.nodes.pods.hosts import ClusterDns
+from apiserver.nodes.pods import MIN_GRACE_S, ActionFailure, ClusterDns, HostInfo, Sources
 from apiserver.nodes.reports import find_rejection, find_resize_rejection, resize_rank
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects.meta import format_time

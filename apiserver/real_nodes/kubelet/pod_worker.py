@@ -33,6 +33,7 @@ from apiserver.nodes.pods import (
     CANCELLABLE,
     CONFIG_ERROR,
     ActionFailure,
+    ClusterDns,
     DownwardApiSource,
     HostInfo,
     PodAction,
@@ -43,9 +44,9 @@ from apiserver.nodes.pods import (
     build_status,
     check_user,
     expand_sub_path,
+    hosts_file,
     max_expansion_of,
 )
-from apiserver.nodes.pods.hosts import ClusterDns, hosts_file
 from apiserver.nodes.reports import format_os_error, preserve_timestamps
 from apiserver.nodes.runtime import Container, Limits, Mount, Runtime, RuntimeFailure
 from apiserver.real_nodes.devices import DeviceManager, PluginAllocationError

@@ -28,8 +28,8 @@ from apiserver.nodes.pods import (
     build_files,
     find_bound_volume,
     mount_failure,
+    write_files,
 )
-from apiserver.nodes.pods.atomic_writer import write_files
 from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtime import Mount, Runtime, RuntimeFailure
 from apiserver.objects.meta import int_value, parse_time

@@ -20,7 +20,7 @@ from kvcluster.bench.connections import LoadError
 from kvcluster.bench.tokens import is_token_error
 from kvcluster.bench.workloads import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import FILL_AHEAD, Unary, fill
-from kvcluster.client.errors import UNAVAILABLE
+from kvcluster.client import UNAVAILABLE
 from kvcluster.wire import ClientConnection, ClientStream, Outcome
 
 GRANT, REVOKE, KEEP_ALIVE = (

@@ -23,7 +23,7 @@ COMPILED = {
     "apiserver/server/registry": "metadata writes",
     "apiserver/server/storage": "interning",
     "apiserver/scheduler": "affinity_terms cache cycle event_handlers framework node_index node_info node_sets node_usage "
-    "plugin_results plugin_table pod_counts pod_index pod_info profile queue uncached_plugins",
+    "plugin_results plugin_table pod_counts pod_index pod_info profile queue resource_pass uncached_plugins",
     "apiserver/scheduler/plugins": "balanced_allocation basic image_locality inter_pod_affinity node_affinity "
     "node_resources_fit pod_topology_spread",
 }

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Mapping
 from itertools import zip_longest
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from apiserver.objects.placement import topology_labels
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_sets import NodeSet, add_nodes, remove_nodes, slots_of
+from apiserver.scheduler.node_sets import NodeSet, add_nodes, partition_by_score, remove_nodes, slots_of
+from apiserver.scheduler.node_usage import NodeUsage, usage_of
 
 T = TypeVar("T")
+
+MANY_SCORES = 1000
+"""Above this number of nodes, `partition_by_score` is faster than adding each node to the set of its score."""
 
 
 def _image_sizes(node: NodeInfo) -> dict[str, int]:
@@ -48,6 +52,7 @@ class NodeIndex:
         labeled: For each label key, the nodes that have it.
         images: For each image name, the nodes that have the image, by its size in bytes.
         by_resources: The nodes, grouped by their allocatable and requested resources and their number of pods.
+        usage: The CPU and memory of each node, by slot.
         topology_version: Increases when a node is added or removed, or its labels or taints change.
     """
 
@@ -58,6 +63,7 @@ class NodeIndex:
         self.labeled: dict[str, NodeSet] = {}
         self.images: dict[str, dict[int, NodeSet]] = {}
         self.by_resources: dict[Hashable, NodeSet] = {}
+        self.usage: list[NodeUsage] = []
         self.topology_version = 0
         self._nodes: list[NodeInfo] = []  # by slot; a free slot still has its last node
         self._free_slots: list[int] = []
@@ -101,9 +107,11 @@ class NodeIndex:
         if self._free_slots:
             slot = self._free_slots.pop()
             self._nodes[slot] = node
+            self.usage[slot] = usage_of(node)
         else:
             slot = len(self._nodes)
             self._nodes.append(node)
+            self.usage.append(usage_of(node))
         self.slots[node.name] = slot
         bit = 1 << slot
         self.all |= bit
@@ -129,6 +137,7 @@ class NodeIndex:
         slot = self.slots[node.name]
         old = self._nodes[slot]
         self._nodes[slot] = node
+        self.usage[slot] = usage_of(node)
         bit = 1 << slot
         remove_nodes(self.by_resources, _resources_of(old), bit)
         add_nodes(self.by_resources, _resources_of(node), bit)
@@ -156,3 +165,50 @@ class NodeIndex:
     def _topology_changed(self) -> None:
         self.topology_version += 1
         self._zone_order = []
+
+
+class NodeBatch:
+    """The nodes that must be examined to get a value, such as a score, for each node of a set.
+
+    If the value depends only on a node's resources (`by_resources`), one node may stand for all nodes with the same resources.
+    """
+
+    def __init__(self, index: NodeIndex, nodes: NodeSet, *, by_resources: bool) -> None:
+        self._index = index
+        self._set = nodes
+        self._groups: list[NodeSet] = []
+        # Finding the groups is worth it if it saves half of the nodes.
+        if by_resources and 2 * len(index.by_resources) < nodes.bit_count():
+            self._groups = [common for members in index.by_resources.values() if (common := members & nodes)]
+
+    def nodes(self) -> list[NodeInfo]:
+        if self._groups:
+            return self._index.nodes_at(self._slots())
+        return self._index.nodes_of(self._set)
+
+    def usage(self) -> list[NodeUsage]:
+        """Returns the usage of `nodes()`. The caller must not modify the list."""
+        usage = self._index.usage
+        if not self._groups and self._set.bit_count() == len(usage):
+            return usage
+        return [usage[slot] for slot in self._slots()]
+
+    def _slots(self) -> list[int]:
+        if self._groups:
+            return [group.bit_length() - 1 for group in self._groups]
+        return slots_of(self._set)
+
+    def partition(self, values: list[Any], *, are_scores: bool) -> dict[Any, NodeSet]:
+        """Returns all nodes of the set by their value. `values` has the order of `nodes()`, and scores are from 0 to 127."""
+        if values.count(values[0]) == len(values):  # for example, all nodes pass a filter
+            return {values[0]: self._set}
+        partition: dict[Any, NodeSet] = {}
+        if self._groups:
+            for value, group in zip(values, self._groups, strict=True):
+                partition[value] = partition.get(value, 0) | group
+        elif are_scores and len(values) > MANY_SCORES:
+            partition = partition_by_score(self._set, values)
+        else:
+            for value, slot in zip(values, self._slots(), strict=True):
+                partition[value] = partition.get(value, 0) | 1 << slot
+        return partition

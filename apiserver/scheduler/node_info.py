@@ -10,7 +10,6 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.objects.placement import Resources, parse_resource_list
-from apiserver.scheduler.node_usage import NodeUsage
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 
@@ -32,7 +31,7 @@ class NodeInfo:
 
     __slots__ = (
         "node", "name", "labels", "taints", "unschedulable", "allocatable", "requested", "scored", "pods",
-        "pods_with_terms", "usage",
+        "pods_with_terms",
     )  # fmt: skip
 
     def __init__(self, node: dict[str, Any], before: NodeInfo | None = None) -> None:
@@ -56,11 +55,6 @@ class NodeInfo:
         else:
             self.pods, self.pods_with_terms = before.pods.copy(), before.pods_with_terms.copy()
             self.requested, self.scored = before.requested.copy(), before.scored.copy()
-        self.usage: NodeUsage  # internal, for the built-in plugins
-        if before is None or before.node is not node:
-            self.usage = NodeUsage(self.allocatable, self.requested, self.scored, len(self.pods))
-        else:
-            self.usage = before.usage
 
     def add_pod(self, pod: PodInfo) -> None:
         """Adds a pod and its requests, replacing a pod with the same key. Plugins may call it only on a `copy`."""
@@ -72,7 +66,6 @@ class NodeInfo:
             self.requested[name] = self.requested.get(name, 0) + amount
         for name, amount in pod.scored.items():
             self.scored[name] = self.scored.get(name, 0) + amount
-        self.usage = NodeUsage(self.allocatable, self.requested, self.scored, len(self.pods))
 
     def remove_pod(self, key: PodKey) -> None:
         """Removes a pod and its requests, if it is present. Plugins may call it only on a `copy`."""
@@ -83,7 +76,6 @@ class NodeInfo:
                 self.requested[name] -= amount
             for name, amount in pod.scored.items():
                 self.scored[name] -= amount
-            self.usage = NodeUsage(self.allocatable, self.requested, self.scored, len(self.pods))
 
     def copy(self) -> NodeInfo:
         """Returns a copy whose pods can be added and removed without affecting this one."""

@@ -9,7 +9,7 @@ and no set is empty. Work on a partition depends on the number of distinct value
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import compress, count
 from typing import Any, TypeVar
 
@@ -86,6 +86,16 @@ def union(sets: Iterable[NodeSet]) -> NodeSet:
     for nodes in sets:
         united |= nodes
     return united
+
+
+def intersect(groups: Iterable[NodeSet], others: Collection[NodeSet]) -> list[NodeSet]:
+    """Returns the intersection of each group with each of the others, if it is not empty."""
+    intersections = []
+    for group in groups:
+        for other in others:
+            if group & other:
+                intersections.append(group & other)
+    return intersections
 
 
 def add_nodes(partition: dict[T, NodeSet], value: T, nodes: NodeSet) -> None:

@@ -1,13 +1,28 @@
-"""NodeUsage: the CPU and memory of a node, prepared for the passes of the resource plugins over thousands of nodes."""
+"""NodeUsage: the CPU and memory of a node, prepared for a pass over thousands of nodes (resource_pass.py)."""
 
 from __future__ import annotations
 
 from math import sqrt
 
-from apiserver.objects.placement import Resources
+from apiserver.scheduler.node_info import NodeInfo
 
 MAX_EXACT_AMOUNT = 2**53 // 100
 """The largest capacity whose percentages floats give exactly, because they hold integers up to 2**53. It is 90 TB of memory."""
+
+NodeUsage = tuple[float, float, float, float, float, float, float, float, int]
+"""Four pairs of CPU in millicores and memory in bytes, and one score:
+
+    room        what a pod may request at most, both for the filter and for scoring
+    capacity    the allocatable amount
+    requested   the sum of the requests of the node's pods
+    left_100    the capacity minus the requests for scoring, times 100
+    balance     the `balance` of the node without a further pod
+
+It is a plain tuple, because unpacking one is faster than reading nine attributes. The amounts are whole numbers, but
+Python computes much faster with floats than with large integers.
+"""
+WITHOUT_ROOM: NodeUsage = (-1.0, -1.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0)
+"""Leaves a node to the plugins' own code: it lacks a resource, is larger than MAX_EXACT_AMOUNT, or allows no further pod."""
 
 
 def balance(shares: list[float]) -> int:
@@ -22,37 +37,26 @@ def balance(shares: list[float]) -> int:
     return int((1 - deviation) * 100)
 
 
-class NodeUsage:
-    """The parts of the filter and of the scores that do not depend on the pod. It never changes.
+def usage_of(node: NodeInfo) -> NodeUsage:
+    """Returns the parts of the filter and of the scores that do not depend on the pod."""
+    cpu = node.allocatable.get("cpu", 0)
+    memory = node.allocatable.get("memory", 0)
+    is_exact = 0 < cpu <= MAX_EXACT_AMOUNT and 0 < memory <= MAX_EXACT_AMOUNT
+    if not is_exact or len(node.pods) >= node.allocatable.get("pods", 0):
+        return WITHOUT_ROOM
 
-    The amounts are whole numbers in millicores and bytes. They are stored as floats, with which Python computes much faster
-    than with large integers. The passes leave a node without free resources to the general code of their plugin. So a node
-    that lacks a resource, is larger than MAX_EXACT_AMOUNT, or allows no further pod appears to be full here.
-
-    Attributes:
-        cpu, memory: The allocatable amounts.
-        requested_cpu, requested_memory: The sums of the pods' requests.
-        free_cpu, free_memory: The allocatable amounts minus the requests.
-        unscored_cpu_100, unscored_memory_100: The allocatable amounts minus the requests for scoring, times 100.
-        balance: The `balance` of CPU and memory.
-    """
-
-    __slots__ = (
-        "cpu", "memory", "requested_cpu", "requested_memory", "free_cpu", "free_memory", "unscored_cpu_100",
-        "unscored_memory_100", "balance",
-    )  # fmt: skip
-
-    def __init__(self, allocatable: Resources, requested: Resources, scored: Resources, pod_count: int) -> None:
-        cpu, memory = allocatable.get("cpu", 0), allocatable.get("memory", 0)
-        is_exact = 0 < cpu <= MAX_EXACT_AMOUNT and 0 < memory <= MAX_EXACT_AMOUNT
-        if not is_exact or pod_count >= allocatable.get("pods", 0):
-            cpu = memory = 0
-        self.cpu = float(cpu)
-        self.memory = float(memory)
-        self.requested_cpu = float(requested.get("cpu", 0))
-        self.requested_memory = float(requested.get("memory", 0))
-        self.free_cpu = self.cpu - self.requested_cpu
-        self.free_memory = self.memory - self.requested_memory
-        self.unscored_cpu_100 = (self.cpu - scored.get("cpu", 0)) * 100
-        self.unscored_memory_100 = (self.memory - scored.get("memory", 0)) * 100
-        self.balance = balance([self.requested_cpu / cpu, self.requested_memory / memory]) if cpu else 0
+    requested_cpu = node.requested.get("cpu", 0)
+    requested_memory = node.requested.get("memory", 0)
+    scored_cpu = node.scored.get("cpu", 0)
+    scored_memory = node.scored.get("memory", 0)
+    return (
+        float(cpu - max(requested_cpu, scored_cpu)),
+        float(memory - max(requested_memory, scored_memory)),
+        float(cpu),
+        float(memory),
+        float(requested_cpu),
+        float(requested_memory),
+        (cpu - scored_cpu) * 100.0,
+        (memory - scored_memory) * 100.0,
+        balance([requested_cpu / cpu, requested_memory / memory]),
+    )

@@ -18,12 +18,13 @@ from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterator
 from enum import Enum
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.framework import SUCCESS, CycleState, Status, Tracker
+from apiserver.scheduler.node_index import NodeBatch
 from apiserver.scheduler.node_info import NodeInfo
-from apiserver.scheduler.node_sets import NodeSet, add_nodes, partition_by_score, restrict, slots_of
+from apiserver.scheduler.node_sets import FEW_NODES, NodeSet, add_nodes, restrict
 from apiserver.scheduler.plugin_calls import call_for_status, call_plugin, check_score, rejection_of
 from apiserver.scheduler.pod_info import PodInfo
 
@@ -41,8 +42,16 @@ MAX_PARTITION_ENTRIES = 30_000
 That is enough for MAX_SIGNATURES with every score from 0 to 100. It limits a plugin whose raw score differs on each node:
 with 5,000 nodes, one such signature has 5,000 entries and 2 MB, so the limit is 12 MB.
 """
-MANY_SCORES = 1000
-"""Above this number of nodes, `partition_by_score` is faster than adding each node to the set of its score."""
+
+Shortcut = Callable[[PodInfo, NodeSet], dict[Any, NodeSet]]
+"""Returns some of the nodes by their status or score for a pod, faster than the plugin would. The plugin gets the others."""
+
+
+class Shortcuts(NamedTuple):
+    """The shortcuts for a built-in plugin (resource_pass.py)."""
+
+    filter: Shortcut | None = None
+    score: Shortcut | None = None
 
 
 def remember(known: OrderedDict[Hashable, T], key: Hashable, value: T) -> None:
@@ -86,13 +95,25 @@ class NodeValues:
         """Whether so many nodes have changed that no value can be reused."""
         return not self._log.retains(self._position)
 
-    def get(self, nodes: NodeSet, compute: Callable[[list[NodeInfo]], list[Any]]) -> dict[Any, NodeSet]:
-        """Returns these nodes by their value. `compute` returns the values of the nodes for which none is cached."""
+    def get(
+        self,
+        nodes: NodeSet,
+        compute: Callable[[list[NodeInfo]], list[Any]],
+        shortcut: Callable[[NodeSet], dict[Any, NodeSet]] | None = None,
+    ) -> dict[Any, NodeSet]:
+        """Returns these nodes by their value.
+
+        The nodes without a cached value go to `shortcut`. `compute` returns the values of those that the shortcut leaves out.
+        """
         if self._position != self._log.position:
             self._invalidate_changed()
         missing = nodes & ~self._valid
+        if shortcut is not None and missing.bit_count() > FEW_NODES:
+            self._store(shortcut(missing))
+            missing &= ~self._valid
         if missing:
-            self._compute(missing, compute)
+            batch = NodeBatch(self._index, missing, by_resources=self._reads is Reads.RESOURCES)
+            self._store(batch.partition(compute(batch.nodes()), are_scores=self._holds_scores))
         return restrict(self._partition, nodes)
 
     def _invalidate_changed(self) -> None:
@@ -103,31 +124,11 @@ class NodeValues:
         else:
             self._valid &= ~changed
 
-    def _compute(self, missing: NodeSet, compute: Callable[[list[NodeInfo]], list[Any]]) -> None:
-        index = self._index
-        groups: list[NodeSet] = []
-        if self._reads is Reads.RESOURCES and 2 * len(index.by_resources) < missing.bit_count():
-            # One node stands for all nodes with the same resources. That is worth it if it saves half of the nodes.
-            groups = [common for members in index.by_resources.values() if (common := members & missing)]
-            values = compute(index.nodes_at([group.bit_length() - 1 for group in groups]))
-        else:
-            values = compute(index.nodes_of(missing))
-
-        # The cache changes only at the end, because the plugin may fail, and a value may not be hashable.
-        partition = restrict(self._partition, self._valid)
-        if values.count(values[0]) == len(values):  # for example, all nodes pass a filter
-            add_nodes(partition, values[0], missing)
-        elif groups:
-            for value, group in zip(values, groups, strict=True):
-                partition[value] = partition.get(value, 0) | group
-        elif self._holds_scores and len(values) > MANY_SCORES:
-            for score, members in partition_by_score(missing, values).items():
-                add_nodes(partition, score, members)
-        else:
-            for value, slot in zip(values, slots_of(missing), strict=True):
-                partition[value] = partition.get(value, 0) | 1 << slot
-        self._partition = partition
-        self._valid |= missing
+    def _store(self, by_value: dict[Any, NodeSet]) -> None:
+        self._partition = restrict(self._partition, self._valid)
+        for value, members in by_value.items():
+            add_nodes(self._partition, value, members)
+            self._valid |= members
 
 
 class PluginResults:
@@ -185,8 +186,9 @@ class SignedResults(PluginResults):
     take a list of nodes, so that it examines the pod only once.
     """
 
-    def __init__(self, plugin: Any, pod: PodInfo, cache: Cache, *, is_built_in: bool) -> None:
+    def __init__(self, plugin: Any, pod: PodInfo, cache: Cache, shortcuts: Shortcuts, *, is_built_in: bool) -> None:
         super().__init__()
+        self._shortcuts = shortcuts
         self._plugin = plugin
         self._name: str = plugin.name
         self._normalize = getattr(plugin, "normalize_scores", None)
@@ -206,7 +208,8 @@ class SignedResults(PluginResults):
         return self._statuses.is_outdated and self._scores.is_outdated
 
     def filter(self, pod: PodInfo, nodes: NodeSet) -> dict[Status, NodeSet]:
-        return self._statuses.get(nodes, partial(self._compute_statuses, pod))
+        shortcut = None if self._shortcuts.filter is None else partial(self._shortcuts.filter, pod)
+        return self._statuses.get(nodes, partial(self._compute_statuses, pod), shortcut)
 
     def _compute_statuses(self, pod: PodInfo, nodes: list[NodeInfo]) -> list[Any]:
         if self._filter_nodes is not None:
@@ -224,7 +227,8 @@ class SignedResults(PluginResults):
         return call_for_status(self._name, self._plugin.filter, self._state, pod, node)
 
     def score(self, pod: PodInfo, nodes: NodeSet) -> dict[int, NodeSet]:
-        by_raw_score = self._scores.get(nodes, partial(self._compute_scores, pod))
+        shortcut = None if self._shortcuts.score is None else partial(self._shortcuts.score, pod)
+        by_raw_score = self._scores.get(nodes, partial(self._compute_scores, pod), shortcut)
         if self._normalize is None:
             return by_raw_score
         normalized = {raw_score: raw_score for raw_score in by_raw_score}

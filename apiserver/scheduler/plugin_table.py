@@ -9,9 +9,17 @@ from typing import Any
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.framework import Status
 from apiserver.scheduler.plugin_calls import call_plugin
-from apiserver.scheduler.plugin_results import ClusterPlugin, PluginResults, ResultCache, SignedResults, TrackedResults
+from apiserver.scheduler.plugin_results import (
+    ClusterPlugin,
+    PluginResults,
+    ResultCache,
+    Shortcuts,
+    SignedResults,
+    TrackedResults,
+)
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile, is_built_in
+from apiserver.scheduler.resource_pass import ResourcePass
 
 
 class CachedPlugin:
@@ -26,21 +34,19 @@ class CachedPlugin:
         results: Its results, by signature.
     """
 
-    def __init__(
-        self, plugin: Any, cache: Cache, create: Callable[[Any, Cache, PodInfo], PluginResults | None]
-    ) -> None:
+    def __init__(self, plugin: Any, create: Callable[[PodInfo], PluginResults | None], *, reads_cluster: bool) -> None:
         self.name: str = plugin.name
         self.sign = plugin.sign
         self.is_built_in = is_built_in(plugin)
-        self.reads_cluster = create is not _create_signed
-        self.results = ResultCache(partial(create, plugin, cache))
+        self.reads_cluster = reads_cluster
+        self.results = ResultCache(create)
 
 
 FilterSources = list[tuple[str, CachedPlugin | Callable[..., Status]]]
 
 
-def _create_signed(plugin: Any, cache: Cache, pod: PodInfo) -> PluginResults | None:
-    return SignedResults(plugin, pod, cache, is_built_in=is_built_in(plugin))
+def _create_signed(plugin: Any, cache: Cache, shortcuts: Shortcuts, pod: PodInfo) -> PluginResults | None:
+    return SignedResults(plugin, pod, cache, shortcuts, is_built_in=is_built_in(plugin))
 
 
 def _create_tracked(plugin: Any, cache: Cache, pod: PodInfo) -> PluginResults | None:
@@ -70,16 +76,18 @@ class PluginTable:
         self.late_filters: FilterSources = []
 
         plugins: dict[str, Any] = {plugin.name: plugin for plugin, _ in profile.plugins}
+        resource_pass = ResourcePass(cache, plugins.values())
         for name, _ in profile.points["sign"]:
             plugin = plugins[name]
             points = [point for point in ("filter", "score") if profile.uses(name, point)]
             per_node = [point for point in points if callable(getattr(plugin, point, None))]
             if per_node:
-                self._add(CachedPlugin(plugin, cache, _create_signed), per_node)
+                create = partial(_create_signed, plugin, cache, resource_pass.shortcuts_for(plugin))
+                self._add(CachedPlugin(plugin, create, reads_cluster=False), per_node)
             if points and callable(getattr(plugin, "track", None)):
-                self._add(CachedPlugin(plugin, cache, _create_tracked), points)
+                self._add(CachedPlugin(plugin, partial(_create_tracked, plugin, cache), reads_cluster=True), points)
             elif points and isinstance(plugin, ClusterPlugin):  # a subclass's `track` replaces the built-in results
-                self._add(CachedPlugin(plugin, cache, _create_built_in), points)
+                self._add(CachedPlugin(plugin, partial(_create_built_in, plugin, cache), reads_cluster=True), points)
 
         # The first filter that rejects a node provides its reason, so the filters run in the order of the profile. But a
         # third-party filter without a cache is called in every cycle, so it gets only the nodes that all others accept.

@@ -12,7 +12,6 @@ Upstream: pkg/scheduler/framework/plugins/noderesources/balanced_allocation.go.
 from __future__ import annotations
 
 from collections.abc import Hashable, Mapping, Sequence
-from math import floor
 from typing import Any
 
 from apiserver.features import is_enabled
@@ -28,12 +27,19 @@ UNCHANGED_TWICE = 150
 
 
 class NodeResourcesBalancedAllocation:
+    """The NodeResourcesBalancedAllocation plugin.
+
+    Attributes:
+        resources: The names of the resources that are balanced.
+        scores_change: Whether the score is the change of the balance, as from Kubernetes 1.36 on.
+    """
+
     name = "NodeResourcesBalancedAllocation"
     events = ()
 
     def __init__(self, resources: Sequence[Mapping[str, Any]] = ()) -> None:
-        self._resources = tuple(resource.get("name", "") for resource in resources) or SCORED_RESOURCES
-        self._scores_change = is_enabled("BalanceChangeScored")
+        self.resources = tuple(resource.get("name", "") for resource in resources) or SCORED_RESOURCES
+        self.scores_change = is_enabled("BalanceChangeScored")
 
     def sign(self, pod: PodInfo) -> Hashable:
         return tuple(pod.requests.items())
@@ -42,39 +48,18 @@ class NodeResourcesBalancedAllocation:
         return Reads.RESOURCES
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
-        if not any(map(pod.requests.get, self._resources)):
+        if not any(map(pod.requests.get, self.resources)):
             return 0
         # The utilization of each resource that the node has, from 0 to 1.
         with_pod = []
         without_pod = []
-        for name in self._resources:
+        for name in self.resources:
             amount = pod.requests.get(name, 0)
             capacity = node.allocatable.get(name, 0)
             if capacity and (amount or name in ALWAYS_SCORED):
                 requested = node.requested.get(name, 0)
                 with_pod.append(min((requested + amount) / capacity, 1.0))
                 without_pod.append(min(requested / capacity, 1.0))
-        if self._scores_change:
+        if self.scores_change:
             return (UNCHANGED_TWICE + balance(with_pod) - balance(without_pod)) // 2
         return balance(with_pod)
-
-    def score_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[int]:
-        """Returns the same as `score` for each node. The usual case, CPU and memory, needs no calls."""
-        if not any(map(pod.requests.get, self._resources)):
-            return [0] * len(nodes)
-        if self._resources != SCORED_RESOURCES:
-            return [self.score(state, pod, node) for node in nodes]
-
-        cpu, memory = float(pod.requests.get("cpu", 0)), float(pod.requests.get("memory", 0))
-        scores_change = self._scores_change
-        scores = []
-        for node in nodes:
-            usage = node.usage
-            if cpu < usage.free_cpu and memory < usage.free_memory:
-                # This is `balance`. Arithmetic on two floats, and `floor`, are faster than mixed arithmetic and `int`.
-                gap = (usage.requested_cpu + cpu) / usage.cpu - (usage.requested_memory + memory) / usage.memory
-                score = floor((1.0 - abs(gap) * 0.5) * 100.0)
-                scores.append((UNCHANGED_TWICE + score - usage.balance) // 2 if scores_change else score)
-            else:
-                scores.append(self.score(state, pod, node))
-        return scores

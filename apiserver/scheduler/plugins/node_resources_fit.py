@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 from itertools import pairwise
-from math import ceil, floor
 from typing import Any
 
 from apiserver.objects.placement import Resources, is_native, pod_requests
@@ -57,7 +56,7 @@ def _requested_to_capacity_ratio(shape: list[dict[str, int]]) -> Callable[[int, 
     return score
 
 
-def _scored_requests(pod: PodInfo) -> Resources:
+def scored_requests(pod: PodInfo) -> Resources:
     """Returns the requests with which a pod is scored while it is being scheduled.
 
     Upstream's NewFit does not pass the gate PodLevelResources to its scorer. So pod-level requests count in the filter, and
@@ -69,7 +68,12 @@ def _scored_requests(pod: PodInfo) -> Resources:
 
 
 class NodeResourcesFit:
-    """The NodeResourcesFit plugin."""
+    """The NodeResourcesFit plugin.
+
+    Attributes:
+        strategy: The type of the scoring strategy, such as "LeastAllocated".
+        weights: The scored resources, each with its weight.
+    """
 
     name = "NodeResourcesFit"
     events = ("Node/Add", "Node/Update", "Pod/ScaleDown", "Pod/Delete")
@@ -82,21 +86,21 @@ class NodeResourcesFit:
         devices: DeviceClaims | None = None,
     ) -> None:
         strategy = scoring_strategy or {}
-        strategy_type = strategy.get("type") or "LeastAllocated"
+        self.strategy: str = strategy.get("type") or "LeastAllocated"
         resources = strategy.get("resources") or [{"name": name} for name in SCORED_RESOURCES]
-        self._weights = [(resource.get("name", ""), resource.get("weight", 1)) for resource in resources]
+        self.weights = [(resource.get("name", ""), resource.get("weight", 1)) for resource in resources]
         self._ignored = ignored_resources or []
         self._ignored_groups = ignored_resource_groups or []
         self._devices = devices or DeviceClaims()
-        self._has_shape = strategy_type == "RequestedToCapacityRatio"
+        self._has_shape = self.strategy == "RequestedToCapacityRatio"
         if self._has_shape:
             self._scorer = _requested_to_capacity_ratio(strategy["requestedToCapacityRatio"]["shape"])
         else:
-            self._scorer = _least_allocated if strategy_type == "LeastAllocated" else _most_allocated
+            self._scorer = _least_allocated if self.strategy == "LeastAllocated" else _most_allocated
 
     def sign(self, pod: PodInfo) -> Hashable:
         provided = pod.requests.keys() & self._devices.resources.keys()
-        return (*pod.requests.items(), *_scored_requests(pod).items(), *provided)
+        return (*pod.requests.items(), *scored_requests(pod).items(), *provided)
 
     def reads(self, pod: PodInfo) -> Reads:
         return Reads.RESOURCES
@@ -115,19 +119,23 @@ class NodeResourcesFit:
             return SUCCESS
         return (unresolvable if is_too_small else unschedulable)("\n".join(reasons))
 
-    def filter_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[Status]:
-        """Accepts the nodes that have enough of every resource, and leaves the others to `filter`."""
-        cpu, memory = float(pod.requests.get("cpu", 0)), float(pod.requests.get("memory", 0))
-        statuses = [
-            SUCCESS if cpu < node.usage.free_cpu and memory < node.usage.free_memory else self.filter(state, pod, node)
-            for node in nodes
-        ]
-        for name, amount in pod.requests.items():
-            if name not in SCORED_RESOURCES:
-                for number, node in enumerate(nodes):
-                    if amount > node.allocatable.get(name, 0) - node.requested.get(name, 0):
-                        statuses[number] = self.filter(state, pod, node)
-        return statuses
+    def shortages(self, pod: PodInfo, name: str, nodes: list[NodeInfo]) -> list[int]:
+        """Returns all that `filter` reads of one resource, as a small number for each node. The name "pods" counts pods."""
+        if name == "pods":
+            return [int(len(node.pods) >= node.allocatable.get(name, 0)) for node in nodes]
+        amount = pod.requests[name]
+        shortages = []
+        for node in nodes:
+            capacity = node.allocatable.get(name, 0)
+            if amount <= capacity - node.requested.get(name, 0):
+                shortages.append(0)
+            elif amount <= capacity:
+                shortages.append(1)  # other pods use the resource
+            elif capacity:
+                shortages.append(2)  # the node is too small
+            else:
+                shortages.append(3)  # the node does not have the resource, but DRA may provide it
+        return shortages
 
     def node_hint(self, pod: PodInfo, old: NodeInfo | None, new: NodeInfo) -> bool:
         """Returns whether the node is new or has grown, and the pod would fit on it if it were empty."""
@@ -146,11 +154,11 @@ class NodeResourcesFit:
         return name in self._devices.resources and not node.allocatable.get(name)
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
-        return self._score(_scored_requests(pod), node)
+        return self._score(scored_requests(pod), node)
 
     def _score(self, requests: Resources, node: NodeInfo) -> int:
         total = weights = 0
-        for name, weight in self._weights:
+        for name, weight in self.weights:
             capacity = node.allocatable.get(name, 0)
             if capacity and (name in ALWAYS_SCORED or requests.get(name)):
                 score = self._scorer(node.scored.get(name, 0) + requests.get(name, 0), capacity)
@@ -164,24 +172,5 @@ class NodeResourcesFit:
         return total // weights
 
     def score_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo]) -> list[int]:
-        """Returns the same as `score` for each node. The usual case, CPU and memory with equal weights, needs no calls."""
-        requests = _scored_requests(pod)
-        if self._has_shape or self._weights != [("cpu", 1), ("memory", 1)]:
-            return [self._score(requests, node) for node in nodes]
-
-        cpu_100, memory_100 = 100.0 * requests.get("cpu", 0), 100.0 * requests.get("memory", 0)
-        prefers_empty_nodes = self._scorer is _least_allocated
-        scores = []
-        for node in nodes:
-            usage = node.usage
-            cpu_left = usage.unscored_cpu_100 - cpu_100
-            memory_left = usage.unscored_memory_100 - memory_100
-            if cpu_left <= 0.0 or memory_left <= 0.0:
-                scores.append(self._score(requests, node))
-            elif prefers_empty_nodes:
-                scores.append((floor(cpu_left / usage.cpu) + floor(memory_left / usage.memory)) // 2)
-            else:
-                cpu_score = MAX_NODE_SCORE - ceil(cpu_left / usage.cpu)
-                memory_score = MAX_NODE_SCORE - ceil(memory_left / usage.memory)
-                scores.append((cpu_score + memory_score) // 2)
-        return scores
+        requests = scored_requests(pod)
+        return [self._score(requests, node) for node in nodes]

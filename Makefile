@@ -132,32 +132,12 @@ kinds: | $(BIN)/pip  ## Rebuild the tables about Kubernetes from the packages in
 	  $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --target build/kinds/$$models $$models || exit; done
 	$(BIN)/python tools/build_kinds.py build/kinds
 
-# `make bench NAME=store` runs BENCH_store. benchmarks/README.md describes each benchmark and its variables.
-BENCHMARKS := basic crds envtest growth kind kubernetes large ordinary resets scale simulate store tests watchers
-MEASURE = PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m
-FETCH = $(BIN)/python tools/binaries
-BEFORE_FLAG = $(if $(BEFORE),--before $(BEFORE))
-BENCH_basic = $(MEASURE) benchmarks.run
-BENCH_crds = $(FETCH) kube-apiserver kubectl && $(MEASURE) benchmarks.custom_resources $(PAIRS)
-BENCH_kind = $(FETCH) kube-apiserver kube-controller-manager kube-scheduler && $(MEASURE) benchmarks.kind $(PAIRS)
-BENCH_envtest = $(FETCH) kube-apiserver && $(MEASURE) benchmarks.envtest $(PAIRS)
-BENCH_growth = $(MEASURE) benchmarks.growth && $(MEASURE) benchmarks.growth_apiserver
-BENCH_kubernetes = $(FETCH) kube-apiserver kube-scheduler kubectl && $(MEASURE) benchmarks.ordinary_kubernetes $(ROWS) --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
-BENCH_large = $(MEASURE) benchmarks.large_requests $(if $(KEYS),--keys $(KEYS))
-BENCH_ordinary = $(MEASURE) benchmarks.ordinary --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
-BENCH_resets = $(MEASURE) benchmarks.resets $(BEFORE_FLAG)
-BENCH_scale = $(MEASURE) benchmarks.scale
-BENCH_simulate = $(MEASURE) benchmarks.simulate --pairs $(or $(PAIRS),3) $(BEFORE_FLAG)
-BENCH_store = $(MEASURE) benchmarks.store --pairs $(or $(PAIRS),5) $(ROWS)
-BENCH_tests = $(MEASURE) benchmarks.testing
-BENCH_watchers = $(MEASURE) benchmarks.watchers --pairs $(or $(PAIRS),5)
-
 # An etcd on the user's PATH comes before the old one in $(BIN).
 bench: export ETCD ?= $(shell command -v etcd)
 
-# A wrong NAME is reported before anything is installed.
-bench: $(if $(BENCH_$(NAME)),$(INTEGRATION_STAMP))  ## Run one benchmark (NAME=ordinary; without NAME, it lists the names)
-	$(or $(BENCH_$(NAME)),$(error Set NAME to one of: $(BENCHMARKS). benchmarks/README.md describes them))
+bench: $(INTEGRATION_STAMP)  ## Compare with etcd and Kubernetes (NAME=ordinary or all, PAIRS=3, BEFORE=COMMIT; without NAME, it lists the cases)
+	@$(if $(filter all kubernetes% scale startup% growth%,$(NAME)),$(BIN)/python tools/binaries kube-apiserver kube-controller-manager kube-scheduler || true)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks $(or $(NAME),--help) $(PAIRS:%=--pairs %) $(BEFORE:%=--before %) $(ARGS)
 
 sim: $(TEST_STAMP)  ## A long run of the deterministic simulation (SEEDS=200)
 	$(BIN)/python -m tests.simulation --seeds $(or $(SEEDS),200)

@@ -1,0 +1,16 @@
+"""Compares kvcluster with etcd and Kubernetes: `python -m benchmarks NAME`. README.md has the results.
+
+    __main__          the command line
+    case              what a case declares: its question, its rows, and a function that measures one side once
+    cases/            the cases
+    runner            runs the sides of a case in alternating pairs, and records the result
+    report            turns results into ratios, tables and plots
+
+    servers           starts kvcluster and etcd, and reads their CPU time and memory
+    control_planes    starts our control plane and that of Kubernetes
+    envtest_binaries  starts two binaries as envtest does
+    phases            builds and drives a client in Go
+    load              runs the load tester, or concurrent requests
+
+The benchmarks need Linux. Tests that compare kvcluster with the real servers also use the modules that start them.
+"""

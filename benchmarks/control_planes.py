@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -16,21 +17,28 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterator
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager
+from functools import cache
 from pathlib import Path
 
 from apiserver.client import Client, HttpTransport, load_kubeconfig
+from benchmarks.case import ROOT
 from benchmarks.servers import (
     START_TIMEOUT_S,
     Server,
-    cpu_s,
+    etcd_name,
     etcd_server,
     free_port,
     kvcluster_server,
     memory_dir,
-    rss_mb,
+    python_with,
     stop,
 )
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
+
+SECURE_FLAGS = ("--tls", "--authorization-mode=Node,RBAC", "--kubernetes-version=1.34")
+"""The flags with which our API server does the same work as the kube-apiserver of `kubernetes`."""
+OLDEST_ETCD = (3, 5, 13)
+"""With an older etcd, kube-apiserver serves no watch-lists, and reads consistent lists from etcd instead of its cache."""
 
 
 class ControlPlane:
@@ -39,19 +47,11 @@ class ControlPlane:
     Args:
         kubeconfig: An administrator's kubeconfig.
         pids: A function that returns the IDs of its current processes.
-        before_s: CPU seconds to exclude from the measurement.
     """
 
-    def __init__(self, kubeconfig: Path, pids: Callable[[], Collection[int]], before_s: float = 0.0) -> None:
+    def __init__(self, kubeconfig: Path, pids: Callable[[], Collection[int]]) -> None:
         self.kubeconfig = kubeconfig
         self.pids = pids
-        self._before_s = before_s
-
-    def cpu_s(self) -> float:
-        return sum(map(cpu_s, self.pids())) - self._before_s
-
-    def memory_mb(self) -> float:
-        return sum(map(rss_mb, self.pids()))
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[Client]:
@@ -74,16 +74,12 @@ def processes_of(root: int) -> list[int]:
 
 
 @contextmanager
-def up(nodes: int, *flags: str, python: str = sys.executable, packages: Path | None = None) -> Iterator[ControlPlane]:
-    """Runs `apiserver up` with the interpreter `python`, and yields when all nodes are ready.
-
-    It imports the directory `packages`, or else the installed packages.
-    """
+def up(nodes: int, *flags: str, packages: Path = ROOT) -> Iterator[ControlPlane]:
+    """Runs `apiserver up` from a directory of packages, and yields when all nodes are ready."""
     with tempfile.TemporaryDirectory() as directory:
         kubeconfig = Path(directory) / "kubeconfig"
-        command = [python, "-P", "-m", "apiserver", "up", "--json", f"--nodes={nodes}", f"--kubeconfig={kubeconfig}"]
-        if packages is not None:
-            command = ["env", f"PYTHONPATH={packages}", *command]
+        command = [*python_with(packages), "-m", "apiserver", "up", "--json", f"--nodes={nodes}"]
+        command.append(f"--kubeconfig={kubeconfig}")
         process = subprocess.Popen([*command, *flags], stdout=subprocess.PIPE)
         assert process.stdout is not None
         try:
@@ -95,12 +91,19 @@ def up(nodes: int, *flags: str, python: str = sys.executable, packages: Path | N
             process.communicate()
 
 
+def start_api_server(packages: Path | None) -> AbstractContextManager[ControlPlane]:
+    """Runs only an API server and its store: ours from a directory of packages, or kube-apiserver and etcd for None."""
+    if packages is None:
+        return kubernetes("--feature-gates=WatchList=true", only_api=True)
+    return serve(*SECURE_FLAGS, packages=packages)
+
+
 @contextmanager
 def serve(*flags: str, packages: Path) -> Iterator[ControlPlane]:
     """Runs only our API server and its store, as two processes that import the directory `packages`."""
     with kvcluster_server(packages=packages) as store, tempfile.TemporaryDirectory() as directory:
         kubeconfig = Path(directory) / "kubeconfig"
-        command = ["env", f"PYTHONPATH={packages}", sys.executable, "-P", "-m", "apiserver", "serve", *flags]
+        command = [*python_with(packages), "-m", "apiserver", "serve", *flags]
         command += [f"--etcd-servers=http://{store.endpoint}", "--port=0", f"--admin-kubeconfig={kubeconfig}"]
         with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
             assert process.stdout is not None
@@ -166,7 +169,31 @@ def kubernetes(
             stop(processes)
 
 
+@contextmanager
+def kubernetes_with(nodes: int) -> Iterator[ControlPlane]:
+    """Runs `kubernetes` with our simulated nodes. It yields before the nodes have registered."""
+    with kubernetes() as plane:
+        command = [*python_with(ROOT), "-m", "apiserver", "nodes", f"--kubeconfig={plane.kubeconfig}"]
+        process = subprocess.Popen([*command, f"--count={nodes}", "--first=0"], stdout=subprocess.DEVNULL)
+        try:
+            yield ControlPlane(plane.kubeconfig, lambda: [process.pid, *plane.pids()])
+        finally:
+            stop([process])
+
+
+@cache
+def kubernetes_name() -> str:
+    """Returns the versions of Kubernetes and its store. Raises RuntimeError if one is missing, or etcd is too old."""
+    etcd = etcd_name()
+    if tuple(int(number) for number in re.findall(r"\d+", etcd)) < OLDEST_ETCD:
+        oldest = ".".join(map(str, OLDEST_ETCD))
+        raise RuntimeError(f"{etcd} would slow kube-apiserver down: set ETCD to a binary of version {oldest} or newer")
+    output = subprocess.check_output([find_binary("kube-apiserver"), "--version"], text=True)
+    return f"Kubernetes {output.split()[-1].removeprefix('v')} on {etcd}"
+
+
 def find_binary(binary: str) -> str:
+    """Returns the path of a binary in this virtual environment or on the PATH. Raises RuntimeError."""
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ.get('PATH', '')}"
     found = shutil.which(binary, path=path)
     if found is None:

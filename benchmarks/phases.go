@@ -1,7 +1,7 @@
 // What the Go clients of the benchmarks share. phases.py builds this file together with one of them, and drives the result.
 //
-// Before each phase a client waits for the line "run" or "skip" on standard input, so that phases.py can read the servers'
-// CPU time in between. After a phase that has run, it prints the name, the number of operations and the seconds. An error or
+// Before each phase a client waits for the line "run" on standard input, so that phases.py can read the servers'
+// CPU time in between. After a phase it prints the name, the number of operations and the seconds. An error or
 // a wrong result ends it with 1.
 package main
 
@@ -17,9 +17,6 @@ import (
 func phase(name string, total, callers int, operation func(i int), waits ...func()) {
 	var command string
 	must(fmt.Scanln(&command))
-	if command == "skip" {
-		return
-	}
 	var started atomic.Int64
 	var running sync.WaitGroup
 	begin := time.Now()

@@ -1,51 +1,75 @@
-"""What the two benchmarks of ordinary work share: ordinary.py for the store, and ordinary_kubernetes.py for the control plane.
+"""Builds and drives a client in Go that runs a sequence of phases. phases.go has the protocol.
 
-Each has a client in Go, which runs a sequence of phases (phases.go has the protocol). This module builds such a client,
-drives it, and compares the figures of several servers. It needs Linux.
+The clients use the libraries that most users of etcd and Kubernetes use, from Debian's packages. The environment variable
+GOPATH can point to another installation.
 """
 
 from __future__ import annotations
 
 import os
-import statistics
+import shutil
 import subprocess
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+import tempfile
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 
-from benchmarks.servers import peak_rss_mb, precise_cpu_s, rss_mb
+from benchmarks.case import ROOT, Figures, Row
+from benchmarks.servers import cpu_s, peak_rss_mb, rss_mb
 
-BEFORE = "977b393b"
-"""The last commit that was tuned only for uniform work: small values, and identical pods in JSON."""
-
-Figures = dict[str, float]
-"""The result of one run: "PHASE per_s", "PHASE cpu_us" (the servers' CPU time per operation), and "peak_mb".
-
-"PHASE memory_kb" is the growth of the servers' resident memory per operation.
-"""
-Samples = dict[str, list[float]]
-"""One figure in each pair, for each side: "now", "before" and the original server."""
+DEBIAN_GOPATH = "/usr/share/gocode"
+ETCD_CLIENT = "go.etcd.io/etcd/client/v3"
+OLD_ETCD_CLIENT = "go.etcd.io/etcd/clientv3"
+"""The import path of the same client in etcd 3.4, which Debian 12 has."""
 
 
-def build_client(source: Path, directory: Path) -> Path:
-    """Builds a Go file with Debian's libraries, and returns the path of the binary. Raises CalledProcessError."""
-    binary = directory / source.stem
-    environment = {"GOPATH": "/usr/share/gocode", **os.environ, "GO111MODULE": "off"}
-    command = ["go", "build", "-o", str(binary), str(source), str(Path(__file__).with_suffix(".go"))]
-    subprocess.run(command, env=environment, check=True)
+@cache
+def build_client(source: Path) -> Path:
+    """Builds a Go file together with phases.go, and returns the path of the binary. Raises RuntimeError."""
+    advice = "benchmarks/README.md lists the packages that it needs"
+    if shutil.which("go") is None:
+        raise RuntimeError(f"{source.name} needs a Go compiler; {advice}")
+    environment = {"GOPATH": DEBIAN_GOPATH, **os.environ, "GO111MODULE": "off"}
+    code = source.read_text()
+    if not any(Path(entry, "src", ETCD_CLIENT).is_dir() for entry in environment["GOPATH"].split(os.pathsep)):
+        code = code.replace(ETCD_CLIENT, OLD_ETCD_CLIENT)
+
+    binary = ROOT / "build/benchmarks" / source.stem
+    with tempfile.TemporaryDirectory() as directory:  # Go compiles only files of one directory together
+        Path(directory, source.name).write_text(code)
+        shutil.copy(Path(__file__).with_suffix(".go"), directory)
+        command = ["go", "build", "-o", str(binary), source.name, "phases.go"]
+        if subprocess.run(command, cwd=directory, env=environment, check=False).returncode:
+            raise RuntimeError(f"{source.name} could not be built; {advice}")
     return binary
 
 
-def run_phases(
-    command: Sequence[str], phases: Iterable[str], name: str, pids: Collection[int], skipped: Collection[str] = ()
-) -> Figures:
+def list_rows(titles: Mapping[str, str], common: Collection[str], subject: str) -> list[Row]:
+    """Returns the rows for the figures of `run_phases`.
+
+    Args:
+        titles: The title of each phase.
+        common: The phases that the project's README.md always shows.
+        subject: What the row about the peak memory calls the servers.
+    """
+    rows = []
+    for phase, title in titles.items():
+        rows.append(Row(f"{phase} per_s", title, "/s", cpu_figure=f"{phase} cpu_us", is_common=phase in common))
+    rows.append(Row("peak_mb", f"peak memory of {subject}", "MB"))
+    return rows
+
+
+def run_phases(command: Sequence[str], phases: Iterable[str], pids: Collection[int]) -> Figures:
     """Runs a client against a new server.
 
     Args:
         command: The client and its arguments.
-        phases: All phases of the client, in their order.
-        name: The name of the server, for errors.
-        pids: The processes of the server. Their CPU times are added up, and so are the peaks of their memory.
-        skipped: The phases that do not run.
+        phases: The phases of the client in their order: all of them, or only the first ones.
+        pids: The processes of the server. Their CPU times are added up, and so is their memory.
+
+    Returns:
+        "peak_mb", and three figures for each phase: "PHASE per_s", and the server's CPU time ("PHASE cpu_us") and the
+        growth of its resident memory ("PHASE memory_kb") per operation.
 
     Raises:
         RuntimeError: The client has failed.
@@ -55,82 +79,18 @@ def run_phases(
         assert process.stdout is not None
         try:
             for phase in phases:
-                if phase in skipped:
-                    print("skip", file=process.stdin, flush=True)
-                    continue
-                before_mb = sum(map(rss_mb, pids))
-                before_s = sum(map(precise_cpu_s, pids))
+                before_mb = rss_mb(pids)
+                before_s = cpu_s(pids)
                 print("run", file=process.stdin, flush=True)
                 line = process.stdout.readline()
-                cpu_s = sum(map(precise_cpu_s, pids)) - before_s
+                spent_s = cpu_s(pids) - before_s
                 if not line.startswith(f"{phase} "):
-                    raise RuntimeError(f"the phase {phase} has failed on {name}")
+                    raise RuntimeError(f"the phase {phase} has failed")
                 _, operations, seconds = line.split()
                 figures[f"{phase} per_s"] = int(operations) / float(seconds)
-                figures[f"{phase} cpu_us"] = cpu_s / int(operations) * 1e6
-                figures[f"{phase} memory_kb"] = (sum(map(rss_mb, pids)) - before_mb) / int(operations) * 1e3
+                figures[f"{phase} cpu_us"] = spent_s / int(operations) * 1e6
+                figures[f"{phase} memory_kb"] = (rss_mb(pids) - before_mb) / int(operations) * 1e3
         finally:
             process.kill()
-    figures["peak_mb"] = sum(map(peak_rss_mb, pids))
+    figures["peak_mb"] = peak_rss_mb(pids)
     return figures
-
-
-def measure_pairs(runs: Mapping[str, Callable[[], Figures]], pairs: int) -> dict[str, Samples]:
-    """Calls the function of each side once per pair, and returns the samples of each figure."""
-    figures: dict[str, Samples] = {}
-    order = list(runs)
-    for number in range(1, pairs + 1):
-        for side in order:
-            print(f"pair {number}: {side}", flush=True)
-            for name, value in runs[side]().items():
-                samples = figures.setdefault(name, {})
-                samples.setdefault(side, []).append(round(value, 3))
-        order.reverse()  # so that a host that becomes slower or faster favors no server
-    return figures
-
-
-def list_ratios(samples: Samples, other: str) -> list[float]:
-    """Returns the figure of this checkout divided by that of the side `other`, for each pair."""
-    return [ours / theirs for ours, theirs in zip(samples["now"], samples[other], strict=True)]
-
-
-def format_ratios(samples: Samples, other: str) -> str:
-    """Returns the median of `list_ratios`, and each of them in brackets; "" if the side `other` was not measured."""
-    if other not in samples:
-        return ""
-    ratios = list_ratios(samples, other)
-    of_pairs = ", ".join(f"{ratio:.2f}" for ratio in ratios)
-    return f"**{statistics.median(ratios):.2f}** ({of_pairs})"
-
-
-def format_median(samples: Samples, side: str, decimals: int = 0) -> str:
-    if side not in samples:
-        return "–"
-    return f"{statistics.median(samples[side]):,.{decimals}f}"
-
-
-def format_medians(samples: Samples, original: str) -> str:
-    return " / ".join(format_median(samples, side) for side in ("now", "before", original))
-
-
-def format_phases(figures: Mapping[str, Samples], titles: Mapping[str, str], original: str) -> list[str]:
-    """Returns the lines of a table with a row for each phase in `titles`. `original` is the name of the third side."""
-    lines = [
-        f"| operation | kvcluster/s | {original}/s | throughput / {original} | throughput / before "
-        f"| server CPU, µs: now / before / {original} | CPU / before |",
-        "|---|---|---|---|---|---|---|",
-    ]
-    for phase, title in titles.items():
-        per_s = figures[f"{phase} per_s"]
-        cpu_us = figures[f"{phase} cpu_us"]
-        cells = [
-            title,
-            format_median(per_s, "now", decimals=1),
-            format_median(per_s, original, decimals=1),
-            format_ratios(per_s, original),
-            format_ratios(per_s, "before"),
-            format_medians(cpu_us, original),
-            format_ratios(cpu_us, "before"),
-        ]
-        lines.append(f"| {' | '.join(cells)} |")
-    return lines

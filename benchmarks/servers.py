@@ -1,8 +1,7 @@
 """Starts the servers under test, kvcluster and etcd, and reads their CPU time and memory.
 
 By default both keep their data in memory: kvcluster has no data directory, and etcd writes to tmpfs with --unsafe-no-fsync.
-With on_disk=True both wait for an fsync before they acknowledge a write. CPU time and memory come from /proc; without
-it they are 0.
+With on_disk=True both wait for an fsync before they acknowledge a write. Reading CPU time and memory needs Linux.
 
 The etcd binary is the one that the environment variable ETCD names, or else the first on the PATH. Prefer a recent one: a
 single member of 3.5.1 acknowledges writes before its fsync has completed
@@ -14,20 +13,24 @@ from __future__ import annotations
 import http.client
 import os
 import re
+import resource
 import shutil
 import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import cache
 from pathlib import Path
-from ssl import SSLContext
 from typing import NamedTuple
 
+from benchmarks.case import ROOT
+
 START_TIMEOUT_S = 20.0
+POLL_S = 0.005
+"""The time between two health checks. It is the resolution with which the start of a store is measured."""
 
 
 class Server(NamedTuple):
@@ -35,63 +38,54 @@ class Server(NamedTuple):
 
     Attributes:
         endpoints: The host:port addresses for clients.
-        ssl: The client's TLS context, if the server uses HTTPS.
     """
 
     name: str
     endpoints: tuple[str, ...]
     pids: tuple[int, ...]
-    ssl: SSLContext | None = None
 
     @property
     def endpoint(self) -> str:
         """The endpoint of the first member."""
         return self.endpoints[0]
 
-    def cpu_s(self) -> float:
-        """Returns the CPU time of all its processes since they started."""
-        return sum(map(cpu_s, self.pids))
-
-    def rss_mb(self) -> float:
-        """Returns the resident memory of all its processes, in megabytes."""
-        return sum(map(rss_mb, self.pids))
-
 
 Opener = Callable[[], AbstractContextManager[Server]]
 """Starts a new server, and stops it at the end of the `with` block."""
 
 
-def cpu_s(pid: int) -> float:
-    try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    except OSError:
-        return 0.0
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+def cpu_s(pids: Iterable[int]) -> float:
+    """Returns the CPU time of running processes, including their threads that have exited. Raises OSError."""
+    # /proc counts in ticks of 10 ms, but the CPU clock of a process counts nanoseconds. Python lacks
+    # clock_getcpuclockid(3), so this is the ID that it returns on Linux.
+    return sum(time.clock_gettime((~pid << 3) | 2) for pid in pids)
 
 
-def precise_cpu_s(pid: int) -> float:
-    """Returns the CPU time of a process, including its threads that have exited. It needs Linux, and raises OSError.
-
-    `cpu_s` counts in ticks of 10 ms. This function reads the process's CPU clock, which counts nanoseconds.
-    """
-    # Python lacks clock_getcpuclockid(3). This is the ID that it returns on Linux.
-    clock_id = (~pid << 3) | 2
-    return time.clock_gettime(clock_id)
+def exited_children_cpu_s() -> float:
+    """Returns the CPU time of all children of this process that have exited and have been waited for."""
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
 
 
-def peak_rss_mb(pid: int) -> float:
-    """Returns the highest resident memory that a process has had, in megabytes. Raises OSError without /proc."""
+def rss_mb(pids: Iterable[int]) -> float:
+    """Returns the resident memory of running processes, in megabytes. Raises OSError."""
+    return sum(_read_megabytes(pid, "VmRSS") for pid in pids)
+
+
+def peak_rss_mb(pids: Iterable[int]) -> float:
+    """Returns the sum of the highest resident memory that each process has had, in megabytes. Raises OSError."""
+    return sum(_read_megabytes(pid, "VmHWM") for pid in pids)
+
+
+def _read_megabytes(pid: int, field: str) -> float:
     status = Path(f"/proc/{pid}/status").read_text()
-    kibibytes = int(status.split("VmHWM:")[1].split()[0])
+    kibibytes = int(status.partition(f"{field}:")[2].split()[0])
     return kibibytes * 1024 / 1e6
 
 
-def rss_mb(pid: int) -> float:
-    try:
-        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-    except OSError:
-        return 0.0
-    return pages * os.sysconf("SC_PAGE_SIZE") / 1e6
+def python_with(packages: Path) -> list[str]:
+    """Returns the command of a Python that imports kvcluster from a directory, whatever the current directory is."""
+    return ["env", f"PYTHONPATH={packages}", sys.executable, "-P"]
 
 
 def free_port() -> int:
@@ -112,12 +106,8 @@ def wait_healthy(name: str, port: int, process: subprocess.Popen[bytes], path: s
                 return
         except OSError:
             pass
-        time.sleep(0.02)
+        time.sleep(POLL_S)
     raise RuntimeError(f"{name} was not healthy within {START_TIMEOUT_S:.0f} s")
-
-
-def spawn(command: list[str]) -> subprocess.Popen[bytes]:
-    return subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
 def stop(processes: list[subprocess.Popen[bytes]]) -> None:
@@ -134,7 +124,9 @@ def stop(processes: list[subprocess.Popen[bytes]]) -> None:
 @contextmanager
 def running(name: str, commands: list[list[str]], ports: list[int], path: str = "/health") -> Iterator[Server]:
     """Starts a process for each command, and yields when all of them are healthy."""
-    processes = [spawn(command) for command in commands]
+    processes = [
+        subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for command in commands
+    ]
     try:
         for port, process in zip(ports, processes, strict=True):
             wait_healthy(name, port, process, path)
@@ -158,18 +150,18 @@ def member_flags(members: int) -> tuple[list[int], list[list[str]]]:
     ]  # fmt: skip
 
 
-@contextmanager
-def kvcluster_server(
-    members: int = 1, *, on_disk: bool = False, python: str = sys.executable, packages: Path | None = None
-) -> Iterator[Server]:
-    """Runs kvcluster with the interpreter `python`.
+def start_store(packages: Path | None, members: int = 1, *, on_disk: bool = False) -> AbstractContextManager[Server]:
+    """Runs kvcluster from a directory of packages, or etcd for None."""
+    if packages is None:
+        return etcd_server(members, on_disk=on_disk)
+    return kvcluster_server(members, on_disk=on_disk, packages=packages)
 
-    It imports the directory `packages`, or else the installed packages: the flag -P keeps the current directory out.
-    """
+
+@contextmanager
+def kvcluster_server(members: int = 1, *, on_disk: bool = False, packages: Path = ROOT) -> Iterator[Server]:
+    """Runs kvcluster from a directory of packages."""
     clients, flags = member_flags(members)
-    commands = [[python, "-P", "-m", "kvcluster", "serve", *each] for each in flags]
-    if packages is not None:
-        commands = [["env", f"PYTHONPATH={packages}", *command] for command in commands]
+    commands = [[*python_with(packages), "-m", "kvcluster", "serve", *each] for each in flags]
     with disk_dir() as directory:
         if on_disk:
             commands = [
@@ -221,6 +213,7 @@ def disk_dir() -> Iterator[Path]:
 
 @contextmanager
 def etcd_server(members: int = 1, *, on_disk: bool = False) -> Iterator[Server]:
+    """Runs `etcd_binary()`."""
     clients, flags = member_flags(members)
     with disk_dir() if on_disk else memory_dir() as directory:
         commands = [

@@ -36,7 +36,7 @@ API_VERSIONS = {
 MAX_PODS = 50_000
 """The maximum number of pods that all workloads together expand into. More are a usage error.
 
-It is the largest number that benchmarks/ measures the scheduler with.
+It is the largest number with which the scheduler has been measured.
 """
 REVISION = "simulated"
 """A placeholder for the hash of the pod template in the labels of pods."""

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.features import RELEASES
-from benchmarks.scale import kubernetes_with
+from benchmarks.control_planes import kubernetes_with
 from tests.processes import RUN_PYTEST, find_binary, kubectl_command
 from tests.waiting import WAIT_S
 

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from apiserver.real_nodes.runtimes.node_network import open_node
-from benchmarks.summary import build_summary, read_rows
 from tests.docs.test_docs_snippets import OUTPUT
 from tests.processes import find_binary, run_etcd
 from tests.waiting import WAIT_S
@@ -170,13 +169,6 @@ def test_the_embedded_store_of_the_readme_prints_what_it_shows(tmp_path: Path):
     [code] = re.findall(r"^```python\n(.*?)^```", first_screen, re.M | re.S)
     [shown] = re.findall(r"# prints (.+)", code)
     assert run(tmp_path, "python", "-c", code) == f"{shown}\n"
-
-
-def test_the_table_of_the_readme_has_the_recorded_results():
-    """`python -m benchmarks.summary` writes the table."""
-    assert (
-        f"<!-- speed: begin -->\n{build_summary(read_rows())}\n<!-- speed: end -->" in (ROOT / "README.md").read_text()
-    )
 
 
 def test_the_compatibility_page_has_the_tested_versions_of_third_party_software():

@@ -1,4 +1,4 @@
-"""Modules that a server must not load before it is ready. benchmarks/startup.py measures the time."""
+"""Modules that a server must not load before it is ready. `make bench NAME=startup` measures the time."""
 
 from __future__ import annotations
 

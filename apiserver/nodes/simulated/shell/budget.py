@@ -4,7 +4,7 @@ Work is counted and not timed, so a script has the same result on every host. Th
 expression needs for one character. Code in this package follows one rule: before it does work that grows with its
 input, it pays for that work with `Budget.spend`.
 
-The prices are measured: `python -m benchmarks.shell` prints the generated scripts that get the most CPU time for them.
+The prices are measured: `python -m tools.measure_shell` prints the generated scripts that get the most CPU time for them.
 """
 
 from __future__ import annotations

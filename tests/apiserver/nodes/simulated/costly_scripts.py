@@ -1,7 +1,7 @@
 """Generates scripts that make the simulated shell work hard. A real shell finishes each of them at once.
 
 A script builds a large state, such as a long value or many variables, and then repeats an operation on that state.
-The tests use small sizes and a small budget. `python -m benchmarks.shell` uses large ones, and measures the CPU time.
+The tests use small sizes and a small budget. `python -m tools.measure_shell` uses large ones, and measures the CPU time.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The simulated shell pays for all its work, and the commands of a pod share one budget.
 
-These tests count lines of Python. `python -m benchmarks.shell` measures CPU time, which includes the work inside of C.
+These tests count lines of Python. `python -m tools.measure_shell` measures CPU time, which includes the work inside of C.
 """
 
 from __future__ import annotations

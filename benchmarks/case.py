@@ -1,0 +1,87 @@
+"""What a case of the benchmarks declares. A case only measures; pairs, ratios and files are the work of the runner."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).parent.parent
+
+Figures = dict[str, float]
+"""The result of one run, by the names of the figures."""
+
+
+class Side(NamedTuple):
+    """What one run measures.
+
+    Attributes:
+        packages: The directory with the packages `kvcluster` and `apiserver` of one commit. None means the peer.
+        is_quick: Whether to use a tiny size, which only shows that the case works.
+    """
+
+    packages: Path | None
+    is_quick: bool = False
+
+
+class Row(NamedTuple):
+    """A row of a table.
+
+    Attributes:
+        figure: The name of its figure in `Figures`.
+        title: The operation, or what else was measured.
+        unit: The unit of the figure. "/s" is a throughput. With any other unit the figure is a cost, and less is better.
+        cpu_figure: The name of the figure with the server's CPU time per operation in microseconds, if there is one.
+        is_common: Whether the project's README.md shows the row even if kvcluster wins it.
+    """
+
+    figure: str
+    title: str
+    unit: str
+    cpu_figure: str | None = None
+    is_common: bool = False
+
+
+class Curve(NamedTuple):
+    """A plot of one cost over a growing size.
+
+    Attributes:
+        title: The operation, or what else was measured.
+        unit: The unit of the cost.
+        axis: What the sizes count, such as "keys".
+        sizes: The sizes at which the cost is measured.
+    """
+
+    title: str
+    unit: str
+    axis: str
+    sizes: Sequence[int]
+
+    def figure(self, size: int) -> str:
+        """Returns the name in `Figures` of the cost at one size."""
+        return f"{self.title}, {self.axis}: {size:,}"
+
+
+@dataclass(frozen=True)
+class Case:
+    """A measurement with one table, or with one picture.
+
+    Attributes:
+        name: Its name on the command line, in results/ and in README.md. "growth" selects all names like "growth-store".
+        question: The user's question that it answers.
+        measure: Starts the servers of one side, measures them once, and stops them. It raises an error if a request fails.
+        describe_peer: Returns the name and the version of the peer, and raises RuntimeError if the peer is missing. None if
+            the case has no peer.
+        rows: The rows of its table.
+        curves: The plots of its picture.
+        pairs: The default number of pairs. The defaults keep a run of all cases below 15 minutes on two cores.
+    """
+
+    name: str
+    question: str
+    measure: Callable[[Side], Figures]
+    describe_peer: Callable[[], str] | None
+    rows: Sequence[Row] = ()
+    curves: Sequence[Curve] = ()
+    pairs: int = 3

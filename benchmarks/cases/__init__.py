@@ -1,0 +1,29 @@
+"""The cases of the benchmarks. A new case also needs its two marker lines in benchmarks/README.md."""
+
+from benchmarks.cases import (
+    growth_apiserver,
+    growth_store,
+    kubernetes,
+    memory,
+    ordinary,
+    replication,
+    resets,
+    scale,
+    simulate,
+    startup,
+    watchers,
+)
+
+CASES = (
+    ordinary.CASE,
+    watchers.CASE,
+    replication.CASE,
+    memory.CASE,
+    *kubernetes.CASES,
+    simulate.CASE,
+    scale.CASE,
+    *startup.CASES,
+    resets.CASE,
+    growth_store.CASE,
+    growth_apiserver.CASE,
+)

@@ -1,0 +1,81 @@
+"""The costs of a whole cluster with 1,000 simulated nodes and 2,000 pods: `apiserver up`, or Kubernetes with the same nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Collection
+
+from apiserver.client import is_ready
+from apiserver.client.watching import wait_for
+from apiserver.objects.meta import Object
+from benchmarks.case import Case, Figures, Row, Side
+from benchmarks.control_planes import ControlPlane, kubernetes_name, kubernetes_with, up
+from benchmarks.servers import cpu_s, rss_mb
+
+NODES = 1000
+PODS = 2000
+NAMESPACE = "default"
+LEASE_PERIOD_S = 10.0
+"""Each node renews its Lease once in this time, which is most of the work of an idle cluster."""
+TIMEOUT_S = 600
+
+
+def build_deployment(replicas: int) -> Object:
+    labels = {"app": "web"}
+    container = {"name": "pause", "image": "registry.k8s.io/pause:3.10", "resources": {"requests": {"cpu": "10m"}}}
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [container]}}
+    spec = {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}
+    return {"metadata": {"name": "web"}, "spec": spec}
+
+
+async def measure_cluster(plane: ControlPlane, nodes: int, pods: int, period_s: float) -> Figures:
+    def are_usable(found: Collection[Object]) -> bool:
+        return len(found) == nodes and all(is_ready(node) and not node["spec"].get("taints") for node in found)
+
+    def is_available(deployments: Collection[Object]) -> bool:
+        return any(deployment["status"].get("availableReplicas") == pods for deployment in deployments)
+
+    async with asyncio.timeout(TIMEOUT_S), plane.connect() as client:
+        await wait_for(client, "nodes", are_usable)
+        pids = plane.pids()
+        start_s = cpu_s(pids)
+
+        # The first period has the late work of the start, such as the nodes' events. The second one is idle.
+        await asyncio.sleep(period_s)
+        before_s = cpu_s(pids)
+        await asyncio.sleep(period_s)
+        idle_share = (cpu_s(pids) - before_s) / period_s
+
+        # What the idle cluster would have used in the same time does not count for the pods.
+        before_s = cpu_s(pids)
+        began_s = time.monotonic()
+        await client.create("apps/v1/deployments", build_deployment(pods), NAMESPACE)
+        await wait_for(client, "apps/v1/deployments", is_available, NAMESPACE)
+        pods_s = cpu_s(pids) - before_s - idle_share * (time.monotonic() - began_s)
+        return {"start": start_s, "idle": idle_share * 100, "pod": pods_s / pods * 1e3, "memory": rss_mb(pids)}
+
+
+def measure(side: Side) -> Figures:
+    nodes, pods, period_s = (5, 20, 1.0) if side.is_quick else (NODES, PODS, LEASE_PERIOD_S)
+    if side.packages is None:
+        cluster = kubernetes_with(nodes)
+    else:
+        cluster = up(nodes, packages=side.packages)
+    with cluster as plane:
+        return asyncio.run(measure_cluster(plane, nodes, pods, period_s))
+
+
+CASE = Case(
+    "scale",
+    "What does a cluster with a thousand simulated nodes cost?",
+    measure,
+    kubernetes_name,
+    rows=[
+        Row("start", f"CPU time until a new cluster has {NODES:,} ready nodes", "s"),
+        Row("idle", f"share of a core with {NODES:,} idle nodes", "%"),
+        Row("pod", "CPU time for a pod of a Deployment, until it is available", "ms"),
+        Row("memory", f"memory with {NODES:,} nodes and {PODS:,} pods", "MB"),
+    ],
+    pairs=1,
+)

@@ -1,0 +1,33 @@
+"""The CPU time of the scheduler's decisions without an API server: `simulate` with 300 pods on 5,000 nodes.
+
+Each workload runs in a new process (simulate_process.py). Kubernetes has no such command; the case "kubernetes-scheduler"
+compares the scheduler with kube-scheduler.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+from benchmarks.case import Case, Figures, Row, Side
+from benchmarks.servers import python_with
+
+SCRIPT = Path(__file__).with_name("simulate_process.py")
+ROWS = [
+    Row("different", "each pod has another request, image and label", "s"),
+    Row("occupied", "the same, and each node already has a pod with another request", "s"),
+    Row("equal", "all pods are equal", "s"),
+]
+
+
+def measure(side: Side) -> Figures:
+    assert side.packages is not None
+    nodes, pods = (50, 10) if side.is_quick else (5000, 300)
+    figures = {}
+    for row in ROWS:
+        command = [*python_with(side.packages), str(SCRIPT), row.figure, str(nodes), str(pods)]
+        figures[row.figure] = float(subprocess.check_output(command))
+    return figures
+
+
+CASE = Case("simulate", "How long does it take to simulate scheduling?", measure, describe_peer=None, rows=ROWS)

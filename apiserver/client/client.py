@@ -21,7 +21,7 @@ from apiserver.client.responses import WatchStream, build_status_error, decode_b
 from apiserver.client.transport import LineStream, Pairs, Transport
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
-from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.argument_types import check_choice, checked
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 Objects = list[dict[str, Any]]
@@ -282,6 +282,7 @@ class Client:
             query: The query parameters. Empty values are omitted.
             body: The request body, which is sent as JSON.
         """
+        check_choice("method", method, HttpMethod)
         headers = (*_nonempty_pairs(Accept=accept), *(() if body is None else _JSON))
         return await self._call(method, path, _nonempty_pairs(**query), body, headers)
 
@@ -700,6 +701,7 @@ def _delete_options(
     if uid or resource_version:
         options["preconditions"] = {name: value for name, value in preconditions.items() if value}
     if propagation_policy:
+        check_choice("propagation_policy", propagation_policy, PropagationPolicy)
         options["propagationPolicy"] = propagation_policy
     return {"apiVersion": "v1", "kind": "DeleteOptions", **options} if options else None
 

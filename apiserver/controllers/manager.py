@@ -33,7 +33,7 @@ from apiserver.controllers.controller import Controller, ControllerContext, Resu
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.features.delays import Delays
-from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.argument_types import check_choice, checked
 
 log = logging.getLogger(__name__)
 
@@ -84,6 +84,7 @@ class ControllerManager:
         feature_gates: Mapping[str, bool] = {},
         delays: Delays = "fast",
     ) -> None:
+        check_choice("delays", delays, Delays)
         clock = clock if clock is not None else LoopClock()
         self._informers = InformerFactory(client, clock)
         self._client = client

@@ -29,9 +29,10 @@ from apiserver.scheduler.profile import (
     name_of,
     split_weight,
 )
-from kvcluster.support.configuration.argument_types import check_types, find_mismatch
+from kvcluster.support.configuration.argument_types import check_types, checked, find_mismatch
 
 
+@checked
 def check_config(config: SchedulerConfig, *, version: KubernetesVersion = DEFAULT_VERSION) -> None:
     """Validates a configuration by creating all of its plugins. Use it to fail before a cluster starts.
 

@@ -56,7 +56,7 @@ from apiserver.config import (
 from apiserver.controllers import Controller, choose_controllers
 from apiserver.errors import not_found
 from apiserver.features import KubernetesVersion
-from apiserver.features.delays import DELAY_TABLES, Delays
+from apiserver.features.delays import Delays
 from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.nodes.simulated.assumptions import Assumptions
 from apiserver.protocols.kubelet_socket import KubeletSocket
@@ -72,7 +72,7 @@ from apiserver.testing.node_commands import NodeCommands
 from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.packages import reject_bundles, render_charts
 from kvcluster.client import TlsConfig
-from kvcluster.support.configuration.argument_types import checked, checked_except
+from kvcluster.support.configuration.argument_types import check_choices, checked, checked_except
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.process.fake_files import check_real_files
@@ -237,9 +237,9 @@ class LocalBackend:
         server = add_features(server, version, feature_gates, runtime_config)
         if delays != "fast":
             server = server._replace(delays=delays)
-        if server.delays not in DELAY_TABLES:
-            raise ValueError(f"delays is {server.delays!r}; it must be one of: {', '.join(DELAY_TABLES)}")
         features = features_of(server)
+        check_choices(server._replace(version=features.version))
+        check_choices(access)
 
         # All arguments are validated now, so that a mistake is reported at the line that has made it.
         self._applied = load_applied(apply)

@@ -15,6 +15,7 @@ from itertools import combinations, pairwise
 from typing import Any, Literal
 
 from kvcluster.errors import ConfigError
+from kvcluster.support.configuration.argument_types import check_choices
 
 ProtocolName = Literal["etcd", "kubernetes"]
 Watched = Literal["prefix", "key", "overlapping", "label", "field"]
@@ -123,6 +124,7 @@ class Readers:
     encoding: Encoding = field(default="json", metadata=KUBERNETES_ONLY)
 
     def __post_init__(self) -> None:
+        check_choices(self, PlanError)
         _require_positive(self, "clients", "conns")
 
 
@@ -160,6 +162,7 @@ class Watchers:
     encoding: Encoding = field(default="json", metadata=KUBERNETES_ONLY)
 
     def __post_init__(self) -> None:
+        check_choices(self, PlanError)
         _require_positive(self, "count", "per_stream", "conns")
         if self.count % self.per_stream:
             raise PlanError(f"count ({self.count}) must be a multiple of per_stream ({self.per_stream})")
@@ -204,6 +207,7 @@ class Incident:
     read_rate: float = 10.0
 
     def __post_init__(self) -> None:
+        check_choices(self, PlanError)
         if isinstance(self.at, str) and not (re.fullmatch(r"\d+(\.\d+)?%", self.at) and float(self.at[:-1]) <= 100):
             raise PlanError(f'at must be a number of seconds, or a share up to "100%", not {self.at!r}')
 
@@ -241,6 +245,7 @@ class Model:
     incidents: tuple[Incident, ...] = ()
 
     def __post_init__(self) -> None:
+        check_choices(self, PlanError)
         if not (self.writers or self.readers or self.watchers):
             raise PlanError("a test needs writers, readers or watchers")
         for part in (self.data, *self.writers, *self.readers, *self.watchers, *self.incidents):

@@ -8,11 +8,12 @@ from __future__ import annotations
 import json
 import math
 from dataclasses import asdict, dataclass, field, replace
-from typing import Any, Final, Literal, get_args
+from typing import Any, Final, Literal
 
 from kvcluster.bench.model import DataSet, Encoding, Incident, Model, Sync, Watchers, Writers
 from kvcluster.bench.model import PlanError as PlanError  # noqa: PLC0414 - it is part of this module's interface
 from kvcluster.client import TlsConfig
+from kvcluster.support.configuration.argument_types import check_choice, check_choices
 
 DEFAULT_DURATION_S = 10.0
 """Ten rows of the timeline: enough to show a trend, and short enough to wait for."""
@@ -33,16 +34,6 @@ Watched = Literal["prefix", "key", "overlapping"]
 Scenario = Literal["old-revision", "reconnect", "slow", "compaction", "leader-change"]
 WATCHER_SCENARIOS = ("old-revision", "reconnect", "slow")
 ClockName = Literal["perf_counter", "time"]
-CHOICES = {
-    "workload": AnyWorkloadName,
-    "consistency": Consistency,
-    "mode": TxnMode,
-    "watched": Watched,
-    "selector": Selector,
-    "sync": Sync,
-    "encoding": Encoding,
-    "clock": ClockName,
-}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -172,10 +163,7 @@ class Plan:
     server_metrics: bool = False
 
     def __post_init__(self) -> None:
-        for name, literal in CHOICES.items():
-            choices = get_args(literal)
-            if getattr(self, name) not in choices:
-                raise PlanError(f"{name} must be one of {', '.join(choices)}, not {getattr(self, name)!r}")
+        check_choices(self, PlanError)
         for name in ("conns", "clients", "workers", "key_size", "key_space_size", "streams", "watch_per_stream",
                      "watched_keys", "put_total", "leases", "objects", "informers", "txn_ops"):  # fmt: skip
             if getattr(self, name) < 1:
@@ -193,8 +181,9 @@ class Plan:
             raise PlanError(f"read_ratio must be from 0 to 1, not {self.read_ratio}")
         if self.val_size > MAX_VALUE_BYTES:
             raise PlanError(f"val_size must be at most {MAX_VALUE_BYTES}, not {self.val_size}")
-        if isinstance(self.endpoints, str):
-            raise PlanError(f"endpoints must be a list, such as [{self.endpoints!r}]")
+        for name in ("endpoints", "scenarios"):
+            if isinstance(getattr(self, name), str):
+                raise PlanError(f"{name} must be a list, such as [{getattr(self, name)!r}]")
         if not self.endpoints and not self.kubeconfig:
             raise PlanError("endpoints must name at least one server; kube-watch also takes it from a kubeconfig")
         if not self.prefix:
@@ -222,8 +211,7 @@ class Plan:
 
     def _check_scenarios(self) -> None:
         for scenario in self.scenarios:
-            if scenario not in get_args(Scenario):
-                raise PlanError(f"scenario must be one of {', '.join(get_args(Scenario))}, not {scenario!r}")
+            check_choice("scenario", scenario, Scenario, PlanError)
         if self.scenarios and self.workload != "watch":
             raise PlanError(f"scenarios need the workload watch, not {self.workload}")
         if len(set(self.scenarios).intersection(WATCHER_SCENARIOS)) > 1:

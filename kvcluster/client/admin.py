@@ -12,7 +12,7 @@ from typing import Final, Literal, NamedTuple, Protocol, Self, TypeVar, cast
 from kvcluster import pb
 from kvcluster.client import codec
 from kvcluster.client.interface import MemberInfo
-from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.argument_types import check_choice, checked
 
 PermissionType = Literal["read", "write", "readwrite"]
 AlarmType = Literal["NONE", "NOSPACE", "CORRUPT"]
@@ -180,6 +180,7 @@ class AuthCalls(RpcSender):
 
     async def role_grant(self, role: str, type: PermissionType, key: bytes, range_end: bytes = b"") -> None:
         """Grants a role READ, WRITE or READWRITE on a key range. Raises ValueError for any other type."""
+        check_choice("type", type, PermissionType)
         perm = pb.Permission(permType=_PERMISSIONS.index(type), key=key, range_end=range_end)
         await self._send("Auth/RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(name=role, perm=perm))
 

@@ -12,7 +12,8 @@ from typing import Any, Literal, NamedTuple
 import yaml
 
 from apiserver.client import Manifests
-from apiserver.features import KubernetesVersion
+from apiserver.controllers import choose_controllers
+from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features
 from kvcluster.bench import Incident, PlanError
 
 MAX_OBJECTS = 1_000_000
@@ -111,6 +112,11 @@ class ClientLoad:
         for name in ("incidents", "controllers"):
             if isinstance(getattr(self, name), str):
                 raise PlanError(f"{name} must be a list, such as [{getattr(self, name)!r}]")
+        try:
+            choose_controllers(self.controllers)
+            find_features(self.version or DEFAULT_VERSION)
+        except ValueError as error:
+            raise PlanError(str(error)) from None
         if not 0 <= self.churn <= 1:
             raise PlanError(f"the churn must be a share from 0 to 1, not {self.churn:g}")
         if self.metrics_url and not _METRICS_URL.fullmatch(self.metrics_url):

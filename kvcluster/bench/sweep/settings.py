@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Literal, get_args
+from typing import Literal
 
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan, PlanError
 from kvcluster.bench.report.metrics import METRICS, FailCondition, FailConditionError, parse_condition
 from kvcluster.bench.sweep.search import Search
+from kvcluster.support.configuration.argument_types import check_choices
 
 Varied = Literal["rate", "watchers", "val-size"]
 
@@ -48,8 +49,7 @@ class Sweep:
     max_steps: int = 20
 
     def __post_init__(self) -> None:
-        if self.vary not in get_args(Varied):
-            raise PlanError(f"vary must be one of {', '.join(get_args(Varied))}, not {self.vary!r}")
+        check_choices(self, PlanError)
         if isinstance(self.slo, str) or not self.slo:
             raise PlanError("slo must be a list of at least one condition, such as ['p99_ms < 100']")
         for expression in self.slo:

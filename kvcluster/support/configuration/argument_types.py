@@ -2,7 +2,8 @@
 
 Python would take the string "admins" for six groups, True for the number 1, and "false" for true. Libraries for runtime
 type checks accept the first two, because the type system does. So this check is our own, and stricter there. Elsewhere
-it is lenient: any iterable is a sequence, and what it cannot decide, such as a protocol, passes. It checks no values.
+it is lenient: any iterable is a sequence, and what it cannot decide, such as a protocol, passes. `checked` checks no values;
+`check_choice` and `check_choices` do that for a `Literal`.
 """
 
 from __future__ import annotations
@@ -69,6 +70,19 @@ def check_types(function: Callable[..., object], arguments: Sequence[object], op
             parameters.check(parameters.variadic, value)
 
 
+def check_choice(name: str, value: object, literal: Any, error: type[Exception] = ValueError) -> None:
+    """Raises `error` if a value is not one of those of a `Literal`."""
+    if value not in get_args(literal):
+        raise error(f"{name} must be one of {', '.join(filter(None, get_args(literal)))}, not {value!r}")
+
+
+def check_choices(record: object, error: type[Exception] = ValueError) -> None:
+    """Checks each field of a dataclass or NamedTuple whose type is a `Literal`, and raises `error` for the first wrong one."""
+    for name, hint in _read_fields(type(record)).items():
+        if get_origin(hint) is Literal:
+            check_choice(name, getattr(record, name), hint, error)
+
+
 class _Parameters(dict[str, Any]):
     """The types of a function's parameters by name. Each is evaluated when it is first needed, to keep starts fast."""
 
@@ -106,7 +120,7 @@ _read_parameters = functools.cache(_Parameters)
 
 @functools.cache
 def _read_fields(record_type: type) -> dict[str, Any]:
-    """Returns the types of the fields of a TypedDict or a NamedTuple."""
+    """Returns the types of the fields of a TypedDict, a NamedTuple or a dataclass."""
     unknown: dict[str, Any] = {}
     while True:
         try:

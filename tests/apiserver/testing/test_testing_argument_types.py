@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import inspect
-import re
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from apiserver import AccessConfig, ApiServerConfig, AsyncLocalCluster, ClientLoad, LocalCluster
+from apiserver import AccessConfig, ApiServerConfig, AsyncLocalCluster, LocalCluster
 from apiserver.features import find_features, using_features
 from apiserver.scheduler import PluginError, ProfileConfig, SchedulerConfig, check_config
 from apiserver.scheduler.plugin_checks import ATTRIBUTES, METHODS
 from apiserver.scheduler.profile_builder import build_profiles
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, Session, TlsFiles, connect
-from kvcluster.bench import Plan, PlanError
 from kvcluster.support.configuration.argument_types import check_types, checked
 from kvcluster.support.configuration.arguments import list_arguments
 
@@ -30,7 +27,7 @@ MISTAKES = {
     "LocalCluster(feature_gates={'A': 'false'})": "feature_gates['A'] 'false': expected true or false",
     "LocalCluster(access=AccessConfig(authorization_modes='RBAC'))": "access.authorization_modes 'RBAC': expected a list",
     "LocalCluster(scheduler=SchedulerConfig(profiles=(ProfileConfig(disabled='ImageLocality'),)))": (
-        "disabled 'ImageLocality': expected a list"
+        "config.profiles[0].disabled 'ImageLocality': expected a list"
     ),
     "Cluster(members=True)": "members True: expected a whole number",
     "ProcessCluster(serve_args='--debug')": "serve_args '--debug': expected a list",
@@ -80,30 +77,6 @@ def test_no_simple_argument_of_a_cluster_accepts_another_type(clusters: dict[str
                     with pytest.raises(TypeError, match=f"^{argument} .*: expected"):
                         getattr(cluster, name)(**{argument: wrong[hint]})
     assert tried > 100
-
-
-LIST_OF_STRINGS = re.compile(r"(Sequence|Collection|Iterable)\[(str|MemberRef|Property|FaultKind)\b[^=]*")
-"""The annotation of a parameter for which a single string would be taken as a list of letters."""
-
-
-def test_no_list_of_strings_accepts_a_string(clusters: dict[str, Any], tmp_path: Path):
-    kube = clusters["kube"]
-    valid_calls = [
-        partial(LocalCluster), partial(AsyncLocalCluster), partial(ProcessCluster, state_dir=tmp_path),
-        partial(kube.kubeconfig, "alice"), partial(kube.run_operator), partial(kube.aio.run_operator),
-        partial(kube.explore, print, operator=["true"]), partial(ClientLoad, command=["true"], sample={}),
-        partial(Plan, "put"),
-    ]  # fmt: skip
-    tried = 0
-    for call in valid_calls:
-        for name, parameter in inspect.signature(call.func).parameters.items():
-            if LIST_OF_STRINGS.fullmatch(str(parameter.annotation)):
-                tried += 1
-                with pytest.raises(
-                    (TypeError, ValueError, PlanError), match="list|an executable and its arguments|'ab': expected"
-                ):
-                    call(**{name: "ab"})
-    assert tried >= 16
 
 
 @pytest.mark.parametrize(

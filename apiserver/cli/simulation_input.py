@@ -12,7 +12,7 @@ from apiserver.client import Object, Objects, is_finished
 from apiserver.objects import kinds
 from apiserver.objects.kinds.scheduling.priority_class import SYSTEM_PRIORITIES
 from apiserver.objects.meta.yaml_reader import describe_yaml_error
-from apiserver.objects.placement import pvc_name_of, storage_class_of, waits_for_first_consumer
+from apiserver.objects.placement.volumes import pvc_name_of, storage_class_of, waits_for_first_consumer
 from apiserver.scheduler import NodeInfo, PodInfo
 from kvcluster.cli.running import UsageError
 from kvcluster.support.process.user_files import read_file

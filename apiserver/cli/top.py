@@ -25,7 +25,7 @@ from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.readiness import classify_pod, describe_unready_state
 from apiserver.diagnosis.verdicts import Problem
 from apiserver.objects.kinds.core.pod_row import TABLE, pod_status
-from apiserver.objects.placement import parse_resource_list, pod_requests
+from apiserver.objects.placement.resources import parse_resource_list, pod_requests
 from kvcluster.support.terminal import new_console, sanitize
 
 REFRESH_S = 1.0

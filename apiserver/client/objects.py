@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from apiserver.objects.meta import Object, is_condition_true
-from apiserver.objects.placement import MIRROR
+from apiserver.objects.placement.references import MIRROR
 
 
 def is_mirror(pod: Object) -> bool:

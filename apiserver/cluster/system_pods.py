@@ -19,7 +19,7 @@ from apiserver.client import MIRROR, Client, Object, ServerUnreachableError, is_
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.reports import build_pod_conditions, preserve_timestamps
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement import is_external_node
+from apiserver.objects.placement.nodes import is_external_node
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)

@@ -11,7 +11,7 @@ from typing import Any
 from apiserver.client import Client, Object, is_deleting
 from apiserver.errors import ignoring
 from apiserver.objects.meta import label_selector_of
-from apiserver.objects.placement import LOCAL_PROVISIONER
+from apiserver.objects.placement.volumes import LOCAL_PROVISIONER
 
 ROOT_CA = "kube-root-ca.crt"
 CLASSES = "storage.k8s.io/v1/storageclasses"

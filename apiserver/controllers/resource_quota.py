@@ -14,7 +14,7 @@ from itertools import chain
 from apiserver.client import Informer, Object, Objects, ResourceName, discover, key_of, split_key
 from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.errors import StatusError
-from apiserver.objects.placement import (
+from apiserver.objects.placement.quotas import (
     QUOTAS_IGNORE,
     RESOURCE_CLAIMS,
     DeviceObjects,

@@ -23,7 +23,7 @@ from apiserver.diagnosis.readiness import SERVICE_NAME
 from apiserver.errors import ignoring
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import encode_yaml, format_local_time, parse_time
-from apiserver.objects.placement import is_endpoint_ready
+from apiserver.objects.placement.services import is_endpoint_ready
 from kvcluster.support.timing import unpatched
 
 HIDDEN = ("Name", "Age", "Node Selector", "Selector", "Readiness Gates", "Nominated Node")

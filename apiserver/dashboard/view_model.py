@@ -22,7 +22,8 @@ from apiserver.diagnosis.readiness import SERVICE_NAME, classify_pod, describe_u
 from apiserver.objects.kinds import catalog
 from apiserver.objects.kinds.core.node import node_status
 from apiserver.objects.kinds.core.pod_row import summarize_pod
-from apiserver.objects.placement import is_endpoint_ready, parse_resource_list, pod_requests
+from apiserver.objects.placement.resources import parse_resource_list, pod_requests
+from apiserver.objects.placement.services import is_endpoint_ready
 
 WATCHED = {
     **RESOURCES,

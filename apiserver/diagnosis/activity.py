@@ -21,7 +21,7 @@ from apiserver.diagnosis.readiness import SERVICE_NAME
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import find_field
-from apiserver.objects.placement import is_endpoint_ready
+from apiserver.objects.placement.services import is_endpoint_ready
 
 NODE_CONTROLLER = "Node controller"
 SERVER_FIELDS = ("apiVersion", "kind", "metadata", "status")

@@ -16,7 +16,7 @@ from apiserver.diagnosis.ineffective import (
 from apiserver.diagnosis.known_objects import KnownObjects
 from apiserver.diagnosis.ports import check_probe_ports, check_target_ports
 from apiserver.diagnosis.verdicts import Obstacle
-from apiserver.objects.placement import REFERENCE_FIELDS
+from apiserver.objects.placement.references import REFERENCE_FIELDS
 
 Check = Callable[[KnownObjects, str, Object], Iterable[Obstacle]]
 """Given the kind and an object of a built-in kind, yields its problems and warnings."""

@@ -16,14 +16,8 @@ from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.meta import is_condition_true
-from apiserver.objects.placement import (
-    PROVISIONED_BY,
-    REFERENCE_FIELDS,
-    Need,
-    Reference,
-    find_references,
-    storage_class_of,
-)
+from apiserver.objects.placement.references import REFERENCE_FIELDS, Need, Reference, find_references
+from apiserver.objects.placement.volumes import PROVISIONED_BY, storage_class_of
 
 _DANGLING = "dangling reference"
 _BOOTSTRAP_LABEL = "kubernetes.io/bootstrapping"

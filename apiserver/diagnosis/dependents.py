@@ -11,7 +11,7 @@ from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects
 from apiserver.diagnosis.readiness import NOT_OBSERVED, SCALED, describe_unready_state
 from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.objects.meta import LabelSelector, label_selector_of
-from apiserver.objects.placement import Need, find_references
+from apiserver.objects.placement.references import Need, find_references
 
 Explain = Callable[[str, Object], Obstacle | None]
 """ReadinessExplainer.explain: given a kind and an object, returns the obstacle to its readiness."""

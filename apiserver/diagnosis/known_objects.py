@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.client import Object, controller_of, is_finished
 from apiserver.objects.meta import LabelSelector, label_selector_of
-from apiserver.objects.placement import Reference
+from apiserver.objects.placement.references import Reference
 
 if TYPE_CHECKING:
     from apiserver.objects.kinds import Resource

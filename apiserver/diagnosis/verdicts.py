@@ -14,7 +14,7 @@ from typing import NamedTuple
 from apiserver.client import Object
 from apiserver.diagnosis.crashes import Crash
 from apiserver.diagnosis.details import find_detail
-from apiserver.objects.placement import Reference
+from apiserver.objects.placement.references import Reference
 
 
 class Verdict(StrEnum):

@@ -25,7 +25,7 @@ from apiserver.diagnosis.loading import diagnose
 from apiserver.diagnosis.verdicts import Obstacle, Problem, Severity, State
 from apiserver.errors import StatusError
 from apiserver.manifest_check.files import Finding, Manifest
-from apiserver.objects.placement import LOCAL_PROVISIONER, PROVISIONED_BY, storage_class_of
+from apiserver.objects.placement.volumes import LOCAL_PROVISIONER, PROVISIONED_BY, storage_class_of
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 WAIT_S = 600.0

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any, NamedTuple
 
-from apiserver.objects.placement import topology_labels
+from apiserver.objects.placement.nodes import topology_labels
 from apiserver.scheduler.node_index import NodeIndex
 from apiserver.scheduler.node_info import NodeInfo, is_same_for_plugins
 from apiserver.scheduler.node_sets import NodeSet

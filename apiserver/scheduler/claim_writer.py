@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from apiserver.client import Client, Object, key_of
 from apiserver.errors import StatusError
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement import CLAIM_PROTECTION, claim_devices, is_reserved_for, reservation
+from apiserver.objects.placement.resource_claims import CLAIM_PROTECTION, claim_devices, is_reserved_for, reservation
 from apiserver.scheduler.device_claims import CLAIMS, allocation_of
 from apiserver.scheduler.pod_info import PodInfo
 from kvcluster.support.timing.clock import Clock

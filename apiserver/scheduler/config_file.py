@@ -28,7 +28,7 @@ from typing import Any
 from apiserver.errors import Causes
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.objects.meta import Object, check_qualified_name, child, duplicate, invalid, missing
-from apiserver.objects.placement import is_native
+from apiserver.objects.placement.resources import is_native
 from apiserver.scheduler.config import ProfileConfig, SchedulerConfig
 from apiserver.scheduler.config_types import API_VERSION, decode_strictly, parse_duration_s, raise_field_errors
 from apiserver.scheduler.extender_config import ExtenderConfig

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from typing import NamedTuple
 
-from apiserver.objects.placement import affinity_node_names
+from apiserver.objects.placement.nodes import affinity_node_names
 from apiserver.scheduler.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.framework import Code, CycleState, Status

@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING
 
 from apiserver.client import Informer, InformerFactory, Object, key_of
 from apiserver.features import is_enabled
-from apiserver.objects.placement import CLASS_RESOURCES, EXTENDED_RESOURCE_CLAIM
+from apiserver.objects.placement.resource_claims import EXTENDED_RESOURCE_CLAIM
+from apiserver.objects.placement.resources import CLASS_RESOURCES
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo
 

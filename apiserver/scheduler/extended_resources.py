@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from apiserver.objects.meta import Object, int_value
-from apiserver.objects.placement import EXTENDED_RESOURCE_CLAIM
+from apiserver.objects.placement.resource_claims import EXTENDED_RESOURCE_CLAIM
 from apiserver.scheduler.pod_info import PodInfo
 
 

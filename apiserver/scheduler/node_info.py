@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from apiserver.objects.placement import Resources, parse_resource_list
+from apiserver.objects.placement.resources import Resources, parse_resource_list
 from apiserver.scheduler.pod_info import PodInfo, PodKey
 
 

@@ -11,7 +11,10 @@ from typing import Any, NamedTuple
 
 from apiserver.client import controller_of, is_finished
 from apiserver.objects.meta import label_selector_of
-from apiserver.objects.placement import Resources, host_ports, pvc_name_of, reserved_requests, resource_list_of
+from apiserver.objects.placement.port_conflicts import host_ports
+from apiserver.objects.placement.resizing import reserved_requests
+from apiserver.objects.placement.resources import Resources, resource_list_of
+from apiserver.objects.placement.volumes import pvc_name_of
 from apiserver.scheduler.affinity_terms import AffinityTerm, affinity_terms
 
 

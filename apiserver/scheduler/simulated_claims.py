@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import apiserver.objects.kinds as kinds  # lazy package: a running scheduler does not need the kinds
 from apiserver.client import Client, InformerFactory
-from apiserver.objects.placement import claim_names, pod_claims, reservation
+from apiserver.objects.placement.resource_claims import claim_names, pod_claims, reservation
 from apiserver.scheduler.device_claims import CLAIMS, allocation_of
 from apiserver.scheduler.framework import CycleState
 from apiserver.scheduler.node_info import NodeInfo

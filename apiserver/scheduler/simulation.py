@@ -16,7 +16,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
-from apiserver.objects.placement import default_requests, resource_list_of
+from apiserver.objects.placement.resources import default_requests, resource_list_of
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.config import SchedulerConfig
 from apiserver.scheduler.cycle import SchedulingCycle

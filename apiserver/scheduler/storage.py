@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from apiserver.client import Indexer, InformerFactory, Object
 from apiserver.objects.meta import LabelSelector, int_value, label_selector_of
-from apiserver.objects.placement import is_bound_claim, is_prebound_to, storage_class_of, volume_matches_claim
+from apiserver.objects.placement.volumes import is_bound_claim, is_prebound_to, storage_class_of, volume_matches_claim
 from apiserver.scheduler.pod_info import PodInfo
 
 CLAIMS = "persistentvolumeclaims"

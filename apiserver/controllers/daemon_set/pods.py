@@ -13,7 +13,7 @@ from apiserver.client import Object, Objects, is_deleting
 from apiserver.controllers.deployment.rollout import resolve_int_or_percent
 from apiserver.controllers.workload.pod_control import pod_from_template
 from apiserver.controllers.workload.revisions import REVISION_LABEL
-from apiserver.objects.placement import HARD_EFFECTS, node_matches, tolerates
+from apiserver.objects.placement.nodes import HARD_EFFECTS, node_matches, tolerates
 
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
 POD_GENERATION = "pod-template-generation"

@@ -18,7 +18,7 @@ from apiserver.controllers.controller import Controller, ControllerContext, dele
 from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.controllers.workload.pods import node_name_of
 from apiserver.errors import StatusError, ignoring
-from apiserver.objects.placement import (
+from apiserver.objects.placement.resource_claims import (
     CLAIM_PROTECTION,
     POD_CLAIM_NAME,
     PodClaim,

@@ -21,14 +21,9 @@ from apiserver.controllers.workload.pods import node_name_of
 from apiserver.errors import ignoring
 from apiserver.features import is_enabled
 from apiserver.objects.meta import format_time, parse_time
-from apiserver.objects.placement import (
-    claim_devices,
-    claim_names,
-    is_reserved_for,
-    rule_selects,
-    toleration_matches,
-    uses_claims,
-)
+from apiserver.objects.placement.devices import rule_selects
+from apiserver.objects.placement.nodes import toleration_matches
+from apiserver.objects.placement.resource_claims import claim_devices, claim_names, is_reserved_for, uses_claims
 
 SLICES = "resource.k8s.io/v1/resourceslices"
 RULES = "resource.k8s.io/v1/devicetaintrules"

@@ -17,7 +17,7 @@ from abc import abstractmethod
 from apiserver.client import Object, Objects, find_condition, is_deleting, key_of
 from apiserver.controllers.controller import Controller, ControllerContext, delete_object, if_changed, mark_disrupted
 from apiserver.controllers.workload.pods import index_by_node, node_name_of, pods_on
-from apiserver.objects.placement import toleration_matches
+from apiserver.objects.placement.nodes import toleration_matches
 
 PODS = "pods"
 NODES = "nodes"

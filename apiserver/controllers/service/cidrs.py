@@ -13,7 +13,7 @@ from ipaddress import ip_address
 from apiserver.client import Informer, Object, find_condition, is_deleting, key_of
 from apiserver.controllers.controller import ControllerContext, ObjectController, set_finalizer
 from apiserver.objects.meta import format_time, parse_time
-from apiserver.objects.placement import (
+from apiserver.objects.placement.services import (
     IP_ALLOCATOR,
     IP_MANAGED_BY,
     SERVICE_CIDR_FINALIZER,

@@ -24,7 +24,7 @@ from apiserver.controllers.workload.pod_control import ignoring_namespace_termin
 from apiserver.controllers.workload.pods import without_zeros
 from apiserver.errors import ignoring
 from apiserver.objects.meta import deep_copy
-from apiserver.objects.placement import is_headless
+from apiserver.objects.placement.services import is_headless
 
 ENDPOINTS = "endpoints"
 MANAGED_BY = "endpoints.kubernetes.io/managed-by"

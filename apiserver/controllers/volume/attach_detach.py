@@ -18,7 +18,7 @@ from apiserver.client import Object, Objects, is_deleting, is_finished
 from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object, if_changed
 from apiserver.controllers.volume.protection import CLAIMS, PODS, VOLUMES, index_by_claim, pods_with_claim
 from apiserver.errors import ignoring
-from apiserver.objects.placement import claims_of, describe_multi_attach, is_for_one_node
+from apiserver.objects.placement.volumes import claims_of, describe_multi_attach, is_for_one_node
 
 ATTACHMENTS = "storage.k8s.io/v1/volumeattachments"
 DRIVERS = "storage.k8s.io/v1/csidrivers"

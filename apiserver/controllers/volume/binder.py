@@ -33,7 +33,7 @@ from apiserver.controllers.volume.plugins import (
 from apiserver.controllers.volume.protection import CLAIMS, PODS, VOLUMES, index_by_claim, pods_with_claim
 from apiserver.controllers.workload.pods import node_name_of
 from apiserver.objects.meta import canonical_quantity
-from apiserver.objects.placement import (
+from apiserver.objects.placement.volumes import (
     BETA_CLASS,
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,

@@ -12,7 +12,7 @@ from apiserver.controllers.controller import Controller, ControllerContext
 from apiserver.controllers.volume.protection import CLAIMS, PODS, index_by_claim, pods_with_claim
 from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.errors import already_exists
-from apiserver.objects.placement import pvc_name_of
+from apiserver.objects.placement.volumes import pvc_name_of
 
 
 class EphemeralVolumeController(Controller):

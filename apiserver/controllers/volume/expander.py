@@ -14,7 +14,7 @@ from apiserver.controllers.volume.plugins import CSI_DRIVERS, MIGRATED_SOURCES
 from apiserver.controllers.volume.protection import CLAIMS, VOLUMES
 from apiserver.errors import ignoring
 from apiserver.objects.meta import find_field, parse_quantity
-from apiserver.objects.placement import is_prebound_to, requested_size
+from apiserver.objects.placement.volumes import is_prebound_to, requested_size
 
 RESIZER = "volume.kubernetes.io/storage-resizer"
 

@@ -24,11 +24,11 @@ from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS
 from apiserver.controllers.volume.expander import needs_expansion
 from apiserver.controllers.volume.protection import CLAIMS, VOLUMES
 from apiserver.errors import ignoring
-from apiserver.objects.placement import (
+from apiserver.objects.placement.nodes import is_external_node
+from apiserver.objects.placement.volumes import (
     LOCAL_PROVISIONER,
     PROVISIONED_BY,
     SELECTED_NODE,
-    is_external_node,
     is_prebound_to,
     requested_size,
     size_of_volume,

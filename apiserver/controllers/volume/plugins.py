@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 
 from apiserver.client import Object
-from apiserver.objects.placement import PROVISIONED_BY
+from apiserver.objects.placement.volumes import PROVISIONED_BY
 
 MIGRATED_TO = "pv.kubernetes.io/migrated-to"
 IN_TREE = "kubernetes.io/"

@@ -24,7 +24,7 @@ from apiserver.controllers.controller import ControllerContext, ObjectController
 from apiserver.controllers.workload.pods import node_name_of
 from apiserver.features import is_enabled
 from apiserver.objects.meta import find_field, format_time
-from apiserver.objects.placement import claims_of
+from apiserver.objects.placement.volumes import claims_of
 
 CLAIMS = "persistentvolumeclaims"
 VOLUMES = "persistentvolumes"

@@ -12,7 +12,7 @@ from typing import Any
 
 from apiserver.client import Informer, Object, Objects, find_condition, is_deleting, is_finished, is_ready
 from apiserver.objects.meta import parse_time
-from apiserver.objects.placement import DELETION_COST
+from apiserver.objects.placement.references import DELETION_COST
 
 _PHASE_RANK = {"Pending": 0, "Unknown": 1, "Running": 2}
 

@@ -22,7 +22,7 @@ from apiserver.nodes.reports import (
 )
 from apiserver.nodes.runtime import Container
 from apiserver.objects.meta import parse_time
-from apiserver.objects.placement import RESTART_ALL, find_rule, should_restart
+from apiserver.objects.placement.restarts import RESTART_ALL, find_rule, should_restart
 
 Role = Literal["init", "sidecar", "main", "ephemeral"]
 IMAGE = "nodes.kvcluster/image"

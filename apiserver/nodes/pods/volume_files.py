@@ -16,7 +16,7 @@ from apiserver.nodes.pods.environment import Find
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
 from apiserver.nodes.reports import format_os_error
 from apiserver.nodes.runtime import RuntimeFailure
-from apiserver.objects.placement import is_prebound_to, pvc_name_of
+from apiserver.objects.placement.volumes import is_prebound_to, pvc_name_of
 
 FILE_KINDS = ("configMap", "secret", "downwardAPI", "projected")
 DEFAULT_MODE = 0o644

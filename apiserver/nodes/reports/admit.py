@@ -10,17 +10,9 @@ from typing import NamedTuple
 
 from apiserver.features import current_features
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import (
-    DEFERRED,
-    INFEASIBLE,
-    POD_RESOURCES,
-    PORT_CONFLICT,
-    have_conflict,
-    host_ports,
-    is_native,
-    parse_resource_list,
-    pod_requests,
-)
+from apiserver.objects.placement.port_conflicts import PORT_CONFLICT, have_conflict, host_ports
+from apiserver.objects.placement.resizing import DEFERRED, INFEASIBLE
+from apiserver.objects.placement.resources import POD_RESOURCES, is_native, parse_resource_list, pod_requests
 from apiserver.objects.placement.sysctls import is_safe_sysctl
 
 

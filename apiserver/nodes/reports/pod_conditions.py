@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from apiserver.objects.meta import Object, is_condition_true
-from apiserver.objects.placement import RESIZE_PENDING
+from apiserver.objects.placement.resizing import RESIZE_PENDING
 
 RESIZE_IN_PROGRESS = "PodResizeInProgress"
 RESIZE_CONDITIONS = (RESIZE_PENDING, RESIZE_IN_PROGRESS)

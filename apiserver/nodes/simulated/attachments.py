@@ -14,7 +14,7 @@ from apiserver.client import Informer, Object, Objects, is_finished
 from apiserver.nodes.pods import Find
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.objects.meta import is_condition_true
-from apiserver.objects.placement import (
+from apiserver.objects.placement.volumes import (
     LOCAL_PROVISIONER,
     PROVISIONED_BY,
     claims_of,

@@ -22,7 +22,7 @@ from apiserver.client import (
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated.devices import Key
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement import claim_devices
+from apiserver.objects.placement.resource_claims import claim_devices
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 
 log = logging.getLogger(__name__)

@@ -51,7 +51,7 @@ from apiserver.nodes.simulated.pod_rules import PodRule, PodRules, PodSelection
 from apiserver.nodes.simulated.pod_run import RunContext
 from apiserver.nodes.simulated.pod_runs import PodRuns
 from apiserver.nodes.simulated.pod_sizes import PodSizes
-from apiserver.objects.placement import host_ports
+from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
 from kvcluster.support.faults.rules import FaultRules
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from apiserver.client import Object
 from apiserver.nodes.reports import build_node_conditions, kubelet_version
-from apiserver.objects.placement import declared_features_status
+from apiserver.objects.placement.node_features import declared_features_status
 
 CAPACITY = {
     "cpu": "8",

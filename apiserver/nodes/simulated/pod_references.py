@@ -30,7 +30,7 @@ from apiserver.nodes.simulated.command_outcomes import expand_command
 from apiserver.nodes.simulated.device_driver import SLICES
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.shell import UNKNOWN
-from apiserver.objects.placement import claim_devices
+from apiserver.objects.placement.resource_claims import claim_devices
 
 CLAIMS = resource_name("resource.k8s.io/v1/resourceclaims")
 TOKEN_VOLUME_PREFIX = "kube-api-access-"

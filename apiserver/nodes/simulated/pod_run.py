@@ -71,8 +71,7 @@ from apiserver.nodes.simulated.node_images import NEVER_PULL, find_image_failure
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
 from apiserver.objects.meta import is_condition_true
-from apiserver.objects.placement import should_restart
-from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
+from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN, should_restart
 
 RUNTIME = "simulated"
 STATUS_FIELDS = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")

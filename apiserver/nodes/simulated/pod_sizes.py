@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 
 from apiserver.client import Object, Objects, find_condition, is_finished
 from apiserver.nodes.reports import ResizeRejection, find_resize_rejection, resize_rank
-from apiserver.objects.placement import DEFERRED, RESIZE_PENDING, allocated_spec
+from apiserver.objects.placement.resizing import DEFERRED, RESIZE_PENDING, allocated_spec
 
 
 class PodSizes:

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from apiserver.client import Informer, InformerFactory, Object, key_of
 from apiserver.nodes.pods import hostname_of
 from apiserver.nodes.simulated.shell import Host
-from apiserver.objects.placement import is_endpoint_ready, is_headless
+from apiserver.objects.placement.services import is_endpoint_ready, is_headless
 
 SLICES = "discovery.k8s.io/v1/endpointslices"
 SERVICE_NAME = "kubernetes.io/service-name"

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from apiserver.client import Client, Object, resource_name
 from apiserver.nodes.reports import ClaimRejectedError, read_claims
-from apiserver.objects.placement import claim_devices, extended_resource_claim, pod_claims
+from apiserver.objects.placement.resource_claims import claim_devices, extended_resource_claim, pod_claims
 from apiserver.real_nodes.devices.drivers import DraDriver, Drivers
 from apiserver.real_nodes.devices.sockets import DriverError
 from apiserver.sandbox.safe_open import read_beneath

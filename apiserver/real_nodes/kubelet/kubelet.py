@@ -36,7 +36,7 @@ from apiserver.nodes.pods import MIN_GRACE_S, ActionFailure, ClusterDns, HostInf
 from apiserver.nodes.reports import find_rejection, find_resize_rejection, resize_rank
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement import allocated_spec
+from apiserver.objects.placement.resizing import allocated_spec
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket, socket_annotations
 from apiserver.real_nodes.devices import DeviceManager
 from apiserver.real_nodes.kubelet.configs import find_unsupported

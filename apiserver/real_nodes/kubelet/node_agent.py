@@ -14,7 +14,7 @@ from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.registration import NODES, RENEW_INTERVAL_S, NodeRegistration
 from apiserver.nodes.reports import build_node_conditions, kubelet_version
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
-from apiserver.objects.placement import declared_features_status
+from apiserver.objects.placement.node_features import declared_features_status
 from apiserver.real_nodes.kubelet.host_facts import read_node_info
 from apiserver.real_nodes.runtimes.host import architecture
 

@@ -26,7 +26,7 @@ import dns.reversename
 import dns.rrset
 
 from apiserver.client import Informer, Object, key_of
-from apiserver.objects.placement import is_endpoint_ready, is_headless
+from apiserver.objects.placement.services import is_endpoint_ready, is_headless
 from apiserver.real_nodes.proxy.service_ports import service_key_of
 
 TTL_S = 5

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from apiserver.client import Object, key_of
-from apiserver.objects.placement import is_endpoint_ready
+from apiserver.objects.placement.services import is_endpoint_ready
 
 SLICES = "discovery.k8s.io/v1/endpointslices"
 SERVICE_NAME = "kubernetes.io/service-name"

@@ -9,7 +9,8 @@ from typing import Any, NamedTuple
 
 from apiserver.features import is_enabled
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import device_selector, tolerates
+from apiserver.objects.placement.devices import device_selector
+from apiserver.objects.placement.nodes import tolerates
 from apiserver.scheduler.devices.capacity import CapacityError, consumed_capacity
 from apiserver.scheduler.devices.pools import Pool, PoolDevice
 

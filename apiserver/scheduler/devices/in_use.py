@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable
 
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import claim_devices
+from apiserver.objects.placement.resource_claims import claim_devices
 from apiserver.scheduler.devices.capacity import nano_value
 from apiserver.scheduler.devices.pools import PoolId
 

@@ -13,7 +13,8 @@ from typing import Any, Protocol
 
 from apiserver.features import is_enabled
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import HARD_EFFECTS, device_taints, selector_matches
+from apiserver.objects.placement.devices import device_taints
+from apiserver.objects.placement.nodes import HARD_EFFECTS, selector_matches
 from apiserver.scheduler.devices.capacity import nano_value
 
 PoolId = tuple[str, str]

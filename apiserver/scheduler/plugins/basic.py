@@ -9,7 +9,9 @@ from collections.abc import Callable, Collection, Hashable
 
 from apiserver.client import Client
 from apiserver.errors import StatusError
-from apiserver.objects.placement import HARD_EFFECTS, have_conflict, missing_features, required_features, tolerates
+from apiserver.objects.placement.node_features import missing_features, required_features
+from apiserver.objects.placement.nodes import HARD_EFFECTS, tolerates
+from apiserver.objects.placement.port_conflicts import have_conflict
 from apiserver.scheduler.framework import (
     SKIP,
     SUCCESS,

@@ -25,7 +25,8 @@ from apiserver.client import Client, EventRecorder, InformerFactory, LoopClock, 
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.features import is_enabled
 from apiserver.objects.meta import parse_duration, parse_time
-from apiserver.objects.placement import is_owned_by_pod, is_reserved_for, pod_claims, selector_matches
+from apiserver.objects.placement.nodes import selector_matches
+from apiserver.objects.placement.resource_claims import is_owned_by_pod, is_reserved_for, pod_claims
 from apiserver.scheduler.claim_writer import BindingError, ClaimWriter, check_binding_conditions
 from apiserver.scheduler.device_claims import CLAIMS, CLASSES, RULES, SLICES, DeviceClaims, allocation_of
 from apiserver.scheduler.device_errors import DeviceAllocationError, DeviceRejection, MissingClassError

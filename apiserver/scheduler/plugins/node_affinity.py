@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable
 from typing import Any
 
-from apiserver.objects.placement import affinity_node_names, node_matches, term_matches
+from apiserver.objects.placement.nodes import affinity_node_names, node_matches, term_matches
 from apiserver.scheduler.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.framework import SUCCESS, CycleState, Status, normalize_to_max, unresolvable
 from apiserver.scheduler.node_info import NodeInfo

@@ -15,7 +15,7 @@ from collections.abc import Callable, Hashable
 from itertools import pairwise
 from typing import Any
 
-from apiserver.objects.placement import Resources, is_native, pod_requests
+from apiserver.objects.placement.resources import Resources, is_native, pod_requests
 from apiserver.scheduler.device_claims import DeviceClaims
 from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, CycleState, Status, unresolvable, unschedulable
 from apiserver.scheduler.node_info import NodeInfo

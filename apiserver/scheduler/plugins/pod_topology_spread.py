@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 from apiserver.client import InformerFactory
 from apiserver.objects.meta import LabelSelector, label_selector_of
 from apiserver.objects.meta.selectors import EVERYTHING
-from apiserver.objects.placement import HARD_EFFECTS, node_matches, tolerates
+from apiserver.objects.placement.nodes import HARD_EFFECTS, node_matches, tolerates
 from apiserver.scheduler.affinity_terms import REQUIRED
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.framework import MAX_NODE_SCORE, Status, unresolvable, unschedulable

@@ -24,7 +24,7 @@ from typing import NamedTuple
 from apiserver.client import Client, InformerFactory, Object
 from apiserver.errors import StatusError
 from apiserver.objects.meta import LabelSelector
-from apiserver.objects.placement import (
+from apiserver.objects.placement.volumes import (
     BOUND_BY_CONTROLLER,
     NO_PROVISIONER,
     SELECTED_NODE,

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from apiserver.client import InformerFactory
-from apiserver.objects.placement import is_bound_claim
+from apiserver.objects.placement.volumes import is_bound_claim
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unresolvable
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.pod_info import PodInfo

@@ -17,7 +17,7 @@ from collections.abc import Callable
 
 from apiserver.errors import Cause, StatusError, invalid
 from apiserver.objects.meta import Object, forbidden
-from apiserver.objects.placement import claim_devices
+from apiserver.objects.placement.resource_claims import claim_devices
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep
 from apiserver.server.auth import AuthorizationRequest, Decision, find_service_account, is_superuser, rejection
 

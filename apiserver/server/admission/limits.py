@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from apiserver.objects.meta import DefaultsBudget, Object, canonical_quantity, encode, parse_quantity
-from apiserver.objects.placement import pod_quantities
+from apiserver.objects.placement.resources import pod_quantities
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 
 RANGES = "limitranges"

@@ -16,7 +16,8 @@ from functools import partial
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import MIRROR, pvc_name_of
+from apiserver.objects.placement.references import MIRROR
+from apiserver.objects.placement.volumes import pvc_name_of
 from apiserver.server.admission.certificates import GROUP, REQUESTS, parse_signing_request, signer_of
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, reject
 from apiserver.server.admission.node_restriction import get_cached, restrict_nodes

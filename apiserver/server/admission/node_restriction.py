@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 
 from apiserver.errors import not_found
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import MIRROR, objects_of_pod
+from apiserver.objects.placement.references import MIRROR, objects_of_pod
 from apiserver.server.admission.chain import CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep, reject
 from apiserver.server.auth import LEASES_NAMESPACE, kubelet_node_name
 

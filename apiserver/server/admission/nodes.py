@@ -9,7 +9,7 @@ Upstream: plugin/pkg/admission/nodetaint.
 from __future__ import annotations
 
 from apiserver.objects.meta import is_condition_true
-from apiserver.objects.placement import is_external_node
+from apiserver.objects.placement.nodes import is_external_node
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, PluginStep
 
 TAINT = {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}

@@ -17,7 +17,8 @@ from functools import lru_cache, partial
 
 from apiserver.config import TOLERATION_SECONDS
 from apiserver.objects.meta import NAME_ALPHABET, Object, parse_quantity
-from apiserver.objects.placement import MIRROR, objects_of_pod, topology_labels
+from apiserver.objects.placement.nodes import topology_labels
+from apiserver.objects.placement.references import MIRROR, objects_of_pod
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 from kvcluster.support.timing import unpatched
 

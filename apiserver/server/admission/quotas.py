@@ -10,7 +10,7 @@ Upstream: apiserver/pkg/admission/plugin/resourcequota.
 from __future__ import annotations
 
 from apiserver.objects.meta import Object, format_quantity, parse_quantity, quantity_format
-from apiserver.objects.placement import (
+from apiserver.objects.placement.quotas import (
     QUOTAS_IGNORE,
     RESOURCE_CLAIMS,
     DeviceObjects,

@@ -9,7 +9,7 @@ Upstream: plugin/pkg/admission/storage.
 from __future__ import annotations
 
 from apiserver.objects.meta import find_field, parse_quantity
-from apiserver.objects.placement import storage_class_of
+from apiserver.objects.placement.volumes import storage_class_of
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep, reject
 
 FINALIZERS = {

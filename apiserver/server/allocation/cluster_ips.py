@@ -25,7 +25,7 @@ from apiserver.objects.meta import (
     parse_legacy_ip,
     parse_time,
 )
-from apiserver.objects.placement import (
+from apiserver.objects.placement.services import (
     IP_ALLOCATOR,
     IP_MANAGED_BY,
     Network,

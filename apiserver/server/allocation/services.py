@@ -24,7 +24,7 @@ from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds.core.service_update import EXTERNAL_NAME, node_ports_of
 from apiserver.objects.meta import Object, parse_legacy_ip
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.objects.placement import HEADLESS, Network, is_headless
+from apiserver.objects.placement.services import HEADLESS, Network, is_headless
 from apiserver.server.admission import DeleteOptions
 from apiserver.server.allocation.cluster_ips import (
     GROUP,

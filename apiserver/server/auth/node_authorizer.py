@@ -19,7 +19,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import MIRROR, ObjectKey, find_references, objects_of_pod
+from apiserver.objects.placement.references import MIRROR, ObjectKey, find_references, objects_of_pod
 from apiserver.server.auth.authorization import AuthorizationRequest, Decision
 from apiserver.server.auth.rbac import Grants
 from apiserver.server.auth.user import LEASES_NAMESPACE, kubelet_node_name

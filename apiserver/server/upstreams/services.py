@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 from apiserver.errors import not_found, service_unavailable
 from apiserver.objects.meta import Object
-from apiserver.objects.placement import is_endpoint_ready
+from apiserver.objects.placement.services import is_endpoint_ready
 
 SERVICE_LABEL = "kubernetes.io/service-name"
 

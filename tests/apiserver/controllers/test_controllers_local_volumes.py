@@ -12,7 +12,7 @@ from apiserver.client import Object
 from apiserver.controllers import LocalVolumeController
 from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS
 from apiserver.controllers.volume.local_provisioner import CLASSES
-from apiserver.objects.placement import LOCAL_PROVISIONER, SELECTED_NODE
+from apiserver.objects.placement.volumes import LOCAL_PROVISIONER, SELECTED_NODE
 from tests import builders
 from tests.waiting import WAIT_S
 

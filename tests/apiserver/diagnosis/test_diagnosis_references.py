@@ -6,7 +6,8 @@ from pathlib import Path
 
 from apiserver import LocalCluster
 from apiserver.objects.kinds import catalog
-from apiserver.objects.placement import PROVISIONED_BY, REFERENCE_FIELDS
+from apiserver.objects.placement.references import REFERENCE_FIELDS
+from apiserver.objects.placement.volumes import PROVISIONED_BY
 
 DATA = Path(__file__).parent / "testdata"
 VOLUME = {

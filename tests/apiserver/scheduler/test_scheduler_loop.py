@@ -7,7 +7,7 @@ from typing import Any
 
 from apiserver.client import find_condition
 from apiserver.errors import StatusError
-from apiserver.objects.placement import BIND_COMPLETED, SELECTED_NODE
+from apiserver.objects.placement.volumes import BIND_COMPLETED, SELECTED_NODE
 from apiserver.scheduler import SUCCESS, Code, PodKey, Scheduler, SchedulerConfig, Status, allow, parse_config, wait
 from apiserver.scheduler.pod_info import key_of
 from tests.apiserver.scheduler.configurations import HEADER

@@ -35,7 +35,7 @@ from apiserver.objects.meta import (
     parse_quantity,
     shown,
 )
-from apiserver.objects.placement import BETA_CLASS, storage_class_of
+from apiserver.objects.placement.volumes import BETA_CLASS, storage_class_of
 
 # Access modes and their short names.
 _ACCESS_MODES = {

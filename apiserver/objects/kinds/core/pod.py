@@ -41,7 +41,9 @@ from apiserver.objects.kinds.pod_template.volumes import validate_ephemeral_clai
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import keep_status, replace_status, restore
 from apiserver.objects.meta import Object, forbidden, missing
-from apiserver.objects.placement import MIRROR, default_requests, pod_affinity_terms
+from apiserver.objects.placement.nodes import pod_affinity_terms
+from apiserver.objects.placement.references import MIRROR
+from apiserver.objects.placement.resources import default_requests
 
 
 def _default(pod: Object) -> None:

@@ -20,7 +20,7 @@ from apiserver.objects.kinds.fields import (
     warnings_for_ip,
 )
 from apiserver.objects.meta import Object, check_dns1123_subdomain, duplicate, forbidden, immutable, invalid, missing
-from apiserver.objects.placement import can_restart_all, should_restart
+from apiserver.objects.placement.restarts import can_restart_all, should_restart
 
 _NEGATIVE = "must be a non-negative integer"
 _KNOWN_CONDITIONS = frozenset(("PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"))

@@ -55,7 +55,7 @@ from apiserver.objects.meta import (
     missing,
     parse_legacy_ip,
 )
-from apiserver.objects.placement import HEADLESS, is_headless
+from apiserver.objects.placement.services import HEADLESS, is_headless
 
 FAMILIES = ("IPv4", "IPv6")
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects.kinds.strategy import keep_status, restore
 from apiserver.objects.meta import Object, forbidden, invalid
-from apiserver.objects.placement import is_headless
+from apiserver.objects.placement.services import is_headless
 
 CLUSTER_IP, NODE_PORT, LOAD_BALANCER, EXTERNAL_NAME = "ClusterIP", "NodePort", "LoadBalancer", "ExternalName"
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from apiserver.objects.placement import device_selector
+from apiserver.objects.placement.devices import device_selector
 
 GPU: dict[str, Any] = {
     "name": "gpu-0",

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.objects.placement import device_taints, tolerates
+from apiserver.objects.placement.devices import device_taints
+from apiserver.objects.placement.nodes import tolerates
 
 BROKEN = {"key": "gpu.example.com/broken", "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z"}
 BUSY = {"key": "gpu.example.com/busy", "value": "yes", "effect": "NoSchedule", "timeAdded": "2026-01-01T00:00:00Z"}

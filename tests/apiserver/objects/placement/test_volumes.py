@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from apiserver.client import Object
-from apiserver.objects.placement import smallest_volume, volume_fits_node, volume_matches_claim
+from apiserver.objects.placement.volumes import smallest_volume, volume_fits_node, volume_matches_claim
 from tests import builders
 
 

@@ -197,6 +197,7 @@ class Run(NamedTuple):
         is_late: Whether the state became right only after a delay, such as a retry timer.
         is_applicable: False if the run is "not checked" because there is nothing to check. For example, a sample has
             no image that could be broken.
+        was_not_checked: Whether the run would be "not checked", if it had not shown a missing RBAC rule.
     """
 
     fault: PlannedFault | None
@@ -214,6 +215,12 @@ class Run(NamedTuple):
     tolerance: str = ""
     is_late: bool = False
     is_applicable: bool = True
+    was_not_checked: bool = False
+
+    @property
+    def is_evidence(self) -> bool:
+        """Whether the run has tested its fault or its check."""
+        return self.verdict != "not checked" and not self.was_not_checked
 
     @property
     def trial(self) -> PlannedFault | Check | None:

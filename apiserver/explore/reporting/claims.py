@@ -80,7 +80,7 @@ def _build_claim(subject: str, exploration: Exploration) -> Claim:
     is_property = subject.partition(":")[0] in PROPERTIES
     statement = f"the operator has the property {subject}" if is_property else f"the operator recovers from {subject}"
     runs = [run for run in exploration.runs if is_about(run.trial)]
-    checked = sum(run.verdict != "not checked" for run in runs)
+    checked = sum(run.is_evidence for run in runs)
     violations = sum(is_about(run.trial) for alarm in exploration.alarms for run in alarm.runs)
     reasons = {reason for fault, reason in exploration.left_out if is_about(fault)}
 
@@ -105,7 +105,7 @@ def _build_claim(subject: str, exploration: Exploration) -> Claim:
 def _list_kinds_over_budget(exploration: Exploration) -> list[str]:
     """Returns the properties and the kinds of faults that have no evidence because of the budget."""
     kinds = {fault.kind for fault, reason in exploration.left_out if reason == "over budget"}
-    kinds -= {run.trial.kind for run in exploration.runs if run.trial and run.verdict != "not checked"}
+    kinds -= {run.trial.kind for run in exploration.runs if run.trial and run.is_evidence}
     return [kind for kind in (*PROPERTIES, *FAULT_KINDS) if kind in kinds]
 
 

@@ -34,6 +34,7 @@ def blame_missing_rules(run: Run, usual: Iterable[MissingRule]) -> Run:
         remark=remark,
         tolerance="",
         is_late=False,
+        was_not_checked=not run.is_evidence,
     )
 
 

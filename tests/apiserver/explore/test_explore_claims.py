@@ -6,6 +6,7 @@ import json
 from collections import Counter
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -13,6 +14,7 @@ from apiserver import Check, Exploration, ExplorationError, LeftOut, PlannedFaul
 from apiserver.cli.explore.formats import FORMATS
 from apiserver.explore.planning.budget import choose_candidates
 from apiserver.explore.planning.selection import Selection, order_for_execution
+from apiserver.explore.reporting.accepted import Acceptance
 from apiserver.explore.reporting.claims import list_claimed
 from apiserver.explore.reporting.conclusion import conclude
 from apiserver.explore.results import FAULT_KINDS, PROPERTIES
@@ -35,10 +37,10 @@ def plan(runs: Sequence[Run], **selection: object) -> Exploration:
     return Exploration([REFERENCE], runs, 1.0, claimed=claimed)
 
 
-def describe(exploration: Exploration) -> dict:
+def describe(exploration: Exploration, accepted: Sequence[Acceptance] = ()) -> dict:
     """Returns the JSON of the result. `conclude` raises exactly if that result is inconclusive."""
     try:
-        document = json.loads(FORMATS["json"](conclude(exploration)))
+        document = json.loads(FORMATS["json"](conclude(exploration, accepted=accepted)))
     except ExplorationError as error:
         document = json.loads(FORMATS["json"](error.exploration))
         assert document["outcome"] == "inconclusive"
@@ -96,6 +98,15 @@ def test_a_denial_in_a_run_that_had_nothing_to_check_fails_the_exploration():
     unchecked = build_run(FAULTS[-1], "not checked", is_applicable=False, requests=[denied])
     document = describe(plan([build_run(FAULTS[0]), unchecked]))
     assert (len(document["alarms"]), document["outcome"]) == (1, "failed")
+
+
+@pytest.mark.parametrize(("verdict", "outcome"), [("passed", "passed"), ("not checked", "inconclusive")])
+def test_an_accepted_denial_is_evidence_only_if_the_fault_was_injected(verdict: str, outcome: str):
+    denied = build_request("GET", "secrets/blog", status=403)
+    denied.denial = 'User "operator" cannot get resource "secrets" in API group "" at the cluster scope'
+    exploration = plan([build_run(FAULTS[0]), build_run(FAULTS[-1], verdict, requests=[denied])])
+    accepted = [Acceptance("accepted.yaml, entry 1", ["*"], ["*"], "The Secret is optional.")]
+    assert describe(exploration, accepted)["outcome"] == outcome
 
 
 def test_a_budget_that_was_too_small_is_named_with_one_that_would_do():

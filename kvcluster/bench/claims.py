@@ -56,7 +56,10 @@ def find_claims(run: Run) -> list[Claim]:
     elif needs_events:
         claims.append(Claim(DELIVERS, watch.delivered, "events", gap=_find_gap_in_events(groups, watch)))
     if needs_lists or watch.lists or watch.wrong_lists:
-        claims.append(Claim(LISTS, watch.lists, "lists", watch.wrong_lists))
+        gap = ""
+        if watch.unconfirmed_lists:
+            gap = f"{watch.unconfirmed_lists:,} lists have a revision above all writes, and the server's could not be read"
+        claims.append(Claim(LISTS, watch.lists, "lists", watch.wrong_lists, gap))
     return claims
 
 

@@ -127,10 +127,12 @@ class ListTally:
 
     Attributes:
         unexplained: The keys that a list lacks, and that another client may have deleted. The server can tell.
+        unconfirmed: The lists whose revision may be invented, because the server has not told its own revision.
     """
 
     checked: int = 0
     wrong: int = 0
+    unconfirmed: int = 0
     first_violation: Violation | None = None
     unexplained: set[int] = field(default_factory=set)
 

@@ -119,6 +119,7 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
         first_violation=min(violations, key=lambda violation: violation.revision, default=None),
         lists=sum(worker.lists.checked for worker in workers),
         wrong_lists=sum(worker.lists.wrong for worker in workers),
+        unconfirmed_lists=sum(worker.lists.unconfirmed for worker in workers),
         foreign_events=tally.foreign,
         compacted=tally.gaps,
         compacted_events=tally.compacted,

@@ -226,10 +226,13 @@ class ModelWorkload(BenchWorkload):
 
         # A revision above all of our writes may be another client's, or invented.
         newest = math.inf
+        unconfirmed = 0
         if highest > self._revision:
-            with contextlib.suppress(LoadError, TimeoutError):
+            try:
                 async with asyncio.timeout(timeout_s):
                     newest = await self._driver.revision()
+            except (LoadError, TimeoutError):
+                unconfirmed = sum(listing.revision > self._revision for log in logs for listing in log.listings())
             if newest >= highest:  # a watcher may have listed again since the server's response
                 newest = math.inf
         tally = check_lists(logs, history, acknowledgments, newest)
@@ -243,6 +246,7 @@ class ModelWorkload(BenchWorkload):
                         break
                     gone.add(key)
         self._list_tally = check_lists(logs, history, acknowledgments, newest, gone) if gone else tally
+        self._list_tally.unconfirmed = unconfirmed
 
     async def _write(self, phase: str, total: float, seconds: float) -> dict[str, Any]:
         """Sends this worker's writes of a phase, runs the incidents, and returns the message with the log."""

@@ -121,6 +121,26 @@ def test_a_run_is_inconclusive_if_announced_gaps_cover_all_events():
     assert result.outcome == "inconclusive" and "received none of their 40 events" in result.claims[-1].gap
 
 
+@pytest.mark.parametrize(("tells_revision", "outcome"), [(True, "failed"), (False, "inconclusive")])
+def test_a_list_from_the_future_does_not_pass(tells_revision: bool, outcome: str):
+    class Inventive(FaultyStub):
+        has_listed = False
+
+        def _range(self, call: Any, payload: bytes) -> None:
+            request = pb.RangeRequest.FromString(payload)
+            if request.range_end and not request.count_only and not request.limit:
+                self.has_listed = True
+                call.respond(pb.RangeResponse(header=pb.ResponseHeader(revision=10_000)).SerializeToString())
+            elif self.has_listed and not tells_revision:
+                call.fail(codes.UNAVAILABLE, "no leader")
+            else:
+                super()._range(call, payload)
+
+    model = Model(readers=(Readers(request="list", rate=10),))
+    result = in_virtual_time(Inventive(), run_workers(Plan(workload="watch", model=model, duration_s=1, warm_up_s=0.0)))
+    assert result.outcome == outcome, result.claims
+
+
 def test_an_event_that_is_invented_after_the_last_one_is_wrong():
     watch = run(FaultyStub(followed_by_an_invention=[19])).watch
     assert (watch.wrong, watch.violations, watch.foreign_events) == (2, 2, 0)

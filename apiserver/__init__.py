@@ -17,7 +17,7 @@ from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and editors.
     from apiserver.client import Client
-    from apiserver.cluster import ClusterSnapshot
+    from apiserver.cluster.snapshots import ClusterSnapshot
     from apiserver.config import AccessConfig, ApiServerConfig, AuditConfig, KubeletConfig
     from apiserver.diagnosis.history import History
     from apiserver.errors import AssumedOutcomeWarning, StatusError

@@ -10,7 +10,8 @@ import os
 from pathlib import Path
 
 from kvcluster.cli.running import run_command
-from kvcluster.cluster import MemberProcess, StateDir, default_state_dir, terminate_cluster
+from kvcluster.cluster import MemberProcess
+from kvcluster.cluster.processes.state import StateDir, default_state_dir, terminate_cluster
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.inspection import find_identity

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from apiserver.cli.clients import LostLeadershipError, read_server_features, run_client, run_with_leader_election
 from apiserver.client import Client, load_kubeconfig
-from apiserver.cluster import check_cloud
+from apiserver.cluster.runtimes import check_cloud
 from apiserver.controllers import ControllerManager, choose_controllers
 from apiserver.controllers.clouds import simulated_cloud
 from apiserver.features.delays import Delays

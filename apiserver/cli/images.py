@@ -69,7 +69,7 @@ def _parse_port(text: str) -> tuple[int, int]:
 @option("--port", "-p", multiple=True, help="8080:80 publishes container port 80 on host port 8080. Can be repeated.")
 def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
     """Run one container of an image, without a cluster, until it exits or you press Ctrl-C."""
-    from apiserver.cluster import check_runtime
+    from apiserver.cluster.runtimes import check_runtime
     from apiserver.nodes.runtime import RuntimeFailure
     from apiserver.real_nodes.node_host import run_container
     from apiserver.real_nodes.runtimes.node_network import NamespacesRejectedError

@@ -13,8 +13,9 @@ from typing import Any
 from apiserver.cli.clients import read_server_features, run_client
 from apiserver.cli.running import fail, lock_names
 from apiserver.client import Client, is_ready, wait_for
-from apiserver.cluster import NodeControl, check_runtime, find_free_nodes, serve_control
-from apiserver.cluster.runtimes import parse_extra_mounts
+from apiserver.cluster.control import NodeControl, serve_control
+from apiserver.cluster.free_nodes import find_free_nodes
+from apiserver.cluster.runtimes import check_runtime, parse_extra_mounts
 from apiserver.errors import ignoring
 from apiserver.features.delays import Delays
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules

@@ -45,7 +45,7 @@ class RuntimeOptions(NamedTuple):
         """The internal runtime name (see apiserver.cluster.runtimes). Raises click.BadParameter."""
         if self.socket is not None and self.kind != "cri":
             raise click.BadParameter("--runtime-socket is for --runtime cri")
-        from apiserver.cluster import runtime_name  # noqa: PLC0415 - --help needs no cluster
+        from apiserver.cluster.runtimes import runtime_name  # noqa: PLC0415 - --help needs no cluster
 
         return runtime_name(self.kind, self.socket)
 

@@ -123,7 +123,8 @@ async def _serving_alone(options: ServeOptions, kv: KvClient) -> AsyncIterator[A
 def _build_control(options: ServeOptions, server: ApiServer, kv: KvClient) -> Extension:
     """Builds the handler of the control API, for `apiserver history`, `top` and `kill`."""
     from apiserver.client import Client
-    from apiserver.cluster import Records, StoreControl, forward_request
+    from apiserver.cluster.control import StoreControl, forward_request
+    from apiserver.cluster.records import Records
 
     socket = options.control_socket
     store = StoreControl(options.etcd_servers, options.etcd_tls)
@@ -132,7 +133,7 @@ def _build_control(options: ServeOptions, server: ApiServer, kv: KvClient) -> Ex
 
 
 def _write_admin_kubeconfig(path: Path, server: ApiServer) -> None:
-    from apiserver.cluster import write_kubeconfig
+    from apiserver.cluster.kubeconfig import write_kubeconfig
 
     try:
         write_kubeconfig(path, server.url, server.credentials, lock=True)

@@ -26,19 +26,13 @@ from apiserver.cli.running import fail, lock_names, run_command, usage_errors
 from apiserver.cli.scheduling import load_scheduler_config
 from apiserver.cli.serve_flags import with_tls
 from apiserver.client import STDIN, Client, ManifestError, load_manifests
-from apiserver.cluster import (
-    STALL_S,
-    ProcessFailed,
-    SupervisedCluster,
-    access_control_for,
-    choose_version,
-    find_free_kubeconfig,
-    keep_system_pods,
-    wait_devices,
-    wait_nodes,
-    write_kubeconfig,
-)
+from apiserver.cluster.data_version import choose_version
 from apiserver.cluster.hooks import CreateDashboard
+from apiserver.cluster.kubeconfig import find_free_kubeconfig, write_kubeconfig
+from apiserver.cluster.processes import ProcessFailed, SupervisedCluster
+from apiserver.cluster.readiness import STALL_S, wait_devices, wait_nodes
+from apiserver.cluster.runtimes import access_control_for
+from apiserver.cluster.system_pods import keep_system_pods
 from apiserver.config import ApiServerConfig
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.nodes.simulated import DeviceSource

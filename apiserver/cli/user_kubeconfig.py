@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import yaml
 
 from apiserver.cli.running import fail
-from apiserver.cluster import build_kubeconfig, write_kubeconfig
+from apiserver.cluster.kubeconfig import build_kubeconfig, write_kubeconfig
 from apiserver.server import Credentials
 from apiserver.server.assembly import CertDir
 from kvcluster.support.security.pki import PkiError, issue_client, make_kubeconfig_key

@@ -38,16 +38,15 @@ from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.upstreams import Upstream, open_session
 from kvcluster.client import TlsConfig
-from kvcluster.cluster import (
-    ROLES,
-    MemberStatus,
+from kvcluster.cluster import MemberStatus
+from kvcluster.cluster.roles import ROLES, resolve_roles
+from kvcluster.cluster.status.endpoints import endpoint_status
+from kvcluster.cluster.status.members import (
     describe_alarms,
     describe_disks,
     describe_down_members,
     describe_lost_quorum,
-    endpoint_status,
     may_be_slow,
-    resolve_roles,
 )
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.listening import BACKLOG, PeerCredFilter

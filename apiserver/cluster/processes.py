@@ -38,7 +38,8 @@ from apiserver.server import Credentials
 from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Request
 from kvcluster.client import TlsConfig
-from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster, describe_alarms, describe_disks
+from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster
+from kvcluster.cluster.status.members import describe_alarms, describe_disks
 from kvcluster.support.configuration.settings import arguments_of
 from kvcluster.support.process.child import Child, child_command, read_log
 from kvcluster.support.process.private_dir import PrivateDir

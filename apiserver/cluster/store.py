@@ -142,7 +142,7 @@ class ClusterStore:
         """Returns the status of each member."""
         if self.embedded is not None:
             return await self.embedded.status()
-        from kvcluster.cluster import endpoint_status  # noqa: PLC0415 - only an external store needs the network client
+        from kvcluster.cluster.status.endpoints import endpoint_status  # noqa: PLC0415 - only an external store needs the network client
 
         if self.adopted is not None:
             return await endpoint_status(self.adopted.endpoints, self.adopted.tls)

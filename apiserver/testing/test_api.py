@@ -34,7 +34,7 @@ from typing import Any
 
 from aiohttp import web
 
-from apiserver.cluster import ClusterSnapshot
+from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.errors import StatusError
 from apiserver.nodes.simulated import Fleet, NodeHandle, PodRule
 from apiserver.protocols.capability_url import HOST, CapabilityUrl

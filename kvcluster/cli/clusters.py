@@ -24,19 +24,11 @@ from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, PATH, Command, Group, opt
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.flags import env_var_name, parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
-from kvcluster.cluster import (
-    BASE_PORT,
-    HOST,
-    MEMBER_COUNT,
-    RESERVED_FLAGS,
-    Layout,
-    LogReader,
-    ProcessCluster,
-    StateDir,
-    default_state_dir,
-    split_flags,
-    terminate_cluster,
-)
+from kvcluster.cluster import ProcessCluster
+from kvcluster.cluster.processes.layout import BASE_PORT, HOST, MEMBER_COUNT, Layout
+from kvcluster.cluster.processes.member_specs import RESERVED_FLAGS, split_flags
+from kvcluster.cluster.processes.state import StateDir, default_state_dir, terminate_cluster
+from kvcluster.cluster.status.logs import LogReader
 from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.process.daemon import is_running

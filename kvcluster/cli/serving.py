@@ -116,7 +116,7 @@ def build_compaction(flags: Mapping[str, Any]) -> Compaction | None:
     """Builds the auto-compaction task, or returns None if the retention is 0. Raises ConfigError."""
     if flags["auto-compaction-mode"] == "periodic" and flags["auto-compaction-retention"] == "0":
         return None
-    from kvcluster.cluster import build_compactor, run_compactor
+    from kvcluster.cluster.compactor import build_compactor, run_compactor
     from kvcluster.embedded import EmbeddedClient
 
     compactor = build_compactor(flags["auto-compaction-mode"], flags["auto-compaction-retention"])

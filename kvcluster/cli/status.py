@@ -19,16 +19,10 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from kvcluster.cluster import (
-    ClusterError,
-    LogReader,
-    MemberStatus,
-    ProcessCluster,
-    Timeline,
-    TimelineEvent,
-    describe_alarms,
-    describe_lost_quorum,
-)
+from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster
+from kvcluster.cluster.status.logs import LogReader
+from kvcluster.cluster.status.members import describe_alarms, describe_lost_quorum
+from kvcluster.cluster.status.timeline import Timeline, TimelineEvent
 from kvcluster.errors import NoLeaderError
 from kvcluster.links import Links
 from kvcluster.support.terminal import echo, new_console

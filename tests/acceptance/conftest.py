@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import pytest
 
-from apiserver.cluster import write_kubeconfig
+from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.server import Credentials
 from apiserver.testing.aio import LocalBackend
 from tests.processes import etcd_command, find_binary

@@ -20,7 +20,7 @@ import pytest
 
 from kvcluster import Cluster
 from kvcluster.client.sync import connect
-from kvcluster.cluster import StateDir
+from kvcluster.cluster.processes.state import StateDir
 from tests.ports import free_ports
 from tests.processes import run_process
 from tests.waiting import WAIT_S

@@ -8,7 +8,7 @@ from pathlib import Path
 from apiserver.cli.running import fail
 from apiserver.cli.script_directory import write_and_print
 from apiserver.envtest.assets import build_python_script, choose_directory, default_parent
-from kvcluster.cluster import default_state_dir
+from kvcluster.cluster.processes.state import default_state_dir
 from kvcluster.support.process.interpreter import python_command
 
 

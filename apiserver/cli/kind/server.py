@@ -39,7 +39,7 @@ from apiserver.cli.kind.kubeconfig import rename_entries
 from apiserver.cli.kind.state import ClusterInfo, Order
 from apiserver.cli.options import UpOptions
 from apiserver.cli.up import RunningCluster, run_cluster
-from apiserver.cluster import build_kubeconfig
+from apiserver.cluster.kubeconfig import build_kubeconfig
 from apiserver.cluster.runtimes import build_extra_mount
 from apiserver.config import ExtraMount
 from apiserver.features import RELEASES

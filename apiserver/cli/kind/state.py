@@ -16,8 +16,7 @@ from typing import NamedTuple
 from apiserver.cli.background import LOG_NAME, STOP_S, record_process
 from apiserver.cli.kind.config import ClusterConfig, KindError, check_name
 from apiserver.cli.kind.launcher import Launcher
-from kvcluster.cluster import StateDir, terminate_cluster
-from kvcluster.cluster.processes.state import locked
+from kvcluster.cluster.processes.state import StateDir, locked, terminate_cluster
 from kvcluster.support.process.child import open_log, read_log
 from kvcluster.support.process.daemon import is_running
 from kvcluster.support.process.own_dir import make_own_dir, read_own_file

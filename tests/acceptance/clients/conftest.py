@@ -14,7 +14,7 @@ import yaml
 
 from apiserver import LocalCluster
 from apiserver.client import Client
-from apiserver.cluster import write_kubeconfig
+from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster

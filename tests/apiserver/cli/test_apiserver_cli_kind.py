@@ -18,7 +18,7 @@ from apiserver.cli.kind import kubeconfig as kubeconfigs
 from apiserver.cli.kind.commands import main
 from apiserver.cli.kind.config import KindError, check_supported, find_version, read_config
 from apiserver.cli.kind.launcher import Launcher
-from apiserver.cluster import build_kubeconfig
+from apiserver.cluster.kubeconfig import build_kubeconfig
 from tests import builders
 from tests.apiserver.cli.stand_in import Kind
 from tests.waiting import WAIT_S

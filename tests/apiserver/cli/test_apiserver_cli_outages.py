@@ -18,13 +18,13 @@ from apiserver import LocalCluster
 from apiserver.cli import clusters
 from apiserver.cli.app import app
 from apiserver.client import Client
-from apiserver.cluster import write_kubeconfig
+from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.diagnosis.health import Health, check_health, confirm_health
 from apiserver.testing.aio import LocalBackend
 from kvcluster import AsyncCluster
 from kvcluster.client import MemberInfo
 from kvcluster.client.remote import RemoteClient
-from kvcluster.cluster import endpoint_status
+from kvcluster.cluster.status.endpoints import endpoint_status
 from tests.apiserver.cli.processes import start
 from tests.ports import free_ports
 from tests.waiting import WAIT_S

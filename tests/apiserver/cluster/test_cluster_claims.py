@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.cluster import wait_devices
+from apiserver.cluster.readiness import wait_devices
 from apiserver.nodes.simulated import DeviceSource
 from apiserver.testing.aio import LocalBackend
 from tests.repetitions import integration_after

@@ -15,7 +15,7 @@ import yaml
 import kvcluster
 from apiserver import LocalCluster
 from apiserver.client import Client, HttpTransport, is_ready, load_kubeconfig
-from apiserver.cluster import SupervisedCluster
+from apiserver.cluster.processes import SupervisedCluster
 from apiserver.errors import StatusError
 from apiserver.testing.aio import LocalBackend
 from tests.apiserver.changes import changed

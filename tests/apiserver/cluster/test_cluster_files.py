@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from apiserver.client import ManifestError, load_kubeconfig, load_manifests
-from apiserver.cluster import write_kubeconfig
+from apiserver.cluster.kubeconfig import write_kubeconfig
 
 
 def test_kubeconfigs_of_other_clusters_are_never_overwritten(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

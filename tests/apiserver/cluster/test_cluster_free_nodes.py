@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from apiserver.client import Client
-from apiserver.cluster import find_free_nodes, wait_nodes
+from apiserver.cluster.free_nodes import find_free_nodes
+from apiserver.cluster.readiness import wait_nodes
 from apiserver.testing.aio import LocalBackend
 from kvcluster.cluster import ClusterError
 

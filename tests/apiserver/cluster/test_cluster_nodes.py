@@ -15,7 +15,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import wait_for
-from apiserver.cluster import wait_nodes
+from apiserver.cluster.readiness import wait_nodes
 from apiserver.server.assembly.in_process import InProcessTransport
 from apiserver.testing.aio import LocalBackend
 

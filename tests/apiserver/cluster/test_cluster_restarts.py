@@ -13,7 +13,8 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Client, is_ready
-from apiserver.cluster import SupervisedCluster, components, processes
+from apiserver.cluster import components, processes
+from apiserver.cluster.processes import SupervisedCluster
 from apiserver.controllers import Controller
 from apiserver.testing.aio import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from apiserver.cli.app import app
-from apiserver.cluster import ProcessFailed, SupervisedCluster
+from apiserver.cluster.processes import ProcessFailed, SupervisedCluster
 from apiserver.config import AccessConfig, ApiServerConfig
 from kvcluster.support.security.pki import write_pair
 from tests.kvcluster.test_trust import ROOT, issue

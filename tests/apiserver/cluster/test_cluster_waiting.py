@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from apiserver.client import wait_for
-from apiserver.cluster import STALL_S, wait_nodes
+from apiserver.cluster.readiness import STALL_S, wait_nodes
 from apiserver.testing.aio import LocalBackend
 from tests.clocks import ManualTimerClock
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from apiserver.client import Client
-from apiserver.cluster import SupervisedCluster
+from apiserver.cluster.processes import SupervisedCluster
 from apiserver.diagnosis.differences import differences
 from apiserver.diagnosis.history import build_history, build_last_changes, read_events
 from apiserver.objects.kinds import catalog

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.cluster import write_kubeconfig
+from apiserver.cluster.kubeconfig import write_kubeconfig
 from tests.processes import RUN_PYTEST
 
 ROOT = Path(__file__).resolve().parents[3]

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvcluster.cluster import build_compactor, run_compactor
+from kvcluster.cluster.compactor import build_compactor, run_compactor
 from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError, RequestTimeoutError
 

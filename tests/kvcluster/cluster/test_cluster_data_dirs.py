@@ -11,8 +11,9 @@ from unittest import mock
 import pytest
 
 from kvcluster import AsyncCluster, ProcessCluster, connect
-from kvcluster.cluster import ClusterError, MemberProcess, StateDir
+from kvcluster.cluster import ClusterError, MemberProcess
 from kvcluster.cluster.processes.children import Children
+from kvcluster.cluster.processes.state import StateDir
 from kvcluster.config import ServerConfig
 from kvcluster.server import extract_database, restore_snapshot
 from kvcluster.support.process.daemon import is_running

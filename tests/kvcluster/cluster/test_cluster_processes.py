@@ -18,18 +18,13 @@ import pytest
 
 from kvcluster import ProcessCluster, connect, prefix_end
 from kvcluster.client import Client, Watcher
-from kvcluster.cluster import (
-    ClusterError,
-    MemberProcess,
-    StateDir,
-    cluster_status,
-    default_state_dir,
-    terminate_cluster,
-)
+from kvcluster.cluster import ClusterError, MemberProcess
 from kvcluster.cluster.processes.children import Children
 from kvcluster.cluster.processes.links import wait_applied
 from kvcluster.cluster.processes.member_specs import MemberPlanner
 from kvcluster.cluster.processes.readiness import PortInUseError
+from kvcluster.cluster.processes.state import StateDir, default_state_dir, terminate_cluster
+from kvcluster.cluster.status.members import cluster_status
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
 from kvcluster.peer import fetch_membership, read_secret

@@ -8,7 +8,8 @@ from functools import partial
 import pytest
 
 from kvcluster import AsyncCluster, Cluster
-from kvcluster.cluster import MemberStatus, resolve_roles
+from kvcluster.cluster import MemberStatus
+from kvcluster.cluster.roles import resolve_roles
 from kvcluster.errors import EtcdError
 from tests.waiting import WAIT_S
 

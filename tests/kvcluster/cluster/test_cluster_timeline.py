@@ -13,8 +13,9 @@ import pytest
 
 from kvcluster import AsyncCluster, connect
 from kvcluster.cli.logs import JsonFormatter
-from kvcluster.cluster import LogReader, MemberStatus, Timeline
-from kvcluster.cluster.status.logs import LogLine
+from kvcluster.cluster import MemberStatus
+from kvcluster.cluster.status.logs import LogLine, LogReader
+from kvcluster.cluster.status.timeline import Timeline
 from kvcluster.server import Server
 from kvcluster.support.terminal import LogFormatter
 from tests.kvcluster.server.conftest import build_config, build_member_config

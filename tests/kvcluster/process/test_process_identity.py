@@ -13,7 +13,8 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
-from kvcluster.cluster import ClusterError, MemberProcess, ProcessCluster, StateDir, terminate_cluster
+from kvcluster.cluster import ClusterError, MemberProcess, ProcessCluster
+from kvcluster.cluster.processes.state import StateDir, terminate_cluster
 from kvcluster.support.process import inspection
 from kvcluster.support.process.child import open_log
 from kvcluster.support.process.inspection import find_identity, is_alive

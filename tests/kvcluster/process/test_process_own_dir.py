@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from kvcluster.cluster import ClusterError, ProcessCluster, StateDir
+from kvcluster.cluster import ClusterError, ProcessCluster
+from kvcluster.cluster.processes.state import StateDir
 from kvcluster.support.process.own_dir import UnsafePathError, check_own_dir, make_own_dir
 from kvcluster.wal.files import DirFiles
 from tests.waiting import WAIT_S

@@ -16,7 +16,7 @@ from apiserver.cli.serve_command import main_serve
 from apiserver.cli.serve_flags import ComponentOptions
 from apiserver.config import KUBERNETES_VERSION, PATIENCE_S
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
-from apiserver.features.delays import DELAY_TABLES, Delays
+from apiserver.features.delays import DELAY_TABLES
 from kvcluster.cli.click_flags import (
     PASS_ON_UNKNOWN,
     PATH,
@@ -232,7 +232,7 @@ def down(state_dir: Path | None) -> None:
 
 @app.command(name="try")
 @click.argument(
-    "manifests",
+    "sources",
     type=PATH,
     nargs=-1,
     required=True,
@@ -243,6 +243,7 @@ def down(state_dir: Path | None) -> None:
 @devices_option
 @option(
     "--service",
+    "services",
     multiple=True,
     metavar="NAMESPACE/NAME=URL",
     help="Address of the server behind a Service, for webhooks. Can be repeated.",
@@ -251,21 +252,13 @@ def down(state_dir: Path | None) -> None:
 @option("--summary", type=PATH, envvar="GITHUB_STEP_SUMMARY", help="File to append the result to, in Markdown.")
 @option(
     "--kubernetes-version",
+    "version",
     type=click_type(KubernetesVersion),
     default=DEFAULT_VERSION,
     help="Kubernetes version to check the manifests against.",
 )
-@option("--strict", is_flag=True, help="Exit with code 1 for warnings, and 3 for unknown readiness.")
-def try_(
-    manifests: tuple[Path, ...],
-    nodes: int,
-    devices: tuple[str, ...],
-    service: tuple[str, ...],
-    output: str,
-    summary: Path | None,
-    kubernetes_version: KubernetesVersion,
-    strict: bool,
-) -> None:
+@option("--strict", "is_strict", is_flag=True, help="Exit with code 1 for warnings, and 3 for unknown readiness.")
+def try_(**values: Any) -> None:
     """Validate manifests by applying them to a new cluster.
 
     Prints rejected objects, warnings, and objects that never become ready. Exit code 1 if the manifests have
@@ -273,7 +266,7 @@ def try_(
     """
     from apiserver.cli.manifest_check import run_try
 
-    sys.exit(run_try(manifests, nodes, devices, service, output, summary, kubernetes_version, is_strict=strict))
+    sys.exit(run_try(**values))
 
 
 @app.command(
@@ -657,34 +650,11 @@ def simulate(
 @feature_gates_option
 @delays_option
 @log_level_option
-def controllers_(
-    kubeconfig: Path,
-    controllers: str,
-    cloud: str,
-    cluster_signing_cert_file: Path | None,
-    cluster_signing_key_file: Path | None,
-    service_account_private_key_file: Path | None,
-    leader_elect: bool,
-    feature_gates: str,
-    delays: Delays,
-    log_level: str,
-) -> None:
+def controllers_(**values: Any) -> None:
     """Run only the controllers, for an existing API server."""
-    from apiserver.cli.controllers import SigningFiles, run_controllers
+    from apiserver.cli.controllers import run_controllers
 
-    files = SigningFiles(cluster_signing_cert_file, cluster_signing_key_file, service_account_private_key_file)
-    sys.exit(
-        run_controllers(
-            kubeconfig,
-            controllers,
-            cloud,
-            files,
-            log_level,
-            leader_elect=leader_elect,
-            feature_gates=feature_gates,
-            delays=delays,
-        )
-    )
+    sys.exit(run_controllers(**values))
 
 
 @app.command(cls=CommandWithSections, sections=help_sections.NODES)
@@ -712,40 +682,11 @@ def controllers_(
 @feature_gates_option
 @delays_option
 @log_level_option
-def nodes(
-    kubeconfig: Path,
-    count: int,
-    first: int | None,
-    runtime: RuntimeOptions,
-    host: str | None,
-    rules: Path | None,
-    assume_success: bool,
-    devices: tuple[str, ...],
-    control_socket: Path | None,
-    feature_gates: str,
-    delays: Delays,
-    log_level: str,
-) -> None:
+def nodes(runtime: RuntimeOptions, first: int | None, **values: Any) -> None:
     """Run only nodes, for an existing API server."""
     from apiserver.cli.nodes import run_nodes
 
-    sys.exit(
-        run_nodes(
-            kubeconfig,
-            count,
-            first,
-            runtime.name,
-            host,
-            rules,
-            devices,
-            control_socket,
-            log_level,
-            extra_mounts=runtime.extra_mounts,
-            assume_success=assume_success,
-            feature_gates=feature_gates,
-            delays=delays,
-        )
-    )
+    sys.exit(run_nodes(number=first, runtime=runtime.name, extra_mounts=runtime.extra_mounts, **values))
 
 
 @app.command(name="kubeconfig")

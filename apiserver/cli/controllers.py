@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 from apiserver.cli.clients import LostLeadershipError, read_server_features, run_client, run_with_leader_election
 from apiserver.client import Client, load_kubeconfig
@@ -19,22 +19,14 @@ from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.process.user_files import read_file
 
 
-class SigningFiles(NamedTuple):
-    """The CA that signs CSRs, and the key that signs service account tokens in Secrets. None disables that signer."""
-
-    certificate: Path | None = None
-    key: Path | None = None
-    account_key: Path | None = None
-
-
-def _read_authority(files: SigningFiles) -> Callable[[], tuple[bytes, bytes]] | None:
+def _read_authority(certificate: Path | None, key: Path | None) -> Callable[[], tuple[bytes, bytes]] | None:
     """Returns a getter for the CA's certificate and key. Raises UsageError if a file is missing or unreadable."""
-    if files.certificate is None and files.key is None:
+    if certificate is None and key is None:
         return None
-    if files.certificate is None or files.key is None:
+    if certificate is None or key is None:
         raise UsageError("--cluster-signing-cert-file and --cluster-signing-key-file must be given together")
     try:
-        contents = read_file(files.certificate), read_file(files.key)
+        contents = read_file(certificate), read_file(key)
     except OSError as cause:
         raise UsageError(f"cannot read {cause.filename}: {cause.strerror}") from cause
     return lambda: contents
@@ -52,31 +44,34 @@ def _read_account_key(file: Path | None) -> Callable[[Any, str], str] | None:
 
 def run_controllers(
     kubeconfig: Path,
-    names: str,
+    controllers: str,
     cloud: str,
-    files: SigningFiles,
+    cluster_signing_cert_file: Path | None,
+    cluster_signing_key_file: Path | None,
+    service_account_private_key_file: Path | None,
     log_level: str,
     *,
     leader_elect: bool = False,
     feature_gates: str = "",
     delays: Delays = "fast",
 ) -> int:
-    """Runs the controllers and returns the exit code. `cloud` is "simulated" or "none"."""
+    """Runs the controllers and returns the exit code. `cloud` is "simulated" or "none". A file of None disables its signer."""
 
     async def start(client: Client) -> None:
-        signing, sign_account_token = _read_authority(files), _read_account_key(files.account_key)
+        signing = _read_authority(cluster_signing_cert_file, cluster_signing_key_file)
+        sign_account_token = _read_account_key(service_account_private_key_file)
         root_ca = load_kubeconfig(kubeconfig).authority.decode("ascii", "replace")
         try:
             cloud_controllers = simulated_cloud() if check_cloud(cloud, 1, "simulated") else {}
         except ValueError as cause:
             raise UsageError(f"--cloud: {cause}") from cause
         try:
-            choose_controllers(split_list(names))
+            choose_controllers(split_list(controllers))
         except ValueError as cause:
             raise UsageError(f"--controllers: {cause}") from cause
         features = await read_server_features(client, feature_gates)
         manager = ControllerManager(
-            client, names=split_list(names), root_ca=root_ca, signing=signing, sign_account_token=sign_account_token,
+            client, names=split_list(controllers), root_ca=root_ca, signing=signing, sign_account_token=sign_account_token,
             others=cloud_controllers, version=features.version, feature_gates=features.overrides, delays=delays,
         )  # fmt: skip
         await run_with_leader_election(client, "kube-controller-manager", leader_elect, manager.run)

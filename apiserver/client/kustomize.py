@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from apiserver.objects.meta import load_documents
+from apiserver.objects.meta import load_documents, walk_strings
 from kvcluster.support.process.user_files import read_file
 
 NAMES = ("kustomization.yaml", "kustomization.yml", "Kustomization")
@@ -64,18 +64,10 @@ def find_inputs(directory: Path) -> list[Path]:
     for parent in directories:
         for kustomization in (parent / name for name in NAMES if (parent / name).is_file()):
             files.append(kustomization)
-            for value in _list_strings(load_documents(read_file(kustomization))):
+            for value in walk_strings(load_documents(read_file(kustomization))):
                 path = parent / value.rpartition("=")[2]  # generators have KEY=PATH
                 if os.path.isfile(path):
                     files.append(path)
                 elif os.path.isdir(path) and path.resolve() not in directories:
                     directories.append(path.resolve())
     return files
-
-
-def _list_strings(value: object) -> Iterator[str]:
-    if isinstance(value, str):
-        yield value
-    elif isinstance(value, dict | list):
-        for member in value.values() if isinstance(value, dict) else value:
-            yield from _list_strings(member)

@@ -19,11 +19,10 @@ from apiserver.dashboard.view_model import WATCHED, find_devices, read_columns
 from apiserver.diagnosis.history import fetch_history
 from apiserver.diagnosis.known_objects import time_of_event
 from apiserver.diagnosis.loading import diagnose_object
-from apiserver.diagnosis.readiness import SERVICE_NAME
 from apiserver.errors import ignoring
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import encode_yaml, format_local_time, parse_time
-from apiserver.objects.placement.services import is_endpoint_ready
+from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
 from kvcluster.support.timing import unpatched
 
 HIDDEN = ("Name", "Age", "Node Selector", "Selector", "Readiness Gates", "Nominated Node")

@@ -27,11 +27,12 @@ from apiserver.client import Client, is_mirror, key_of
 from apiserver.dashboard.components import find_path
 from apiserver.dashboard.problems import summarize_problems
 from apiserver.dashboard.unwatched import UnwatchedObjects
-from apiserver.dashboard.view_model import WATCHED, ViewModel, service_of
+from apiserver.dashboard.view_model import WATCHED, ViewModel
 from apiserver.diagnosis.activity import describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
 from apiserver.diagnosis.crash_logs import BackgroundCrashLogs
 from apiserver.diagnosis.health import check_health
+from apiserver.objects.placement.services import service_key_of
 from kvcluster.support.timing import unpatched
 
 HEARTBEAT_S = 1.0
@@ -103,7 +104,7 @@ def _describe(change: ObjectChange) -> Message:
     if activity is None:
         return {}
     is_slice = change.kind == "EndpointSlice"  # the activity line names the slice's Service
-    key = f"Service/{service_of(change.object)}" if is_slice else f"{change.kind}/{key_of(change.object)}"
+    key = f"Service/{service_key_of(change.object)}" if is_slice else f"{change.kind}/{key_of(change.object)}"
     return {**activity._asdict(), "actor": activity.actor_label, "key": key, "path": find_path(activity, change)}
 
 

@@ -18,12 +18,12 @@ from apiserver.client import (
 )
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS
-from apiserver.diagnosis.readiness import SERVICE_NAME, classify_pod, describe_unready_state
+from apiserver.diagnosis.readiness import classify_pod, describe_unready_state
 from apiserver.objects.kinds import catalog
 from apiserver.objects.kinds.core.node import node_status
 from apiserver.objects.kinds.core.pod_row import summarize_pod
 from apiserver.objects.placement.resources import parse_resource_list, pod_requests
-from apiserver.objects.placement.services import is_endpoint_ready
+from apiserver.objects.placement.services import is_endpoint_ready, service_key_of
 
 WATCHED = {
     **RESOURCES,
@@ -58,7 +58,7 @@ class ViewModel:
             self._set(change.kind, key_of(change.object), change.old)
         self._slices: defaultdict[str, dict[str, Object]] = defaultdict(dict)
         for obj in self.objects.get("EndpointSlice", {}).values():
-            self._slices[service_of(obj)][key_of(obj)] = obj
+            self._slices[service_key_of(obj)][key_of(obj)] = obj
         built = (
             (f"{kind}/{key}", self._build_item(kind, obj))
             for kind, objects in self.objects.items()
@@ -71,7 +71,7 @@ class ViewModel:
         kind, key = change.kind, key_of(change.object)
         self._set(kind, key, change.new)
         if kind == "EndpointSlice":
-            service = service_of(change.object)
+            service = service_key_of(change.object)
             if change.new is None:
                 self._slices[service].pop(key, None)
             else:
@@ -182,11 +182,6 @@ def _build_workload(kind: str, obj: Object) -> Item:
 def _revision_of(obj: Object) -> str:
     """Returns the revision annotation of a Deployment or ReplicaSet."""
     return str((obj["metadata"].get("annotations") or {}).get(REVISION, ""))
-
-
-def service_of(endpoint_slice: Object) -> str:
-    metadata = endpoint_slice["metadata"]
-    return f"{metadata['namespace']}/{(metadata.get('labels') or {}).get(SERVICE_NAME, '')}"
 
 
 def find_devices(pod: Object) -> list[str]:

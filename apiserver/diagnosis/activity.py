@@ -17,11 +17,10 @@ from apiserver.client import Object, controller_of, is_finished, is_ready
 from apiserver.diagnosis.authors import author_name, find_author
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.differences import differences
-from apiserver.diagnosis.readiness import SERVICE_NAME
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import find_field
-from apiserver.objects.placement.services import is_endpoint_ready
+from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
 
 NODE_CONTROLLER = "Node controller"
 SERVER_FIELDS = ("apiVersion", "kind", "metadata", "status")

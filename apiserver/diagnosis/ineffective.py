@@ -9,9 +9,9 @@ from apiserver.client import Object, find_condition
 from apiserver.client.conditions import explain_staleness, status_of
 from apiserver.diagnosis.dependents import CREATORS, NO_POD, template_of
 from apiserver.diagnosis.known_objects import KnownObjects, is_custom
-from apiserver.diagnosis.readiness import SERVICE_NAME
 from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.objects.meta import label_selector_of
+from apiserver.objects.placement.services import SERVICE_NAME
 
 ENDPOINT_KINDS = ("Endpoints", "EndpointSlice")
 APP_LABELS = ("app", "app.kubernetes.io/name", "k8s-app")

@@ -15,8 +15,6 @@ from apiserver.diagnosis.crashes import Crash, find_crash, list_crashes
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import is_condition_true
 
-SERVICE_NAME = "kubernetes.io/service-name"
-"""The label of an EndpointSlice with the name of its Service."""
 SCALED = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController")
 STARTING = ("", "ContainerCreating", "PodInitializing")
 """Generic waiting reasons that do not identify the cause. An Event has the details."""

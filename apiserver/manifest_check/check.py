@@ -25,6 +25,7 @@ from apiserver.diagnosis.loading import diagnose
 from apiserver.diagnosis.verdicts import Obstacle, Problem, Severity, State
 from apiserver.errors import StatusError
 from apiserver.manifest_check.files import Finding, Manifest
+from apiserver.objects.meta import walk_strings
 from apiserver.objects.placement.volumes import LOCAL_PROVISIONER, PROVISIONED_BY, storage_class_of
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
@@ -247,7 +248,7 @@ def _may_write_endpoints(obj: Object) -> bool:
     rules = obj.get("rules") if obj["kind"] in ("Role", "ClusterRole") else None
     return isinstance(rules, list) and any(
         {"endpoints", "endpointslices", "*"} & words and {"create", "*"} & words
-        for words in (set(_strings(rule)) for rule in rules)
+        for words in (set(walk_strings(rule)) for rule in rules)
     )
 
 
@@ -285,7 +286,7 @@ def _unready_finding(manifest: Manifest, problem: Problem, manifests: Sequence[M
     if service := _find_missing_target(problem, "Service"):
         names = [service]
     elif problem.obstacle.state is State.NO_POD:
-        names = [*_strings(manifest.object["spec"]["selector"])]
+        names = [*walk_strings(manifest.object["spec"]["selector"])]
     elif missing := _MISSING.search(message):
         names, is_mountable = [missing["name"]], True
     for creator in manifests:
@@ -311,28 +312,21 @@ def _may_create(obj: Object, name: str, *, is_mountable: bool) -> bool:
     annotations = metadata.get("annotations") or {}
     if "." in group and not group.endswith(".k8s.io"):
         is_own = f"{name}-".startswith(f"{metadata.get('name')}-")
-        return is_own or (is_mountable and bool(_FOR_SECRETS.search(obj["kind"])) and name in _strings(obj.get("spec")))
+        return is_own or (
+            is_mountable and bool(_FOR_SECRETS.search(obj["kind"])) and name in walk_strings(obj.get("spec"))
+        )
     if not is_mountable:
         return False
     if any(key.startswith(CERT_MANAGER) for key in annotations):
-        return name in _strings((obj.get("spec") or {}).get("tls"))
+        return name in walk_strings((obj.get("spec") or {}).get("tls"))
     return any(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", word) for word in _commands(obj))
-
-
-def _strings(value: Any) -> Iterator[str]:
-    """Yields all strings in a JSON value."""
-    if isinstance(value, str):
-        yield value
-    elif isinstance(value, dict | list):
-        for member in value.values() if isinstance(value, dict) else value:
-            yield from _strings(member)
 
 
 def _commands(value: Any) -> Iterator[str]:
     """Yields the strings of every `command` and `args` in a value."""
     if isinstance(value, dict):
         for field, member in value.items():
-            yield from _strings(member) if field in ("command", "args") else _commands(member)
+            yield from walk_strings(member) if field in ("command", "args") else _commands(member)
     elif isinstance(value, list):
         for member in value:
             yield from _commands(member)

@@ -13,8 +13,6 @@ Applications import only the module `interception`. Modules are imported on firs
 Upstream: cmd/kube-apiserver and apiserver/pkg/server.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from kvcluster.support.lazy import lazy_getattr

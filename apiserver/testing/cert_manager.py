@@ -40,11 +40,6 @@ def is_provided(obj: Object) -> bool:
     return obj["apiVersion"] == API_VERSION and obj["kind"] in KINDS
 
 
-def wants_ca(obj: Object) -> bool:
-    """Returns whether an object asks for the injection of a CA bundle."""
-    return obj["kind"] in INJECTABLE and not _read_annotations(obj).keys().isdisjoint([FROM_CERTIFICATE, FROM_SECRET])
-
-
 async def issue_certificates(
     client: Client, objects: Sequence[Object], default_namespace: str, on_note: Callable[[str], None]
 ) -> list[str]:

@@ -39,6 +39,7 @@ from kvcluster.cli.connection import ConnectionFlags, remove_password_from_argv
 from kvcluster.cli.running import fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.claims import Claim, Outcome, derive_outcome
+from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.terminal import echo
 
 if TYPE_CHECKING:
@@ -341,7 +342,7 @@ def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any])
         values["manifest"] = read_manifest(manifest)
     if "connection" in values:
         values.update(read_connection(values.pop("connection")))
-    endpoints = split_endpoints(values.pop("endpoints"))
+    endpoints = list(split_list(values.pop("endpoints")))
     values.update(workload=workload, clock="time" if output["dask"] else "perf_counter")  # Plan validates them
     values["server_metrics"] = not output.get("no_server_metrics", True)  # a sweep has no plots over time
     plan = Plan(endpoints=endpoints, server_pids=list(output["server_pid"] or ()), **values)
@@ -416,10 +417,6 @@ def _find_unused_flags(plan: Any) -> Iterator[str]:
         yield "read_rate"
     if plan.watcher_scenario not in ("reconnect", "slow"):
         yield "outage"
-
-
-def split_endpoints(urls: str) -> list[str]:
-    return [url.strip() for url in urls.split(",") if url.strip()]
 
 
 async def clean_up(plan: Any, *, should_delete: bool, is_interrupted: bool) -> int:

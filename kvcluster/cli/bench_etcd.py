@@ -13,6 +13,7 @@ from typing import NamedTuple
 import click
 
 from kvcluster.errors import ConfigError
+from kvcluster.support.configuration.go_flags import GO_BOOLEANS
 
 COMMANDS = {"txn-put": ["txn", "--mode=put"], "lease-keepalive": ["lease"]}
 """etcd's commands that have another name here."""
@@ -55,11 +56,6 @@ REJECTED_SWITCHES = frozenset(
     {"--precise", "--sample", "--report-perfdash", "--check-hashkv", "--stream", "--paginate"}
 )
 """The rejected flags that take no value."""
-GO_BOOLEANS = {
-    **dict.fromkeys(("1", "t", "T", "true", "True", "TRUE"), True),
-    **dict.fromkeys(("0", "f", "F", "false", "False", "FALSE"), False),
-}
-"""What Go's flags accept after "=", as in --prevkv=true."""
 
 
 class _Flag(NamedTuple):

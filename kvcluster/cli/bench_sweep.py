@@ -29,7 +29,6 @@ from kvcluster.cli.bench import (
     build_plan,
     check_files,
     clean_up,
-    split_endpoints,
 )
 from kvcluster.cli.bench_compare import NOT_RUN
 from kvcluster.cli.click_flags import (
@@ -41,7 +40,7 @@ from kvcluster.cli.click_flags import (
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.running import UsageError, fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
-from kvcluster.support.configuration.settings import settings_of
+from kvcluster.support.configuration.settings import settings_of, split_list
 from kvcluster.support.terminal import echo
 
 if TYPE_CHECKING:
@@ -126,7 +125,7 @@ def _build_plans(workload: str, values: dict[str, Any], output: Mapping[str, Any
     if "connection" not in values:
         values["endpoints"] = groups[0][1]
     plan = build_plan(workload, values, output)  # once, because it may prompt for a password
-    return [(name, replace(plan, endpoints=split_endpoints(urls))) for name, urls in groups]
+    return [(name, replace(plan, endpoints=list(split_list(urls)))) for name, urls in groups]
 
 
 def _parse_group(group: str) -> tuple[str, str]:

@@ -16,8 +16,6 @@ compactor    auto-compaction
 Upstream: etcd's tests/framework.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from kvcluster.support.errors import ClusterError

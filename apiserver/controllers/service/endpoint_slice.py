@@ -31,10 +31,9 @@ from apiserver.controllers.workload.pod_control import ignoring_namespace_termin
 from apiserver.controllers.workload.pods import batch_period_s, watch_pod_changes
 from apiserver.errors import StatusError
 from apiserver.objects.meta import deep_copy
-from apiserver.objects.placement.services import is_headless
+from apiserver.objects.placement.services import SERVICE_NAME, is_headless
 
 SLICES = "discovery.k8s.io/v1/endpointslices"
-SERVICE_NAME = "kubernetes.io/service-name"
 MANAGED_BY = "endpointslice.kubernetes.io/managed-by"
 MANAGER = "endpointslice-controller.k8s.io"
 HEADLESS = "service.kubernetes.io/headless"

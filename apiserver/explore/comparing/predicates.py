@@ -14,6 +14,7 @@ from apiserver.explore import kopf
 from apiserver.explore.differences import POD, VOLUMES, Difference, DifferenceContent, ObjectName
 from apiserver.explore.paths import ANNOTATIONS, LABELS, STATUS, UNNAMED_ITEM, Path, Role, fields, is_within
 from apiserver.objects.kinds.index import KINDS
+from apiserver.objects.placement.nodes import TOPOLOGY_LABELS
 
 # ---- fields that are never compared ----
 
@@ -48,8 +49,6 @@ _API_SERVER_ENDPOINTS = (
     ObjectName("EndpointSlice", "default", "kubernetes", "discovery.k8s.io"),
 )
 _OWN_ANNOTATION_PREFIXES = ("nodes.kvcluster/kubelet-", "nodes.kvcluster/local-")
-TOPOLOGY_LABELS = ("topology.kubernetes.io/zone", "topology.kubernetes.io/region")
-"""The labels that a pod gets from its node."""
 
 
 def is_bookkeeping(name: ObjectName, path: Path) -> bool:

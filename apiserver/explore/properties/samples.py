@@ -22,6 +22,7 @@ from apiserver.explore.properties.changes import build_schema
 from apiserver.explore.properties.changes.values import BYTES
 from apiserver.explore.results import ExplorationError
 from apiserver.objects.kinds.builtin import catalog
+from apiserver.objects.meta import walk_strings
 from apiserver.testing.operator.redaction import REDACTED
 
 _NAMESPACE = ("", "Namespace")
@@ -248,20 +249,12 @@ def _encode_string_data(secret: Object) -> Object:
 def _find_named(obj: Object, candidates: Sequence[Object], seen: list[Object]) -> Iterator[Object]:
     """Yields the objects of other kinds that an object names, directly or not. Each follows those that it names."""
     metadata = obj["metadata"]
-    values = set(_walk_strings([{**obj, "metadata": metadata.get("labels")}, metadata.get("annotations")]))
+    values = set(walk_strings([{**obj, "metadata": metadata.get("labels")}, metadata.get("annotations")]))
     for other in candidates:
         if other["metadata"]["name"] in values and other["kind"] != obj["kind"] and other not in seen:
             seen.append(other)
             yield from _find_named(other, candidates, seen)
             yield other
-
-
-def _walk_strings(value: Any) -> Iterator[str]:
-    """Yields the strings in a value, without the keys of its maps."""
-    if isinstance(value, str):
-        yield value
-    for member in value.values() if isinstance(value, dict) else value if isinstance(value, list) else ():
-        yield from _walk_strings(member)
 
 
 def _find_file(source: Any, is_whole: bool) -> str:

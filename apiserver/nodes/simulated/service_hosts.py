@@ -18,10 +18,9 @@ from typing import NamedTuple
 from apiserver.client import Informer, InformerFactory, Object, key_of
 from apiserver.nodes.pods import hostname_of
 from apiserver.nodes.simulated.shell import Host
-from apiserver.objects.placement.services import is_endpoint_ready, is_headless
+from apiserver.objects.placement.services import is_endpoint_ready, is_headless, service_key_of
 
 SLICES = "discovery.k8s.io/v1/endpointslices"
-SERVICE_NAME = "kubernetes.io/service-name"
 API_SERVER = "default/kubernetes"
 _SERVICE_INDEX = "service"
 _SHORT_NAME = re.compile(r"(?![0-9]+\Z)[a-z0-9_-]+")
@@ -79,7 +78,7 @@ class ServiceHosts:
         """Waits until the other methods can be called."""
         if self._caches is None:
             services, slices = self._caches = self._informers.informer("services"), self._informers.informer(SLICES)
-            slices.store.add_index(_SERVICE_INDEX, lambda endpoint_slice: (_service_key_of(endpoint_slice),))
+            slices.store.add_index(_SERVICE_INDEX, lambda endpoint_slice: (service_key_of(endpoint_slice),))
             services.add_handler(on_change=self._service_changed, on_delete=self._service_changed)
             slices.add_handler(
                 on_add=self._slices_changed, on_update=self._slices_changed, on_delete=self._slices_changed
@@ -112,7 +111,7 @@ class ServiceHosts:
         self._refresh(key_of(service))
 
     def _slices_changed(self, *versions: Object) -> None:
-        for service_key in dict.fromkeys(map(_service_key_of, versions)):
+        for service_key in dict.fromkeys(map(service_key_of, versions)):
             self._refresh(service_key)
 
     def _refresh(self, service_key: str) -> None:
@@ -157,11 +156,6 @@ class ServiceHosts:
             # A fake cluster without TLS has port 80, but scripts are written for a real one.
             ports |= {443}
         return Host(resolves=True, ports=ports)
-
-
-def _service_key_of(endpoint_slice: Object) -> str:
-    metadata = endpoint_slice["metadata"]
-    return f"{metadata['namespace']}/{(metadata.get('labels') or {}).get(SERVICE_NAME, '')}"
 
 
 def _receives_traffic(endpoint: Object) -> bool:

@@ -14,8 +14,6 @@ Modules are loaded on first use, because most API servers serve no streams.
 Upstream: k8s.io/kubelet/pkg/cri/streaming.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from kvcluster.support.lazy import lazy_getattr

@@ -6,8 +6,6 @@ returns their resources in a version of Kubernetes. Modules are imported lazily.
 Upstream: pkg/apis (defaults and validation), pkg/registry (strategies), pkg/printers (tables).
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from kvcluster.support.lazy import lazy_getattr

@@ -16,8 +16,6 @@ deadlines, defaults_budget                                   the deadline of a w
 Only `decode_typed`, `decode_changed` and `set_field` change their arguments.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from apiserver.objects.meta.addresses import (
@@ -139,6 +137,7 @@ from apiserver.objects.meta.objects import (
     set_condition,
     set_field,
     split_api_version,
+    walk_strings,
 )
 from apiserver.objects.meta.offloading import (
     LARGE_BYTES,

@@ -7,6 +7,7 @@ Upstream: apimachinery/pkg/apis/meta/v1/unstructured.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from functools import lru_cache
 from typing import Any
 
@@ -103,3 +104,12 @@ def set_field(obj: Object, path: str | Path, value: Any) -> None:
             inner = obj[step] = {}
         obj = inner
     obj[last] = value
+
+
+def walk_strings(value: Any) -> Iterator[str]:
+    """Yields the strings in a JSON value, without the keys of its maps."""
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list):
+        for member in value.values() if isinstance(value, dict) else value:
+            yield from walk_strings(member)

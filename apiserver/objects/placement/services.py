@@ -15,6 +15,8 @@ Network = IPv4Network | IPv6Network
 SERVICE_CIDR_FINALIZER = "networking.k8s.io/service-cidr-finalizer"
 IP_MANAGED_BY, IP_ALLOCATOR = "ipaddress.kubernetes.io/managed-by", "ipallocator.k8s.io"
 """The label of the IPAddress objects that the API server creates for Services, and its value."""
+SERVICE_NAME = "kubernetes.io/service-name"
+"""The label of an EndpointSlice with the name of its Service."""
 HEADLESS = "None"
 """The clusterIP of a headless Service."""
 
@@ -27,6 +29,12 @@ def is_headless(spec: Object) -> bool:
 def is_endpoint_ready(endpoint: Object) -> bool:
     """Whether an endpoint of an EndpointSlice receives traffic. An unknown state counts as ready."""
     return (endpoint.get("conditions") or {}).get("ready") is not False
+
+
+def service_key_of(endpoint_slice: Object) -> str:
+    """Returns "namespace/name" of the Service that owns an EndpointSlice; "namespace/" if there is none."""
+    metadata = endpoint_slice["metadata"]
+    return f"{metadata['namespace']}/{(metadata.get('labels') or {}).get(SERVICE_NAME, '')}"
 
 
 def networks_of(service_cidr: Object) -> list[Network]:

@@ -7,8 +7,6 @@ first needed.
 Upstream: apimachinery/pkg/runtime/serializer/protobuf.
 """
 
-from __future__ import annotations
-
 from apiserver.objects.protobuf.decoder import decode_message
 from apiserver.objects.protobuf.encoder import encode_message
 from apiserver.objects.protobuf.envelope import (

@@ -10,10 +10,9 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from apiserver.client import Object, key_of
-from apiserver.objects.placement.services import is_endpoint_ready
+from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
 
 SLICES = "discovery.k8s.io/v1/endpointslices"
-SERVICE_NAME = "kubernetes.io/service-name"
 DEFAULT_AFFINITY_S = 10800
 """The API's default for the timeoutSeconds of ClientIP affinity."""
 

@@ -12,8 +12,6 @@ All claims of a pod are allocated together, or none. Objects are plain dicts and
 Upstream: k8s.io/dynamic-resource-allocation/structured.
 """
 
-from __future__ import annotations
-
 from apiserver.scheduler.devices.explain import explain
 from apiserver.scheduler.devices.in_use import DevicesInUse
 from apiserver.scheduler.devices.inventory import DeviceInventory

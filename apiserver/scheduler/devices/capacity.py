@@ -18,7 +18,6 @@ from functools import lru_cache
 from apiserver.objects.meta import Object, canonical_quantity, format_quantity, parse_quantity, quantity_format
 
 Quantity = str | int | float
-Amounts = dict[str, int]
 
 _UNIT = 10**9
 _MILLI = 10**6

@@ -5,8 +5,6 @@ Modules are imported on first use.
 Upstream: cmd/kube-apiserver/app and pkg/controlplane.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from kvcluster.support.lazy import lazy_getattr

@@ -3,8 +3,6 @@
 Upstream: apiserver/pkg/authentication, apiserver/pkg/authorization and plugin/pkg/auth.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from apiserver.server.auth.authentication import UNSECURED_USER, AuthChain, Authenticator, without_websocket_token

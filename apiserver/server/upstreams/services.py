@@ -16,9 +16,7 @@ from urllib.parse import urlsplit
 
 from apiserver.errors import not_found, service_unavailable
 from apiserver.objects.meta import Object
-from apiserver.objects.placement.services import is_endpoint_ready
-
-SERVICE_LABEL = "kubernetes.io/service-name"
+from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
 
 
 class ServiceLister(Protocol):
@@ -117,7 +115,7 @@ class ServiceAddresses:
         own = [
             endpoint_slice
             for endpoint_slice in slices
-            if (endpoint_slice["metadata"].get("labels") or {}).get(SERVICE_LABEL) == name
+            if (endpoint_slice["metadata"].get("labels") or {}).get(SERVICE_NAME) == name
         ]
         if only_in_cluster:
             own = [endpoint_slice for endpoint_slice in own if endpoint_slice.get("addressType") != "FQDN"]

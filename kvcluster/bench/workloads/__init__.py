@@ -8,6 +8,9 @@ Each worker process creates the workload from a WorkerContext and calls:
 The module may also define `processes(plan)`, the number of worker processes (default: plan.workers), and
 `merge(partial_results)`, which combines the results of `extra()` from all workers into the "watch" block of the result.
 
+`watch`, `watch-latency` and `kube-watch` differ only in their model (plan.py) and their driver, so engine/workload.py runs all
+three. They measure latency from when a put is due; etcd's `benchmark watch-latency` measures it from the put's response.
+
 Upstream: etcd's tools/benchmark/cmd.
 """
 
@@ -99,7 +102,9 @@ def import_workload(workload: str) -> ModuleType:
     """Imports the module of a Plan's workload, which defines `make(context) -> BenchWorkload`."""
     if workload == CLIENT_WORKLOAD:
         raise PlanError("the workload client has no workers; apiserver.run_client_load runs it")
-    return importlib.import_module(f"kvcluster.bench.workloads.{workload.replace('-', '_')}")
+    if workload in ("watch", "watch-latency", "kube-watch"):
+        return importlib.import_module("kvcluster.bench.engine.workload")
+    return importlib.import_module(f"kvcluster.bench.workloads.{workload}")
 
 
 def count_processes(plan: Plan) -> int:

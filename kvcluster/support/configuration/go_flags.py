@@ -17,7 +17,11 @@ from kvcluster.support.errors import ConfigError
 
 Value = str | int | bool
 
-_TRUE, _FALSE = ("1", "t", "T", "true", "TRUE", "True"), ("0", "f", "F", "false", "FALSE", "False")
+GO_BOOLEANS = {
+    **dict.fromkeys(("1", "t", "T", "true", "True", "TRUE"), True),
+    **dict.fromkeys(("0", "f", "F", "false", "False", "FALSE"), False),
+}
+"""The values that Go's strconv.ParseBool accepts."""
 
 
 def read_flags(
@@ -42,9 +46,9 @@ def read_flags(
 
 def parse_bool(location: str, raw: str) -> bool:
     """Parses a boolean as Go does. `location` prefixes the error message. Raises ConfigError."""
-    if raw not in _TRUE and raw not in _FALSE:
+    if raw not in GO_BOOLEANS:
         raise ConfigError(f'{location}: expected true or false, not "{raw}"')
-    return raw in _TRUE
+    return GO_BOOLEANS[raw]
 
 
 def parse_int(location: str, raw: str) -> int:

@@ -9,8 +9,6 @@ validity     whether a changed sample is valid by its schema, and as a pod
 dry_run      whether the server accepts it, with its CEL rules and webhooks
 """
 
-from __future__ import annotations
-
 from apiserver.explore.properties.changes.built_in import build_schema
 from apiserver.explore.properties.changes.derivation import (
     Change,

@@ -15,8 +15,6 @@ field_paths          resolves the paths of validation rules and selectable field
 Upstream: apiextensions-apiserver/pkg/apiserver/schema.
 """
 
-from __future__ import annotations
-
 from apiserver.objects.meta.structural.correlation import deep_equal, is_unchanged, old_items
 from apiserver.objects.meta.structural.defaulting import drop_nulls, set_defaults
 from apiserver.objects.meta.structural.field_paths import resolve_field_path

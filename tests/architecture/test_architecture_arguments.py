@@ -21,7 +21,7 @@ import pytest
 
 import apiserver
 import kvcluster
-from apiserver import client, scheduler
+from apiserver import client, controllers, scheduler
 from kvcluster.client import sync
 from kvcluster.support.configuration.argument_types import CONTAINERS
 
@@ -41,13 +41,18 @@ so only a list without any supported suite is an error.
 """
 
 EXEMPT = {
-    "The library returns these records, and no function takes one from a user.": {
-        "Alarm", "AffinityTerm", "Check", "ClusterSnapshot", "ControllerContext", "Difference", "Discovery", "Exploration",
-        "FieldCoverage", "LeftOut", "LoggedRequest", "MemberInfo", "MemberStatus", "Permission", "Placement", "PlannedFault",
-        "ProgressStatus", "Requirement", "Result", "Run", "ServedResource", "Status", "Step", "User", "WatchEvent", "WatchResult",
+    "Only the library creates these records: they are results, or the input of a plugin.": {
+        apiserver.Alarm, apiserver.Check, apiserver.ClusterSnapshot, apiserver.Difference, apiserver.Exploration,
+        apiserver.FieldCoverage, apiserver.LeftOut, apiserver.PlannedFault, apiserver.Run, controllers.ControllerContext,
+        client.Discovery, client.ServedResource, client.WatchEvent, scheduler.AffinityTerm, scheduler.Placement,
+        scheduler.Requirement, kvcluster.LoggedRequest, kvcluster.MemberInfo, kvcluster.MemberStatus, kvcluster.Permission,
+        kvcluster.Status, bench.Result, bench.Step, bench.WatchResult, raft.ProgressStatus, raft.Status,
     },
-    "Raft creates one for each message, and decode_message checks the type of those that arrive.": {"Message"},
+    "These tuples are created on hot paths: for each message, and for each node that a plugin rejects.": {
+        raft.Message, scheduler.Status,
+    },
 }  # fmt: skip
+"""The classes whose constructors get no wrong values, by the reason."""
 
 
 class Case(NamedTuple):
@@ -74,8 +79,8 @@ def list_public_callables() -> Iterator[tuple[Any, str]]:
     exempt = set().union(*EXEMPT.values())
     for owner in dict.fromkeys(filter(lambda export: inspect.isclass(export) or inspect.isfunction(export), exports)):
         if getattr(owner, "_is_protocol", False) or not owner.__module__.startswith(("apiserver", "kvcluster")):
-            continue
-        if owner.__name__ not in exempt:
+            continue  # a protocol has no code of its own
+        if owner not in exempt:
             yield owner, ""
         for name in dir(owner) if inspect.isclass(owner) else ():
             if not name.startswith("_") and hasattr(inspect.unwrap(getattr(owner, name)), "__globals__"):
@@ -171,6 +176,8 @@ USES: dict[type, Callable[[Any], Any]] = {
     kvcluster.TlsFiles: lambda tls: listen(tls),
     kvcluster.Compare: lambda compare: transact([compare]),
     kvcluster.RangeOp: lambda operation: transact([], [operation]),
+    kvcluster.Alarm: lambda alarm: arm(alarm),
+    apiserver.User: lambda user: apiserver.AsyncLocalCluster().client(user),
     apiserver.LocalCluster: lambda kube: enter(kube),
     apiserver.AsyncLocalCluster: lambda kube: enter(kube),
 }
@@ -194,6 +201,11 @@ async def listen(tls: kvcluster.TlsFiles) -> None:
 async def transact(*arguments: Any) -> None:
     async with kvcluster.AsyncCluster() as cluster:
         await cluster.client().txn(*arguments)
+
+
+async def arm(alarm: kvcluster.Alarm) -> None:
+    async with kvcluster.AsyncCluster() as cluster:
+        await cluster.client().arm(alarm)
 
 
 async def create_instances(stack: AsyncExitStack, tmp_path: Path) -> list[Any]:

@@ -56,7 +56,7 @@ else:
         __name__,
         {
             "apiserver.client": ["Client"],
-            "apiserver.cluster": ["ClusterSnapshot"],
+            "apiserver.cluster.snapshots": ["ClusterSnapshot"],
             "apiserver.config": ["AccessConfig", "ApiServerConfig", "AuditConfig", "KubeletConfig"],
             "apiserver.diagnosis.history": ["History"],
             "apiserver.errors": ["AssumedOutcomeWarning", "StatusError"],

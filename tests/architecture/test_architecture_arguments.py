@@ -22,6 +22,7 @@ import pytest
 import apiserver
 import kvcluster
 from apiserver import client, controllers, scheduler
+from kvcluster import bench, raft
 from kvcluster.client import sync
 from kvcluster.support.configuration.argument_types import CONTAINERS
 

@@ -76,9 +76,9 @@ def check_choice(name: str, value: object, literal: Any, error: type[Exception] 
         raise error(f"{name} must be one of {', '.join(filter(None, get_args(literal)))}, not {value!r}")
 
 
-def check_choices(record: object, error: type[Exception] = ValueError) -> None:
+def check_choices(record: Any, error: type[Exception] = ValueError) -> None:
     """Checks each field of a dataclass or NamedTuple whose type is a `Literal`, and raises `error` for the first wrong one."""
-    for name, hint in _read_fields(type(record)).items():
+    for name, hint in _read_fields(record.__class__).items():
         if get_origin(hint) is Literal:
             check_choice(name, getattr(record, name), hint, error)
 

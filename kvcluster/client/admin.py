@@ -217,6 +217,7 @@ class MaintenanceCalls(RpcSender):
         await self._set_alarm(pb.AlarmRequest.DEACTIVATE, alarm)
 
     async def _set_alarm(self, action: int, alarm: Alarm) -> None:
+        check_choice("alarm.name", alarm.name, AlarmType)
         request = pb.AlarmRequest(action=action, memberID=alarm.member_id, alarm=pb.AlarmType[alarm.name])
         await self._send("Maintenance/Alarm", request)
 

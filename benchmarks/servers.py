@@ -4,8 +4,7 @@ By default both keep their data in memory: kvcluster has no data directory, and 
 With on_disk=True both wait for an fsync before they acknowledge a write. Reading CPU time and memory needs Linux.
 
 The etcd binary is the one that the environment variable ETCD names, or else the first on the PATH. Prefer a recent one: a
-single member of 3.5.1 acknowledges writes before its fsync has completed
-(docs/decisions/0022-own-files-for-the-raft-log.md).
+single member of 3.5.1 acknowledges writes before its fsync has completed (etcd issue 14370).
 """
 
 from __future__ import annotations

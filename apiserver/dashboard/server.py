@@ -1,6 +1,8 @@
 """The dashboard's HTTP server, on localhost.
 
-See docs/decisions/0034-dashboard-server.md.
+It is a client of the API server, as `apiserver watch` and `apiserver top` are, and streams events to the browser, which only
+renders them. If the API server served the dashboard, the rules about the states of pods would exist twice, in Python and in
+JavaScript. The dashboard would also share its origin with everything that the API server proxies from pods.
 """
 
 from __future__ import annotations

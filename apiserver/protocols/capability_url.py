@@ -1,6 +1,7 @@
 """Capability URL: a token in the path authenticates the client.
 
-docs/decisions/0021-secret-in-the-test-api-url.md gives the reasons.
+Without the secret, every user of the host could call a server on a loopback address, and so could websites in their browsers.
+Clients in any language can use such a URL without setting a header.
 """
 
 from __future__ import annotations

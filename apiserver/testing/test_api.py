@@ -17,7 +17,8 @@ Rules and snapshots get an id: GET and DELETE /rules/1, POST /rules/1/wait, POST
 Advancing the clock and failing a node are operations of the control API (cluster/control.py), to which this server passes
 them. So the dashboard and `apiserver start` know about a node that a test has failed.
 
-The server listens on a loopback address, and has a capability URL (docs/decisions/0021-secret-in-the-test-api-url.md).
+The server listens on a loopback address, and has a capability URL. It has a port of its own, because on the API
+server's port, a test that makes every request fail could never undo that.
 """
 
 from __future__ import annotations

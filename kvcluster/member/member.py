@@ -802,7 +802,7 @@ class Member:
             self.leader_requests.pending_revocations = PendingRevocations(self._node) if is_paused else None
         if not count:
             return dones, responses
-        # Once for the batch, so that a watcher gets one delivery for all of its entries (decision 0003).
+        # Once for the batch, so that a watcher gets one delivery for all of its entries.
         self.hub.flush()
         self.applied_term, self.applied_index = entries[count - 1][:2]
         if self._replay_end:

@@ -27,7 +27,7 @@ from kvcluster.raft import Message, MessageType, Snapshot, chunks_of
 STEP_RECORDS: Final = 300
 """Number of records decoded in one step: about a millisecond of work.
 
-With 500, the longest step took 9 ms (decision 0002).
+With 500, the longest step took 9 ms.
 """
 
 MAX_STALLED_TICKS: Final = 100

@@ -8,6 +8,8 @@
 If both the day of the month and the day of the week are restricted, one of them has to match. Times that a clock change skips are
 skipped, and times that it repeats occur twice.
 
+croniter and cronsim support neither `@every` nor `TZ=`, and both accept forms that Kubernetes rejects, such as `L` and `5#2`.
+
 Upstream: github.com/robfig/cron/v3 (parser.go, spec.go), which Kubernetes uses.
 """
 

@@ -20,7 +20,7 @@ It allows for some hundred workloads, with at most 4 MiB of keys.
 MAX_BYTES = 8192
 """The size of the largest cached value, as JSON. Larger values rarely recur."""
 MAX_CACHE_BYTES, ENTRY_BYTES = 8 * 2**20, 160
-"""The memory limit of a SizedCache, and the overhead per entry. A full cache is cleared (decision 0036)."""
+"""The memory limit of a SizedCache, and the overhead per entry. A full cache is cleared."""
 
 
 class ResultCache(Generic[T]):

@@ -40,7 +40,7 @@ RETRY_S = 0.5
 PROGRESS_DELAY_S = 0.01
 """The delay before the first progress notification is requested.
 
-Most changes arrive sooner. A read after a write outside /registry/ takes this much longer (decision 0017).
+Most changes arrive sooner. A read after a write outside /registry/ takes this much longer.
 """
 PROGRESS_INTERVAL_S = 0.1
 """Upstream's progressRequestPeriod. Without exact progress notifications, a read goes to the store after it."""

@@ -14,7 +14,7 @@ from benchmarks.control_planes import ControlPlane, kubernetes_name, start_api_s
 from benchmarks.load import STRIDE, call_all
 from benchmarks.servers import cpu_s, rss_mb
 
-CPU = "server CPU, µs"
+CPU = "µs of CPU"
 OBJECTS = (1_000, 4_000, 16_000)
 CREATE = Curve("create", CPU, "objects", OBJECTS)
 GET = Curve("get", CPU, "objects", OBJECTS)

@@ -14,7 +14,7 @@ from benchmarks.servers import Server, etcd_name, rss_mb, start_store
 from kvcluster import PutOp, connect
 from kvcluster.bench import Plan
 
-CPU = "server CPU, µs"
+CPU = "µs of CPU"
 RANGE_KEYS = 100
 KEYS = (1_000, 10_000, 100_000, 1_000_000)
 PUT = Curve("put", CPU, "keys", KEYS)

@@ -26,7 +26,6 @@ INTERNAL = (
     "apiserver.cluster.snapshots.ClusterSnapshot.store",
     "apiserver.controllers.controller.ControllerContext.resumption",
     "apiserver.controllers.manager.ControllerManager.resume",
-    "apiserver.scheduler.node_info.NodeInfo.usage",
     "apiserver.scheduler.scheduler.Scheduler.is_watching",
     "apiserver.testing.objects.ObjectCommands.reference",
     "apiserver.scheduler.scheduler.Scheduler.schedule_one",

@@ -282,7 +282,7 @@ class Client:
             query: The query parameters. Empty values are omitted.
             body: The request body, which is sent as JSON.
         """
-        check_choice("method", method, HttpMethod)
+        check_choice("method", method.upper(), HttpMethod)  # aiohttp also accepts lower case
         headers = (*_nonempty_pairs(Accept=accept), *(() if body is None else _JSON))
         return await self._call(method, path, _nonempty_pairs(**query), body, headers)
 

@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Two runs of pip must not change one environment at the same time.
 .NOTPARALLEL:
 
-.PHONY: help up demo test integration test-core fast test-fast slow third-party repeat explore-recordings load-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz differential decisions dist constraints clean
+.PHONY: help up demo test integration test-core fast test-fast slow third-party repeat explore-recordings load-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz mutants differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -162,6 +162,14 @@ docs: $(LINT_STAMP)  ## Build the documentation site in build/site; a broken lin
 fuzz: $(INTEGRATION_STAMP)  ## Attack both servers while another client works, then ten minutes of schemathesis (FOR=600)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.fuzz.attacks
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.fuzz.run --seconds $(or $(FOR),600)
+
+# Cosmic Ray has an environment of its own, so that its dependencies do not restrict ours.
+build/mutants/bin/cosmic-ray:
+	$(PYTHON) -m venv build/mutants
+	build/mutants/bin/python -m pip install --quiet --disable-pip-version-check cosmic-ray==8.9.0
+
+mutants: $(INTEGRATION_STAMP) build/mutants/bin/cosmic-ray  ## Run the nearest tests on 60 random mutants of the newest code (ARGS='--seed 2')
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/mutants.py build/mutants/bin/cosmic-ray $(ARGS)
 
 differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), kube-apiserver (CASES=50000, REQUESTS=100000, SEED=1) and kube-scheduler (PODS=5000, SCENARIOS=30)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.kvcluster.differential.run --operations $(or $(OPERATIONS),200000)

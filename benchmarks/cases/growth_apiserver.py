@@ -70,8 +70,8 @@ async def measure_watchers(plane: ControlPlane, client: Client, watchers: int, p
     watches = []
     async with AsyncExitStack() as stack:
         for _ in range(watchers):
-            watch = await client.watch(RESOURCE, NAMESPACE, resource_version=version, bookmarks=False)
-            watches.append(aiter(await stack.enter_async_context(watch)))
+            stream = await client.watch(RESOURCE, NAMESPACE, resource_version=version, bookmarks=False)
+            watches.append(aiter(await stack.enter_async_context(stream)))
         before_s = cpu_s(plane.pids())
         for number in range(patches):
             data = {"key": f"{number:0256}"}

@@ -147,7 +147,7 @@ def make_crd(group: str) -> Object:
         stages=_list(_stage(), 16, f"{inputs} <= 128"),
     )
     schema = {"openAPIV3Schema": _object(required=("spec",), spec=spec, status=_status())}
-    versions = [
+    versions: list[Object] = [
         {"name": name, "served": True, "storage": name == "v1", "schema": schema, "subresources": {"status": {}}}
         for name in ("v1", "v1beta1")
     ]

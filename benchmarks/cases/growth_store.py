@@ -21,7 +21,7 @@ PUT = Curve("put", CPU, "keys", KEYS)
 GET = Curve("get", CPU, "keys", KEYS)
 RANGE = Curve(f"range of {RANGE_KEYS} keys", CPU, "keys", KEYS)
 MEMORY = Curve("memory", "MB", "keys", KEYS)
-WATCHED_PUT = Curve("put that one watcher receives", CPU, "watchers", (10, 1_000, 10_000, 50_000))
+WATCHED_PUT = Curve("put that one watcher receives", CPU, "watchers", (50, 500, 5_000, 50_000))
 
 OPERATIONS = 10_000
 PUTS_PER_TXN = 100

@@ -107,8 +107,9 @@ third-party: $(INTEGRATION_STAMP)  ## Run the tests that install third-party pro
 repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times
 	cd examples && $(CURDIR)/$(BIN)/python -m pytest faulty_operators website_operator -m repeated $(or $(ARGS),-n auto)
 
-explore-recordings: $(TEST_STAMP)  ## Record the explorations that `make test` replays (ARGS='crash drift' for some)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.explore.recordings.record $(ARGS)
+explore-recordings: $(INTEGRATION_STAMP)  ## Record the explorations that tests replay (ARGS='-k drift' for some)
+	PATH="$(CURDIR)/$(BIN):$$PATH" RECORD_EXPLORATIONS=1 $(BIN)/python -m pytest tests/apiserver/explore -m recorded -n auto --dist worksteal $(ARGS)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest tests/apiserver/explore -m recorded -n auto $(ARGS)
 
 load-recordings: $(TEST_STAMP)  ## Record the clients of `apiserver load` that `make test` replays (ARGS='waits' for one)
 	$(BIN)/python -m tests.apiserver.load.recordings $(ARGS)

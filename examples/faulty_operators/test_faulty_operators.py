@@ -1,7 +1,6 @@
 """Each kind of fault reveals the bug of one operator, and no fault breaks the corrected forms.
 
 pytest faulty_operators                one bug
-pytest faulty_operators -m slow        the corrected forms, with all faults
 pytest faulty_operators -m repeated    the other bugs; each corrected form and each replay ten times
 """
 
@@ -83,7 +82,7 @@ def test_its_kind_of_fault_reveals_the_bug(kube, bug):
 
 
 @pytest.mark.parametrize("bug", ALL)
-@pytest.mark.parametrize("repetition", [pytest.param(0, marks=pytest.mark.slow), *REPEATED])
+@pytest.mark.parametrize("repetition", REPEATED)
 def test_no_fault_breaks_the_corrected_form(kube, bug, repetition):
     bug.explore(kube, "corrected")
 

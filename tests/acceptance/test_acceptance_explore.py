@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
@@ -12,24 +10,12 @@ from apiserver import Exploration, LocalCluster
 from tests.builders import job, pvc, workload
 from tests.processes import find_binary
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.integration, pytest.mark.third_party, pytest.mark.timeout(1800)]
 
-KOPF_EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "kopf_operator"
 CONTROLLER_MANAGER = find_binary("kube-controller-manager")
 needs_controller_manager = pytest.mark.skipif(
     not CONTROLLER_MANAGER, reason="not installed: python tools/binaries kube-controller-manager"
 )
-
-
-def site(servers: int) -> dict:
-    spec = {"image": "nginx", "servers": servers}
-    return {"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "blog"}, "spec": spec}
-
-
-def create_and_scale_a_site(kube: LocalCluster) -> None:
-    for servers in (1, 2):
-        kube.apply(site(servers))
-        kube.wait("site/blog", lambda found, servers=servers: found.get("status", {}).get("servers") == servers)
 
 
 def create_and_shrink_a_stateful_set(kube: LocalCluster) -> None:
@@ -48,12 +34,6 @@ def create_and_shrink_a_stateful_set(kube: LocalCluster) -> None:
 def complete_a_job(kube: LocalCluster) -> None:
     kube.apply(job(completions=2))
     kube.wait("job/work", "Complete")
-
-
-def test_the_kopf_example():
-    command = [sys.executable, "-m", "kopf", "run", "--standalone", "--namespace=default", KOPF_EXAMPLE / "sites.py"]
-    with LocalCluster(nodes=1, apply=[KOPF_EXAMPLE / "site-crd.yaml"]) as kube:
-        kube.explore(create_and_scale_a_site, operator=command)
 
 
 def explore_controller(name: str, scenario: Callable[[LocalCluster], None]) -> Exploration:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import itertools
 import sys
 from pathlib import Path
 
 import pytest
 
 from apiserver import Exploration, LocalCluster
-from apiserver.explore.running import machine, situation, waiting
+from apiserver.explore.running import machine, scheduler, situation, waiting
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"
 CRD = EXAMPLES / "site-crd.yaml"
@@ -23,6 +24,12 @@ def explore_source(kube: LocalCluster, source: str, **options) -> Exploration:
     """Explores an operator that is given as its source, which may import the modules of the examples."""
     defaults = {"samples": SAMPLE, "env": {"PYTHONPATH": str(EXAMPLES)}, "patience_s": 1, "check": False}
     return kube.explore(operator=[sys.executable, "-c", source], **defaults | options)
+
+
+def end_budget_after_first_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Any budget is spent as soon as the first run after the references has started."""
+    times_s = itertools.chain([0.0, 0.0], itertools.repeat(float("inf")))
+    monkeypatch.setattr(scheduler, "monotonic", lambda: next(times_s))
 
 
 def shorten_start(monkeypatch: pytest.MonkeyPatch, start_s: float) -> None:

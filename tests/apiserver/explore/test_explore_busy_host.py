@@ -48,7 +48,7 @@ class SlowStarts:
         return self._read_real_wait_s(process)
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_slow_starts_neither_hide_a_bug_nor_raise_an_alarm(monkeypatch: pytest.MonkeyPatch):
     starts, finished = SlowStarts(monkeypatch), []
 
@@ -63,6 +63,6 @@ def test_slow_starts_neither_hide_a_bug_nor_raise_an_alarm(monkeypatch: pytest.M
     ids = ["stale-restart:delete:pods:blog:1", "kill:patch:sites/status:blog:status.observedGeneration=2@2:1"]
     command = [sys.executable, EXAMPLES / "stale_restart.py", "faulty"]
     with LocalCluster(nodes=1, apply=[EXAMPLES / "site-crd.yaml"]) as kube:
-        harmful, harmless = kube.explore(upgrade, operator=command, only=ids, check=False).runs
+        harmful, harmless = kube.explore(upgrade, operator=command, only=ids, patience_s=3, check=False).runs
     assert harmful.verdict == "wrong state"
     assert harmless.verdict == "passed"

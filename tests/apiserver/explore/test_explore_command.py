@@ -22,6 +22,7 @@ from apiserver.explore.rbac import build_roles
 from apiserver.explore.steps import read_scenario
 from apiserver.features import RELEASES
 from tests.apiserver.cli.processes import ROOT, start
+from tests.apiserver.explore.commands import run_explore
 from tests.builders import config_map, deployment
 
 pytestmark = pytest.mark.integration
@@ -50,12 +51,11 @@ def write_steps(directory: Path, text: str) -> Path:
     return directory / "steps.yaml"
 
 
-async def run(directory: Path, *arguments: str) -> tuple[int | None, str, str]:
+def run(directory: Path, *arguments: str, steps: str = STEPS) -> tuple[int, str, str]:
     """Returns the exit code, stdout and stderr of the command."""
-    write_steps(directory, STEPS)
-    process = await start(directory, "explore", "--steps", "steps.yaml", *arguments)
-    out, error = await process.communicate()
-    return process.returncode, out.decode(), error.decode()
+    write_steps(directory, steps)
+    result = run_explore(directory, "--steps", "steps.yaml", *arguments)
+    return result.exit_code, result.stdout, result.stderr
 
 
 CHECKED_STEPS = f"""
@@ -100,10 +100,10 @@ async def test_a_replay_with_every_flag(tmp_path: Path):
     ]
 
 
-@pytest.mark.slow
-async def test_a_bug_is_found_and_its_fix_is_replayed(tmp_path: Path):
-    flags = ("--faults", "kill", "--patience", "15")
-    code, out, _ = await run(tmp_path, *flags, "--rbac", "role.yaml", "--", *MIRROR, "all-or-nothing")
+@pytest.mark.recorded
+def test_a_bug_is_found_and_its_fix_is_replayed(tmp_path: Path):
+    flags = ("--faults", "kill", "--patience", "2")
+    code, out, _ = run(tmp_path, *flags, "--rbac", "role.yaml", "--", *MIRROR, "all-or-nothing")
     assert code == 1
     assert "secret/blog-b is missing" in out
     assert yaml.safe_load((tmp_path / "role.yaml").read_text())["rules"] == [
@@ -111,30 +111,29 @@ async def test_a_bug_is_found_and_its_fix_is_replayed(tmp_path: Path):
         {"apiGroups": [""], "resources": ["secrets"], "verbs": ["create", "get"]},
     ]
     (replay,) = re.findall(r"Replay: (.*)", out)
-    code, out, _ = await run(tmp_path, *flags, *shlex.split(replay), "-o", "json", "--", *MIRROR)
+    code, out, _ = run(tmp_path, *flags, *shlex.split(replay), "-o", "json", "--", *MIRROR)
     assert (code, [each["verdict"] for each in json.loads(out)["runs"]]) == (0, ["passed"])
 
 
-@pytest.mark.slow
-async def test_an_accepted_alarm_does_not_fail_but_an_unused_entry_fails_a_strict_exploration(tmp_path: Path):
+@pytest.mark.recorded
+def test_an_accepted_alarm_does_not_fail_but_an_unused_entry_fails_a_strict_exploration(tmp_path: Path):
     (tmp_path / "accepted.yaml").write_text(
         "- {faults: kill*, symptoms: secret/blog-b is missing, reason: It is known.}"
     )
     flags = ("--faults=kill", "--patience=2", "--accepted=accepted.yaml", "--strict", "--", *MIRROR)
-    code, out, _ = await run(tmp_path, *flags, "all-or-nothing")
+    code, out, _ = run(tmp_path, *flags, "all-or-nothing")
     assert code == 0 and "Accepted: It is known." in out
-    code, out, _ = await run(tmp_path, *flags)
+    code, out, _ = run(tmp_path, *flags)
     assert code == 1 and "accepted.yaml: entry 1 matches no run" in out
 
 
-@pytest.mark.slow
-async def test_the_list_has_the_ids_and_injects_nothing(tmp_path: Path):
-    code, out, _ = await run(tmp_path, "--list", "--only=kill:*", "--skip=*blog-b*", "--", *MIRROR, "all-or-nothing")
+@pytest.mark.recorded
+def test_the_list_has_the_ids_and_injects_nothing(tmp_path: Path):
+    code, out, _ = run(tmp_path, "--list", "--only=kill:*", "--skip=*blog-b*", "--", *MIRROR, "all-or-nothing")
     assert code == 0
     assert out.startswith("kill:create:secrets:blog-a:1  killed after: create secrets/blog-a\n\nLeft out:")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 async def test_a_signal_ends_with_a_report_of_what_is_known(tmp_path: Path, number: signal.Signals):
     """One run passes, and the other waits for a retry that comes after the test."""
@@ -158,29 +157,26 @@ async def test_a_signal_ends_with_a_report_of_what_is_known(tmp_path: Path, numb
     assert not (tmp_path / "role.yaml").exists()
 
 
-@pytest.mark.slow
-async def test_an_operator_that_exits_is_shown_with_the_reason_above_its_stack_trace(tmp_path: Path):
-    code, out, error = await run(tmp_path, "--", "sh", "-c", "echo no such setting; seq 29; exit 1")
+def test_an_operator_that_exits_is_shown_with_the_reason_above_its_stack_trace(tmp_path: Path):
+    code, out, error = run(tmp_path, "--", "sh", "-c", "echo no such setting; seq 29; exit 1")
     assert (code, out) == (2, "")
     assert "the operator exited with code 1" in error and "no such setting" in error
 
 
-@pytest.mark.slow
-async def test_a_failed_reference_is_shown_with_the_requests_and_the_log(tmp_path: Path):
-    write_steps(tmp_path, f"{STEPS}- {{wait: secret/blog-c, timeout_s: 1}}")
+@pytest.mark.recorded
+def test_a_failed_reference_is_shown_with_the_requests_and_the_log(tmp_path: Path):
+    steps = f"{STEPS}- {{wait: secret/blog-c, timeout_s: 1}}"
     operator = ("sh", "-c", 'echo c is not configured; exec "$@"', "sh", *MIRROR)
-    process = await start(tmp_path, "explore", "--steps=steps.yaml", "--patience=2", "--", *operator)
-    error = (await process.communicate())[1].decode()
-    assert process.returncode == 2 and "c is not configured" in error
+    code, _, error = run(tmp_path, "--patience=2", "--", *operator, steps=steps)
+    assert code == 2 and "c is not configured" in error
     assert re.search(r"create +secrets +default/blog-b +201", error)
 
 
-async def test_an_unknown_kind_of_fault_is_rejected_also_if_the_flag_is_repeated(tmp_path: Path):
-    code, out, error = await run(tmp_path, "--faults", "kill,flood", "--faults", "500", "--", "true")
+def test_an_unknown_kind_of_fault_is_rejected_also_if_the_flag_is_repeated(tmp_path: Path):
+    code, out, error = run(tmp_path, "--faults", "kill,flood", "--faults", "500", "--", "true")
     assert (code, out) == (2, "") and "faults 'flood': expected one or more of" in error
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -197,8 +193,8 @@ async def test_an_unknown_kind_of_fault_is_rejected_also_if_the_flag_is_repeated
         ("--list --output junit -- true", "--list injects no fault"),
     ],
 )
-async def test_bad_input_gets_one_line(tmp_path: Path, arguments: str, message: str):
-    code, out, error = await run(tmp_path, *arguments.split())
+def test_bad_input_gets_one_line(tmp_path: Path, arguments: str, message: str):
+    code, out, error = run(tmp_path, *arguments.split())
     assert (code, out, error.count("\n")) == (2, "", 1)
     assert message in error
 

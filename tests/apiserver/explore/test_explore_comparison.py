@@ -284,7 +284,6 @@ def test_secret_values_are_never_shown(play: Play):
 # ---- creates and deletes ----
 
 
-@pytest.mark.slow
 def test_a_skipped_rollout_is_correct_but_an_extra_one_is_not(play: Play):
     one, two = play(web("2")), play(web("1"), web("2"))
     assert ExpectedState([two]).compare(one) == EQUAL

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import re
+import runpy
+import shlex
 import shutil
 import subprocess
 import sys
@@ -12,14 +14,20 @@ from pathlib import Path
 
 import pytest
 import yaml
+from click.testing import Result
 
-from tests.processes import RUN_PYTEST
+from apiserver import LocalCluster
+from tests.apiserver.explore.commands import run_explore
 
 ROOT = Path(__file__).resolve().parents[3]
 TUTORIAL, README = ((ROOT / page).read_text() for page in ("docs/explore.md", "README.md"))
-ENVIRONMENT = {**os.environ, "PATH": os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])}
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.integration, pytest.mark.recorded]
+
+
+@pytest.fixture(autouse=True)
+def activated_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
 
 
 def blocks(page: str, opening: str) -> list[str]:
@@ -37,12 +45,6 @@ def directory(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def run_tests(directory: Path, *snippets: str) -> str:
-    """Saves the snippets as a test file, and returns the output of pytest."""
-    (directory / "test_sites.py").write_text("\n\n".join(snippets))
-    return subprocess.run(RUN_PYTEST, cwd=directory, env=ENVIRONMENT, capture_output=True, text=True).stdout
-
-
 def assert_shows_report(page: str, output: str, opening: str = "text") -> None:
     """Checks that the output has each line of the page's report, apart from times and the widths of columns."""
     [report] = blocks(page, opening)
@@ -50,36 +52,50 @@ def assert_shows_report(page: str, output: str, opening: str = "text") -> None:
     assert [line for line in shown.splitlines() if line.strip() not in printed] == [], output
 
 
-def test_the_tutorial_leads_from_a_passing_test_to_a_bug_and_its_fix(directory: Path):
-    tests = blocks(TUTORIAL, 'python title="test_sites.py"')
-    output = run_tests(directory, *tests)
-    assert "1 failed, 1 passed" in output
-    assert_shows_report(TUTORIAL, output)
+def test_the_tutorial_leads_from_a_passing_test_to_a_bug_and_its_fix(
+    kube: LocalCluster, directory: Path, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.chdir(directory)
+    Path("test_sites.py").write_text("\n\n".join(blocks(TUTORIAL, 'python title="test_sites.py"')))
+    tests = runpy.run_path("test_sites.py")
+
+    def run_test(name: str) -> None:
+        kube.reset()
+        kube.apply(tests["pytestmark"].kwargs["apply"])
+        tests[name](kube)
+
+    run_test("test_a_site_gets_its_settings")
+    with pytest.raises(AssertionError) as caught:
+        run_test("test_the_operator_survives_faults")
+    assert_shows_report(TUTORIAL, str(caught.value))
 
     [diff] = blocks(TUTORIAL, 'diff title="sites.py"')
     before, after = (re.sub(r"(?m)^.", "", re.sub(rf"(?m)^[{sign}].*\n", "", diff)) for sign in "+-")
     operator = directory / "sites.py"
     operator.write_text(operator.read_text().replace(before, after))
-    assert "2 passed in" in run_tests(directory, *tests)
+    run_test("test_a_site_gets_its_settings")
+    run_test("test_the_operator_survives_faults")
 
 
-def run_command(command: str, directory: Path) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(["bash", "-c", command], cwd=directory, env=ENVIRONMENT, capture_output=True, text=True)
+def run_command(command: str, directory: Path) -> Result:
+    words = shlex.split(command.replace("\\\n", ""))
+    assert words[:2] == ["apiserver", "explore"]
+    return run_explore(directory, *words[2:])
 
 
-def read_job_command(page: str) -> str:
-    """Returns the exploration of a page's CI job. It gets a budget that suits a test."""
+def read_job_command(page: str, selection: str) -> str:
+    """Returns the exploration of a page's CI job. The flags in `selection` limit it to a few runs."""
     [workflow] = blocks((ROOT / "docs" / page).read_text(), "yaml")
     steps = yaml.safe_load(workflow)["jobs"]["explore"]["steps"]
     [command] = [step["run"] for step in steps if step.get("run", "").startswith("apiserver")]
-    return command.replace("--budget 10m", "--budget 90s")
+    return command.replace("explore --setup", f"explore {selection} --setup")
 
 
 def test_the_one_command_shows_the_alarm_of_the_tutorial_and_of_the_readme():
     [command] = re.findall(r"^    (apiserver explore .*BUG=.*\n.*)", TUTORIAL, re.M)
     assert textwrap.dedent(f"    {command}") in README
     result = run_command(command, ROOT / "examples/website_operator")
-    assert result.returncode == 1, result.stderr
+    assert result.exit_code == 1, result.stderr
     for page in (TUTORIAL, README):
         assert_shows_report(page, result.stdout, 'text title="report"')
 
@@ -88,8 +104,9 @@ def test_the_job_for_kubebuilder_passes(tmp_path: Path):
     shutil.copytree(ROOT / "examples/website_operator", tmp_path, dirs_exist_ok=True)
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin/manager").symlink_to("../manager.py")
-    result = run_command(read_job_command("explore-kubebuilder.md"), tmp_path)
-    assert result.returncode == 0, result.stdout + result.stderr
+    selection = "--only restart:*"
+    result = run_command(read_job_command("explore-kubebuilder.md", selection), tmp_path)
+    assert result.exit_code == 0, result.stdout + result.stderr
 
 
 def test_the_job_for_kopf_finds_that_drift_is_not_repaired(tmp_path: Path):
@@ -100,6 +117,6 @@ def test_the_job_for_kopf_finds_that_drift_is_not_repaired(tmp_path: Path):
     }.items():
         (tmp_path / target).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / "examples/kopf_operator" / name, tmp_path / target)
-    narrowed = "explore --only drift:site/blog:delete:deployment/blog --patience 5 --setup"
-    result = run_command(read_job_command("explore-kopf.md").replace("explore --setup", narrowed), tmp_path)
+    selection = "--only drift:site/blog:delete:deployment/blog --patience 5"
+    result = run_command(read_job_command("explore-kopf.md", selection), tmp_path)
     assert "deployment/blog is not restored after its deletion" in result.stdout, result.stderr

@@ -21,6 +21,7 @@ def test_an_operator_that_is_killed_between_two_writes_leaves_a_wrong_state():
     with LocalCluster(nodes=1) as kube:
         kube.apply(EXAMPLE / "site-crd.yaml")
         result = kube.explore(create_a_site, operator=operator, only=[fault], patience_s=3, check=False)
+        assert kube.get("site/blog") is None, "the runs must use copies of the cluster"
     [run] = result.runs
     assert (run.fault.id, run.verdict) == (fault, "wrong state")
     assert "configmap/blog is missing" in "\n".join(run.symptoms)

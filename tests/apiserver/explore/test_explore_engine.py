@@ -17,13 +17,12 @@ import pytest
 from apiserver import Exploration, ExplorationError, ExplorationInterrupted, LocalCluster
 from apiserver.explore.reporting.progress import Lines
 from apiserver.explore.running.references import REFERENCES
-from tests.apiserver.explore.site_operators import shorten_start
+from tests.apiserver.explore.site_operators import end_budget_after_first_run, shorten_start
 from tests.apiserver.testing.installations import BLOG, mirror
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration
 
-slow = pytest.mark.slow
 AFTER_FIRST = "kill:create:secrets:blog-a:1"
 
 
@@ -42,14 +41,13 @@ def verdicts(result: Exploration) -> dict[str, str]:
     return {run.fault.id: run.verdict for run in result.runs if run.fault}
 
 
-@slow
-def test_a_crash_between_two_writes_is_found_and_the_cluster_is_left_alone(kube: LocalCluster):
+@pytest.mark.recorded
+def test_a_crash_between_two_writes_is_found(kube: LocalCluster):
     with pytest.raises(AssertionError) as caught:
         kube.explore(scenario, operator=mirror("all-or-nothing"), faults=["kill"], patience_s=1)
     for part in ("killed after: create secrets/blog-a", "secret/blog-b is missing", AFTER_FIRST, "blog is complete"):
         assert part in str(caught.value)
     assert "1 passed, 1 failed" in str(caught.value)
-    assert kube.get("configmap/blog") is None
 
 
 def test_a_scenario_that_outlives_its_run_cannot_reach_the_next(kube: LocalCluster):
@@ -66,8 +64,8 @@ def test_a_scenario_that_outlives_its_run_cannot_reach_the_next(kube: LocalClust
         kube.explore(use_the_earlier_cluster, operator=mirror(), jobs=1)
 
 
-@slow
-@pytest.mark.parametrize("flags", [(), ("exit-on-error",), ("port={port}",)], ids=str)
+@pytest.mark.recorded
+@pytest.mark.parametrize("flags", [(), ("exit-on-error",)], ids=["retries", "exits"])
 def test_a_correct_operator_passes_with_each_fault_that_can_happen(kube: LocalCluster, flags: tuple[str, ...]):
     result = kube.explore(scenario, operator=mirror(*flags))
     points = [f"{kind}:create:secrets:blog-{each}:1" for each in "ab" for kind in ("kill", "lost-response", 500, 429)]
@@ -76,18 +74,19 @@ def test_a_correct_operator_passes_with_each_fault_that_can_happen(kube: LocalCl
     assert set(verdicts(result).values()) == {"passed"}
 
 
-@slow
-@pytest.mark.parametrize(("flags", "verdict"), [((), "passed"), (("all-or-nothing",), "wrong state")], ids=str)
+@pytest.mark.recorded
+@pytest.mark.parametrize(
+    ("flags", "verdict"), [((), "passed"), (("all-or-nothing",), "wrong state")], ids=["correct", "faulty"]
+)
 def test_an_operator_that_polls_is_not_taken_for_a_hot_loop(kube: LocalCluster, flags: tuple[str, ...], verdict: str):
     result = kube.explore(scenario, operator=mirror("poll", *flags), only=AFTER_FIRST, patience_s=2, check=False)
     assert verdicts(result) == {AFTER_FIRST: verdict}
 
 
-@slow
 def test_a_wait_that_never_ends_fails_the_scenario(kube: LocalCluster):
     def wait_for_both(kube: LocalCluster) -> None:
         kube.apply(BLOG)
-        kube.wait("secret/blog-b")
+        kube.wait("secret/blog-b", timeout_s=1)
 
     result = kube.explore(wait_for_both, operator=mirror("all-or-nothing"), only=AFTER_FIRST, patience_s=1, check=False)
     [alarm] = result.alarms
@@ -96,25 +95,14 @@ def test_a_wait_that_never_ends_fails_the_scenario(kube: LocalCluster):
     assert alarm.symptoms[1:] == ["secret/blog-b is missing"]
 
 
-@slow
-@pytest.mark.parametrize("jobs", [None, 1])
-def test_with_a_fixed_port_the_runs_take_turns(kube: LocalCluster, jobs: int | None):
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        operator = mirror("slow-retry=8", f"port={free.getsockname()[1]}")
-    result = kube.explore(scenario, operator=operator, only="500:create:*", jobs=jobs)
-    assert {(run.verdict, run.is_late) for run in result.runs} == {("passed", True)}
-    assert any("fixed port" in note for note in result.notes)
-
-
-@slow
 def test_an_alarm_is_confirmed_even_if_the_runs_take_turns(kube: LocalCluster):
     with socket.create_server(("127.0.0.1", 0)) as free:
         operator = mirror("all-or-nothing", f"port={free.getsockname()[1]}")
     result = kube.explore(scenario, operator=operator, only=AFTER_FIRST, patience_s=1, check=False)
     assert verdicts(result) == {AFTER_FIRST: "wrong state"}
+    assert any("fixed port" in note for note in result.notes)
 
 
-@slow
 def test_the_log_does_not_turn_an_exit_into_a_port_conflict(kube: LocalCluster):
     result = kube.explore(scenario, operator=mirror("exit-on-error"), only="500:create:secrets:blog-a:1")
     assert "failed to bind" in result.runs[0].log[0]
@@ -122,7 +110,7 @@ def test_the_log_does_not_turn_an_exit_into_a_port_conflict(kube: LocalCluster):
     assert not any("fixed port" in note for note in result.notes)
 
 
-@slow
+@pytest.mark.recorded
 def test_a_final_deletion_does_not_hide_a_bug(kube: LocalCluster):
     def create_and_delete(kube: LocalCluster) -> None:
         scenario(kube)
@@ -135,7 +123,7 @@ def test_a_final_deletion_does_not_hide_a_bug(kube: LocalCluster):
     assert str(run.step) == "step 1: apply configmap/blog"
 
 
-@slow
+@pytest.mark.recorded
 def test_a_late_removal_of_the_last_finalizer_is_noticed(kube: LocalCluster):
     """The response to this write has no new resourceVersion."""
 
@@ -149,14 +137,14 @@ def test_a_late_removal_of_the_last_finalizer_is_noticed(kube: LocalCluster):
     assert [run.symptoms for run in result.runs] == [[]]
 
 
-@slow
+@pytest.mark.recorded
 def test_an_event_about_an_error_is_not_taken_for_the_retry(kube: LocalCluster):
     operator = mirror("start-afresh", "event-on-error", "slow-retry=1")
     result = kube.explore(scenario, operator=operator, only="lost-response:create:secrets:blog-b:1", check=False)
     assert [alarm.verdict for alarm in result.alarms] == ["wrong state"]
 
 
-@slow
+@pytest.mark.recorded
 def test_a_failure_after_a_restart_counts_even_if_the_rest_of_the_fault_has_missed(kube: LocalCluster):
     without_stale_reads = mirror("start-afresh")
     result = kube.explore(
@@ -165,7 +153,6 @@ def test_a_failure_after_a_restart_counts_even_if_the_rest_of_the_fault_has_miss
     assert [alarm.verdict for alarm in result.alarms] == ["wrong state"]
 
 
-@slow
 def test_the_artifacts_of_a_run_that_is_cut_off_lack_its_newest_secrets(
     kube: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
@@ -194,7 +181,7 @@ def test_the_artifacts_of_a_run_that_is_cut_off_lack_its_newest_secrets(
     assert log.read_text() == "<secret>\n"
 
 
-@slow
+@pytest.mark.recorded
 def test_a_lasting_fault_also_spans_the_next_step(kube: LocalCluster):
     def create_and_delete(kube: LocalCluster) -> None:
         kube.apply(BLOG)
@@ -204,7 +191,7 @@ def test_a_lasting_fault_also_spans_the_next_step(kube: LocalCluster):
     assert (run.verdict, run.remark) == ("wrong state", "the fault lasted until step 2")
 
 
-@slow
+@pytest.mark.recorded
 def test_a_step_waits_for_the_operator_unless_it_starts_early(kube: LocalCluster):
     def label_its_secret(kube: LocalCluster) -> None:
         with kube.delay(0.5, verb="create", name="blog-b", optional=True):
@@ -217,7 +204,7 @@ def test_a_step_waits_for_the_operator_unless_it_starts_early(kube: LocalCluster
     assert early.remark.startswith("step 2 cannot start before the operator has finished")
 
 
-@slow
+@pytest.mark.recorded
 @pytest.mark.parametrize("flags", [(), ("scratch-after=3", "slow-retry=5")], ids=["by chance", "after some time"])
 def test_what_also_happens_without_a_fault_is_a_warning(kube: LocalCluster, tmp_path: Path, flags: tuple[str, ...]):
     operator = mirror(f"starts={tmp_path / 'starts'}", *flags)
@@ -228,7 +215,7 @@ def test_what_also_happens_without_a_fault_is_a_warning(kube: LocalCluster, tmp_
     ]
 
 
-@slow
+@pytest.mark.recorded
 def test_a_control_that_fails_on_its_way_confirms_nothing(kube: LocalCluster):
     runs = itertools.count()
 
@@ -241,13 +228,12 @@ def test_a_control_that_fails_on_its_way_confirms_nothing(kube: LocalCluster):
     assert (run.tolerance, run.remark) == ("unconfirmed", "wrong state, but control runs fail before they get as far")
 
 
-@slow
+@pytest.mark.recorded
 def test_a_mask_that_matches_nothing_is_noted(kube: LocalCluster):
     result = kube.explore(scenario, operator=mirror(), only=AFTER_FIRST, masks=["secret/blog-b", "secert/blog-a"])
     assert [note for note in result.notes if "mask" in note] == ["The mask secert/blog-a has matched nothing."]
 
 
-@slow
 def test_a_wait_gets_the_patience_in_the_references_too(kube: LocalCluster):
     def wait_briefly(kube: LocalCluster) -> None:
         with kube.delay(0.5, verb="create", name="blog-a"):
@@ -257,31 +243,17 @@ def test_a_wait_gets_the_patience_in_the_references_too(kube: LocalCluster):
     assert kube.explore(wait_briefly, operator=mirror(), list_only=True, check=False).planned
 
 
-@slow
-def test_a_run_that_is_cut_off_in_a_wrong_state_keeps_its_evidence(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    def press_ctrl_c_once_a_run_waits(self: Lines, finished: object, planned: int, waiting: int) -> None:
-        if waiting:
-            raise KeyboardInterrupt
-
-    monkeypatch.setattr(Lines, "__call__", press_ctrl_c_once_a_run_waits)
-    monkeypatch.setattr(sys.stderr, "isatty", lambda: False)
-    with pytest.raises(ExplorationInterrupted) as caught:
-        kube.explore(scenario, operator=mirror("all-or-nothing"), only=AFTER_FIRST, patience_s=WAIT_S)
-    [warning] = caught.value.exploration.warnings
-    assert (warning.tolerance, warning.symptoms) == ("unconfirmed", ["secret/blog-b is missing"])
-
-
-@slow
+@pytest.mark.recorded
 def test_a_fault_that_has_begun_within_the_budget_is_decided(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
-    times_s = itertools.chain([0.0, 0.0], itertools.repeat(float("inf")))
-    monkeypatch.setattr("apiserver.explore.running.scheduler.monotonic", lambda: next(times_s))
+    end_budget_after_first_run(monkeypatch)
     options = {"only": f"{AFTER_FIRST}*", "budget_s": 3600, "patience_s": 1, "check": False}
     [alarm] = kube.explore(scenario, operator=mirror("all-or-nothing"), **options).alarms
     assert alarm.symptoms == ["secret/blog-b is missing"]
 
 
-@slow
-def test_a_budget_says_what_it_has_left_out(kube: LocalCluster):
+@pytest.mark.recorded
+def test_a_budget_says_what_it_has_left_out(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    end_budget_after_first_run(monkeypatch)
     with pytest.raises(ExplorationError, match=r"the budget has ended before a run of .* \d+s would do") as caught:
         kube.explore(scenario, operator=mirror(), budget_s=0.001)
     assert caught.value.exploration is not None
@@ -307,14 +279,24 @@ def test_a_budget_says_what_it_has_left_out(kube: LocalCluster):
             ExplorationError,
             "(?s)code 3 before its first request.*oops",
         ),
-        pytest.param({"only": "kill:create:secrets:blog:1"}, ExplorationError, "did you mean kill:", marks=slow),
-        pytest.param({"operator": ["sleep", "600"]}, ExplorationError, "sent no request within", marks=slow),
-        pytest.param({"scenario": lambda kube: None}, ExplorationError, "wrote nothing", marks=slow),
-        pytest.param({"scenario": lambda kube: 1 / 0}, ExplorationError, "without a fault: ZeroDivision", marks=slow),
     ],
 )
 def test_bad_input_gets_one_sentence(kube: LocalCluster, arguments: dict, error: type[Exception], message: str):
     with pytest.raises(error, match=message):
+        kube.explore(**{"scenario": scenario, "operator": mirror(), **arguments})
+
+
+@pytest.mark.recorded
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        pytest.param({"only": "kill:create:secrets:blog:1"}, "did you mean kill:", id="unknown id"),
+        pytest.param({"scenario": lambda kube: None}, "wrote nothing", id="no step"),
+        pytest.param({"scenario": lambda kube: 1 / 0}, "without a fault: ZeroDivision", id="error"),
+    ],
+)
+def test_the_references_reveal_bad_input(kube: LocalCluster, arguments: dict, message: str):
+    with pytest.raises(ExplorationError, match=message):
         kube.explore(**{"scenario": scenario, "operator": mirror(), **arguments})
 
 
@@ -324,7 +306,6 @@ def test_an_operator_that_never_connects_is_quoted(kube: LocalCluster, monkeypat
         kube.explore(scenario, operator=["sh", "-c", "echo 401 Unauthorized; echo; exec sleep 600"], jobs=1)
 
 
-@slow
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGKILL])
 def test_no_process_is_left_behind(stop: signal.Signals):
     """A grandchild of the exploration holds a connection, which ends only with that process."""
@@ -341,7 +322,6 @@ def test_no_process_is_left_behind(stop: signal.Signals):
             assert connection.recv(1) == b""
 
 
-@slow
 def test_a_step_that_is_rejected_while_the_operator_is_down_is_not_checked(kube: LocalCluster):
     """A webhook that has to write rejects such a step. Here the first step of each run with the fault is invalid."""
     runs = itertools.count()

@@ -44,6 +44,7 @@ def test_a_pod_that_stays_pending_is_a_warning_with_its_diagnosis(kube: LocalClu
     assert not result.alarms
 
 
+@pytest.mark.recorded
 def test_an_operator_that_waits_for_a_pending_pod_gets_the_diagnosis_and_no_alarm(kube: LocalCluster):
     with pytest.raises(ExplorationError, match="(?is)does not converge, and a pod stays Pending: .*selector") as caught:
         explore_source(kube, f"import controller; controller.RETRY_S = 0; WAITS = True{PENDING_POD}", only="restart:*")
@@ -65,7 +66,8 @@ def test_an_operator_that_may_not_list_its_kind_stops_the_first_run(kube: LocalC
     assert [run.name for run in tmp_path.glob("**/reference-*")] == ["reference-1"]
 
 
-@pytest.mark.parametrize("pause_s", [0.7, pytest.param(3, marks=pytest.mark.slow)])
+@pytest.mark.recorded
+@pytest.mark.parametrize("pause_s", [0.7, 3])
 def test_a_check_starts_after_a_last_reconcile_that_changes_nothing(kube: LocalCluster, pause_s: float):
     """The operator does not watch its ConfigMap. If the check deleted it too early, that reconcile would restore it."""
     source = f"""

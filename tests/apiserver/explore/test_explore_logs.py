@@ -22,6 +22,7 @@ from apiserver.explore.running.cases import Case
 from apiserver.explore.running.experiment import Recording
 from apiserver.explore.running.scheduler import Scheduler
 from apiserver.explore.running.stack_traces import StackTrace, find_stack_traces
+from tests.apiserver.explore.recordings.files import recorded_explorations
 from tests.apiserver.explore.site_operators import CRD, build_site, explore_source
 
 pytestmark = pytest.mark.integration
@@ -82,10 +83,12 @@ def recorded() -> Recorded:
 
     with LocalCluster(nodes=0, apply=[CRD]) as kube, pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(Scheduler, "_accept", keep)
-        result = explore_source(kube, OPERATOR, samples=SITE, only=list(RESULTS))
+        with recorded_explorations("logs/recorded"):
+            result = explore_source(kube, OPERATOR, samples=SITE, only=list(RESULTS))
     return Recorded(result, runs)
 
 
+@pytest.mark.recorded
 def test_a_new_stack_trace_is_a_warning_unless_it_reports_the_injected_error(recorded: Recorded):
     assert {run.trial.id: (run.verdict, run.tolerance) for run in recorded.result.runs} == RESULTS
     assert "KeyError: 'Blog 2'" in format_report(recorded.result)
@@ -117,7 +120,7 @@ def test_a_stack_trace_does_not_turn_an_alarm_into_a_warning(recorded: Recorded)
     assert set(verdicts.values()) == {("warning", "stack-trace")}
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_without_its_tolerance_a_stack_trace_is_an_alarm():
     with LocalCluster(nodes=0, apply=[CRD]) as kube:
         result = explore_source(
@@ -190,7 +193,7 @@ def test_the_suggested_entries_accept_all_results(recorded: Recorded, tmp_path: 
     assert (accepted.alarms, accepted.warnings) == ([], [])
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_the_suggested_mask_silences_a_warning_and_without_its_tolerance_it_is_an_alarm(recorded: Recorded):
     [line] = [line for line in format_report(recorded.result).splitlines() if "--mask" in line]
     options = {"samples": SITE, "only": f"{CHANGE}theme"}

@@ -48,7 +48,7 @@ def test_a_denial_on_an_error_path_is_an_alarm_and_a_probe_is_a_warning(kube: Lo
     assert "events" in format_roles(result)
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_denied_write_without_a_fault_is_an_alarm_and_denials_can_be_accepted(kube: LocalCluster, tmp_path: Path):
     kube.apply(installation(secret_verbs=("get",)))
     accepted = tmp_path / "accepted.yaml"
@@ -60,14 +60,14 @@ def test_a_denied_write_without_a_fault_is_an_alarm_and_denials_can_be_accepted(
     assert ([alarm.symptoms for alarm in result.accepted], result.warnings) == ([[PODS]], [])
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_an_operator_that_cannot_read_is_told_which_rule_it_lacks(kube: LocalCluster):
     kube.apply(installation(secret_verbs=("create",)))
     with pytest.raises(ExplorationError, match=r"wrote nothing.*resources: \[secrets\], verbs: \[get\]"):
         kube.explore(lambda kube: kube.apply(BLOG), operator=mirror())
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_denial_for_a_changed_sample_is_an_alarm_and_a_masked_dependent_does_not_pass(kube: LocalCluster):
     manifests = installation()
     manifests[3]["rules"].append({"apiGroups": ["example.com"], "resources": ["*"], "verbs": ["*"]})
@@ -94,7 +94,6 @@ def test_an_unclear_deployment_is_rejected_in_one_sentence(kube: LocalCluster, n
         kube.explore(scenario, operator=mirror(), deployment=name)
 
 
-@pytest.mark.slow
 def test_a_scenario_that_only_returns_a_coroutine_is_an_error(kube: LocalCluster):
     async def create_site(cluster: LocalCluster) -> None:
         await cluster.aio.apply(BLOG)

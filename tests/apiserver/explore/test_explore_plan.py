@@ -17,6 +17,7 @@ from apiserver.explore.planning.points import Trace
 from apiserver.explore.planning.selection import Selection, order_for_execution
 from apiserver.explore.planning.tracker import PointTracker
 from apiserver.explore.results import Point, Step
+from apiserver.server.auth.user import User
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.aio import LocalBackend
 
@@ -215,6 +216,29 @@ async def test_a_write_without_effect_gets_one_error_and_no_kill(bench: Bench):
         "kill:create:configmaps:a:1", "500:create:configmaps:a:1",
         f"{WEB}:no-effect@1:1", "500:create:configmaps:a:no-effect@1:1",
     ]  # fmt: skip
+
+
+async def test_the_effect_of_a_patch_is_known_although_the_operator_may_not_get_the_object(bench: Bench):
+    async def behave() -> None:
+        rule = {"apiGroups": ["apps"], "resources": ["replicasets/status"], "verbs": ["patch"]}
+        rbac, metadata = {"apiVersion": "rbac.authorization.k8s.io/v1"}, {"name": "patch"}
+        binding = {
+            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "patch"},
+            "subjects": [{"kind": "User", "name": "ada"}],
+        }
+        await bench.cluster.objects.apply(
+            [
+                {**rbac, "kind": "Role", "metadata": metadata, "rules": [rule]},
+                {**rbac, "kind": "RoleBinding", "metadata": metadata, **binding},
+            ]
+        )
+        await bench.cluster.enforce_rbac()
+        await bench.report(1, 1)
+        with pytest.raises(StatusError, match="forbidden"):
+            await bench.operator.get(REPLICA_SETS, "web", "default")
+
+    bench.operator = bench.cluster.client(User("ada"), user_agent="operator")
+    assert f"{WEB}:no-effect@1:1" in plan(await bench.trace(behave), faults=["500"])
 
 
 async def test_reads_get_errors_except_for_repetitions_and_informers(bench: Bench):

@@ -18,7 +18,14 @@ from apiserver.explore.properties import first_reference
 from apiserver.explore.properties.samples import read_samples
 from apiserver.explore.running import scheduler
 from apiserver.explore.steps import read_scenario
-from tests.apiserver.explore.site_operators import EXAMPLES, SAMPLE, build_site, explore_source, shorten_start
+from tests.apiserver.explore.site_operators import (
+    EXAMPLES,
+    SAMPLE,
+    build_site,
+    end_budget_after_first_run,
+    explore_source,
+    shorten_start,
+)
 from tests.apiserver.testing.installations import MIRROR_OPERATOR
 
 # It sets no owner references, and does not watch what it has created.
@@ -50,6 +57,7 @@ def test_it_is_an_error_if_the_server_rejects_all_samples(kube: LocalCluster):
         kube.explore(samples=INVALID_SAMPLE, operator=OPERATOR)
 
 
+@pytest.mark.recorded
 def test_a_rejected_sample_is_a_warning_and_the_others_are_checked(kube: LocalCluster):
     options = {"properties": ["restart"], "faults": [], "patience_s": 1, "check": False}
     result = kube.explore(samples=[INVALID_SAMPLE, SAMPLE], operator=OPERATOR, **options)
@@ -75,6 +83,7 @@ def test_a_step_can_name_the_version_of_a_resource(kube: LocalCluster):
         kube.get("sites.v2.example.com/blog")
 
 
+@pytest.mark.recorded
 def test_a_violation_is_reported_with_steps_that_reproduce_it(kube: LocalCluster, tmp_path: Path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     only = [DRIFT, "restart:*", "recovery:*"]
@@ -94,14 +103,13 @@ def test_a_violation_is_reported_with_steps_that_reproduce_it(kube: LocalCluster
         kube.explore(read_scenario(steps), operator=OPERATOR, patience_s=1)
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_sample_that_the_operator_ignores_is_an_error(kube: LocalCluster):
     mirror = [sys.executable, str(MIRROR_OPERATOR)]
     with pytest.raises(ExplorationError, match="the operator ignores the sample site/blog"):
         kube.explore(samples=SAMPLE, operator=mirror)
 
 
-@pytest.mark.slow
 def test_a_webhook_that_times_out_is_an_error(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     shorten_start(monkeypatch, 5.0)
     with socket.create_server(("127.0.0.1", 0)) as silent:
@@ -119,7 +127,7 @@ def test_a_webhook_that_times_out_is_an_error(kube: LocalCluster, monkeypatch: p
             kube.explore(samples=SAMPLE, operator=OPERATOR, patience_s=1)
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_the_list_has_the_faults_of_the_derived_scenario_and_then_the_checks(kube: LocalCluster):
     result = kube.explore(samples=SAMPLE, operator=OPERATOR, skip="cleanup:*", list_only=True, check=False)
     ids = [trial.id for trial in result.planned]
@@ -127,7 +135,7 @@ def test_the_list_has_the_faults_of_the_derived_scenario_and_then_the_checks(kub
     assert {left_out.fault.kind for left_out in result.left_out if left_out.reason == "skipped"} == {"cleanup"}
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_an_accepted_violation_passes_beside_the_faults_of_a_scenario(kube: LocalCluster, tmp_path: Path):
     (accepted := tmp_path / "accepted.yaml").write_text('- {faults: "drift:*", symptoms: "*", reason: Not repaired.}')
     (steps := tmp_path / "steps.yaml").write_text(f"- apply: {SAMPLE}\n- restart: operator")
@@ -139,6 +147,7 @@ def test_an_accepted_violation_passes_beside_the_faults_of_a_scenario(kube: Loca
     assert [alarm.reason for alarm in result.accepted] == ["Not repaired."]
 
 
+@pytest.mark.recorded
 def test_an_edit_that_stays_is_a_warning(kube: LocalCluster):
     edit = "drift:site/blog:edit:configmap/blog"
     result = kube.explore(samples=SAMPLE, operator=OPERATOR, only=edit, patience_s=1, check=False)
@@ -146,6 +155,7 @@ def test_an_edit_that_stays_is_a_warning(kube: LocalCluster):
     assert [warning.tolerance for warning in result.warnings] == ["edit-not-reverted"]
 
 
+@pytest.mark.recorded
 def test_an_edit_after_which_the_dependent_is_lost_is_an_alarm(kube: LocalCluster):
     source = """
 import controller
@@ -161,6 +171,7 @@ controller.run(reconcile, watch=["configmaps"])
     assert alarm.symptoms[1:] == ["configmap/blog is missing"]
 
 
+@pytest.mark.recorded
 def test_an_operator_that_crashes_on_a_valid_spec_raises_an_alarm(kube: LocalCluster):
     source = (
         "import controller, crash\n"
@@ -177,8 +188,7 @@ def test_an_operator_that_crashes_on_a_valid_spec_raises_an_alarm(kube: LocalClu
     assert alarm.symptoms[0].endswith("afterwards, the operator exits with code 1")
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(600)
+@pytest.mark.recorded
 @pytest.mark.parametrize(("pause_s", "probe_s"), [(3, 0), (0, 15)], ids=["operator's timer", "readiness probe"])
 def test_a_quiet_state_is_not_taken_for_the_final_one(kube: LocalCluster, pause_s: int, probe_s: int):
     source = f"""
@@ -200,7 +210,7 @@ controller.run(reconcile, watch=["pods"])
     }
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_violation_is_a_warning_if_the_operator_needs_its_simulated_pods(kube: LocalCluster):
     source = """
 import contextlib, controller, manifests
@@ -221,7 +231,7 @@ controller.run(reconcile)
     assert warning.runs[0].remark.endswith("has tried to reach a simulated pod (pods/proxy)")
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_recovery_waits_for_an_operator_that_reads_for_long_before_it_writes(kube: LocalCluster):
     source = """
 import controller, manifests, time
@@ -239,7 +249,7 @@ controller.run(reconcile)
     assert run.verdict == "passed"
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_an_exit_is_an_alarm_whatever_the_log_says(kube: LocalCluster):
     source = """
 import controller, crash, sys
@@ -273,11 +283,12 @@ controller.run(reconcile)
 """
 
 
+@pytest.mark.recorded
 @pytest.mark.parametrize(
     ("source", "complaint"),
     [
-        pytest.param(FAILING_HANDLER, "create keeps failing for site/blog: no license", marks=pytest.mark.slow),
-        pytest.param(INVALID_WRITE, "the server rejects: create configmaps (status 422)", marks=pytest.mark.slow),
+        (FAILING_HANDLER, "create keeps failing for site/blog: no license"),
+        (INVALID_WRITE, "the server rejects: create configmaps (status 422)"),
     ],
     ids=["kopf's handler", "invalid write"],
 )
@@ -288,7 +299,7 @@ def test_an_operator_that_retries_for_ever_does_not_converge(kube: LocalCluster,
     assert alarm.symptoms[0].endswith(complaint)
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_handler_that_succeeds_within_the_patience_converges(kube: LocalCluster):
     source = FAILING_HANDLER.replace("name, **_", "name, retry, **_").replace(
         'raise RuntimeError("no license")', 'if not retry: raise kopf.TemporaryError("not yet", delay=12)'
@@ -298,7 +309,7 @@ def test_a_handler_that_succeeds_within_the_patience_converges(kube: LocalCluste
     assert run.verdict == "passed"
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_an_alarm_says_that_kopf_was_still_going_to_retry(kube: LocalCluster):
     source = FAILING_HANDLER.replace('raise RuntimeError("no license")', "")
     [alarm] = explore_source(kube, source, only="500:create:secrets:*").alarms
@@ -321,17 +332,20 @@ controller.run(reconcile)
         kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=1, **options)
 
 
-def test_a_fault_that_is_named_beside_the_checks_cannot_get_lost_in_the_budget(kube: LocalCluster):
+@pytest.mark.recorded
+def test_a_fault_that_is_named_beside_the_checks_cannot_get_lost_in_the_budget(kube: LocalCluster, monkeypatch):
+    end_budget_after_first_run(monkeypatch)
     with pytest.raises(ExplorationError, match="the budget has ended before a run of "):
         kube.explore(samples=SAMPLE, operator=OPERATOR, only=["restart:*", KILL], budget_s=0.01, patience_s=1)
 
 
+@pytest.mark.recorded
 def test_a_pattern_may_select_faults_and_no_check(kube: LocalCluster):
     result = kube.explore(samples=SAMPLE, operator=OPERATOR, only="ki*:secrets:*", patience_s=1, check=False)
     assert [(run.fault.id, run.verdict) for run in result.runs] == [(KILL, "passed")]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_the_list_names_a_rejected_sample_and_a_mistyped_id(kube: LocalCluster):
     options = {"samples": [INVALID_SAMPLE, SAMPLE], "operator": OPERATOR, "list_only": True}
     with pytest.raises(ExplorationError, match="Note: site/Stub: the sample site/Stub cannot be applied"):
@@ -342,13 +356,13 @@ def test_the_list_names_a_rejected_sample_and_a_mistyped_id(kube: LocalCluster):
         kube.explore(only="drift:site/Stub:*", **options)
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_an_operator_that_misses_the_whole_life_of_a_sample_need_not_leave_anything_behind(kube: LocalCluster):
     result = kube.explore(samples=SAMPLE, operator=OPERATOR, only="down:step:1", patience_s=1, check=False)
     assert [run.verdict for run in result.runs] == ["passed"]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_dependent_that_is_made_again_for_a_deleted_sample_is_a_warning(kube: LocalCluster):
     source = """
 import controller
@@ -368,7 +382,7 @@ controller.run(reconcile, watch=["configmaps"], on_delete=trust_the_cache)
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_each_run_lets_the_operator_handle_the_companions_first(kube: LocalCluster):
     source = """
 import controller, crash, threading, time
@@ -403,7 +417,7 @@ spec:
     assert [run.verdict for run in result.runs] == ["passed", "passed"]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_crash_is_an_alarm_even_if_the_operator_does_not_converge(kube: LocalCluster):
     source = """
 import controller, crash, threading, time
@@ -422,7 +436,7 @@ controller.run(reconcile)
     assert [alarm.verdict for alarm in explore_source(kube, source, only=CHANGE).alarms] == ["operator exited"]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_hot_loop_for_a_changed_sample_is_an_alarm(kube: LocalCluster):
     source = """
 import controller, time
@@ -437,6 +451,7 @@ controller.run(reconcile, watch=["configmaps"])
     assert alarm.symptoms[0].endswith("the operator keeps sending: update configmaps")
 
 
+@pytest.mark.recorded
 def test_an_entry_that_remains_in_a_shared_object_violates_cleanup(kube: LocalCluster):
     source = """
 import controller
@@ -453,6 +468,7 @@ controller.run(reconcile)
     ]
 
 
+@pytest.mark.recorded
 def test_a_restart_may_write_its_time_into_a_status_but_not_into_a_dependent(kube: LocalCluster):
     source = """
 import controller, datetime
@@ -467,7 +483,7 @@ controller.run(reconcile)
     assert [(str(one.name), one.path) for one in alarm.runs[0].differences] == [("configmap/blog", "data.started")]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_short_patience_does_not_hide_a_timer_from_convergence(kube: LocalCluster):
     source = """
 import controller, itertools, threading, time
@@ -481,7 +497,7 @@ controller.run(lambda api, site: api.ensure("configmaps", {"metadata": {"name": 
     assert [alarm.verdict for alarm in explore_source(kube, source, only="convergence:*").alarms] == ["never idle"]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_time_that_a_timer_rewrites_is_not_blamed_on_the_restart(kube: LocalCluster):
     source = """
 import controller, datetime, threading, time
@@ -499,7 +515,7 @@ controller.run(write)
     assert [alarm.runs[0].check.kind for alarm in result.alarms] == ["convergence"]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_failure_that_needs_earlier_checks_is_a_warning(kube: LocalCluster):
     source = """
 import controller
@@ -514,7 +530,7 @@ controller.run(reconcile)
     assert sorted((run.verdict, run.tolerance) for run in result.runs) == [("passed", ""), ("warning", "unconfirmed")]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_random_value_that_only_the_changed_sample_has_is_no_failure(kube: LocalCluster):
     source = """
 import controller, secrets
@@ -527,7 +543,7 @@ controller.run(reconcile)
     assert [run.verdict for run in explore_source(kube, source, only=CHANGE).runs] == ["passed"]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_without_convergence_the_other_checks_do_not_wait_for_timers(kube: LocalCluster, monkeypatch):
     monkeypatch.setattr(first_reference, "SLEEP_S", float("inf"))  # the check of convergence would never end
     options = {"properties": ["convergence", "restart"], "skip": "convergence:*", "faults": [], "patience_s": 1}
@@ -535,7 +551,7 @@ def test_without_convergence_the_other_checks_do_not_wait_for_timers(kube: Local
     assert [(run.check.kind, run.verdict) for run in result.runs] == [("restart", "passed")]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_the_order_is_checked_for_a_sample_that_cannot_be_changed(kube: LocalCluster):
     source = """
 import controller
@@ -555,6 +571,7 @@ controller.run(reconcile)
     assert result.alarms[0].symptoms[0] == "an earlier Site changes configmap/blog"
 
 
+@pytest.mark.recorded
 def test_content_that_the_operator_writes_into_the_sample_must_follow_a_change(kube: LocalCluster):
     source = """
 import controller
@@ -575,6 +592,7 @@ def warn(api):
 """
 
 
+@pytest.mark.recorded
 def test_a_warning_event_does_not_hide_an_object_that_a_change_leaves_behind(kube: LocalCluster):
     source = f"""{WARN}
 def reconcile(api, site):
@@ -589,6 +607,7 @@ controller.run(reconcile)
     assert alarm.symptoms[1:] == ["configmap/legacy exists, but should not"]
 
 
+@pytest.mark.recorded
 def test_a_warning_event_does_not_hide_a_finalizer_that_stays(kube: LocalCluster):
     source = f"""{WARN}
 def reconcile(api, site):
@@ -601,6 +620,7 @@ controller.run(reconcile)
     assert alarm.symptoms[0] == "deleting site/blog leaves site/blog"
 
 
+@pytest.mark.recorded
 def test_bugs_that_need_a_second_create_or_a_scale_down_and_up_are_found_without_a_fault(kube: LocalCluster):
     source = """
 import controller

@@ -5,15 +5,14 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from functools import cache, partial
+from functools import cache
+from pathlib import Path
 
 import pytest
 
 from apiserver import LocalCluster
 from apiserver.explore.running import waiting
-from apiserver.testing.access import backend_of
-from tests.apiserver.explore.recordings.encoding import read_recording
-from tests.apiserver.explore.recordings.pools import replay
+from tests.apiserver.explore.recordings.files import TESTDATA, recorded_explorations
 from tests.apiserver.explore.recordings.subjects import SUBJECTS, Subject, start_cluster
 
 Replay = Callable[[Subject], None]
@@ -32,12 +31,13 @@ def check_replay() -> Iterator[Replay]:
             if subject.installation == "websites" and not shutil.which("kubectl"):
                 pytest.skip("a kustomization needs kubectl")
             kube = find_cluster(subject.installation)
-            recorded = read_recording(subject.path, backend_of(kube).registry.catalog)
-            subject.check(replay(partial(subject.explore, kube), recorded))
+            with recorded_explorations(f"subjects/{subject.name}"):
+                subject.check(subject.explore(kube))
 
         yield check
 
 
+@pytest.mark.recorded
 @pytest.mark.parametrize("name", SUBJECTS)
 def test_a_recorded_exploration_has_the_right_result(check_replay: Replay, name: str):
     check_replay(SUBJECTS[name])
@@ -57,6 +57,17 @@ def test_a_replay_fails_if_the_exploration_chooses_another_run(check_replay: Rep
         check_replay(crash._replace(options={**crash.options, "faults": ["500"]}))
 
 
-def test_each_recording_has_a_subject():
-    paths = {subject.path for subject in SUBJECTS.values()}
-    assert set(next(iter(paths)).parent.iterdir()) == paths
+def test_a_replay_fails_if_the_operator_is_another_one(check_replay: Replay):
+    with pytest.raises(AssertionError, match="(?s)of another operator.*record again"):
+        check_replay(SUBJECTS["crash-corrected"]._replace(name="crash"))
+
+
+def test_each_recording_belongs_to_a_subject_or_a_test_or_a_fixture():
+    for path in TESTDATA.glob("*/*"):
+        name = path.name.partition(".")[0]
+        if path.parent.name == "subjects":
+            assert name in SUBJECTS, path
+        else:
+            source = Path(__file__).with_name(f"test_explore_{path.parent.name}.py").read_text()
+            function = name.partition("-")[0]
+            assert f"def test_{function}(" in source or f"def {function}(" in source, path

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterator
 from typing import NamedTuple
 
 import pytest
@@ -14,7 +13,8 @@ from apiserver.explore.reporting.progress import Lines
 from apiserver.explore.running import scheduler
 from apiserver.explore.running.experiment import Recording
 from apiserver.explore.running.pool import ClusterPool
-from tests.apiserver.explore.site_operators import CRD, build_site, explore_source
+from tests.apiserver.explore.recordings.files import recorded_explorations
+from tests.apiserver.explore.site_operators import CRD, build_site, end_budget_after_first_run, explore_source
 from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.kube(apply=[CRD])]
@@ -66,11 +66,12 @@ def observe(kube: LocalCluster, source: str, **options) -> Observed:
 
 
 @pytest.fixture(scope="module")
-def scaler() -> Iterator[Observed]:
-    with LocalCluster(nodes=0, apply=[CRD]) as kube:
-        yield observe(kube, SCALER, only=["500:update:*", "500:create:*", "kill:update:*@[26]:1", "restart:*"])
+def scaler() -> Observed:
+    with LocalCluster(nodes=0, apply=[CRD]) as kube, recorded_explorations("scheduling/scaler"):
+        return observe(kube, SCALER, only=["500:update:*", "500:create:*", "kill:update:*@[26]:1", "restart:*"])
 
 
+@pytest.mark.recorded
 def test_the_derived_scenario_creates_the_sample_again_and_scales_it_down_and_up(scaler: Observed):
     reference = next(run for run in scaler.recordings[1:] if run.experiment.role == "reference")
     sites = [[obj for obj in each.state.objects.values() if obj["kind"] == "Site"] for each in reference.checkpoints]
@@ -90,8 +91,15 @@ def test_a_failure_in_a_shared_run_is_blamed_on_one_fault(scaler: Observed):
     assert [failed.fault.id] in scaler.list_begun("confirmation")
 
 
-def test_a_retry_after_an_earlier_fault_does_not_count_as_the_second_create(scaler: Observed):
-    first, second = (run.hit for run in scaler.result.runs if run.fault and run.fault.at.verb == "create")
+def test_a_retry_after_an_earlier_fault_does_not_count_as_the_second_create(kube: LocalCluster):
+    def create_twice(kube: LocalCluster) -> None:
+        kube.apply(build_site(servers=1))
+        kube.delete("site/blog")
+        kube.apply(build_site(servers=1))
+
+    observed = observe(kube, SCALER, scenario=create_twice, samples=None, only="500:create:*")
+    assert len(observed.list_begun("run")[0]) == 2, "both faults must share a run"
+    first, second = (run.hit for run in observed.result.runs)
     assert first.json()["metadata"]["ownerReferences"] != second.json()["metadata"]["ownerReferences"]
 
 
@@ -101,6 +109,7 @@ def test_no_restart_follows_a_fault_of_another_kind(scaler: Observed):
         assert kills == sorted(kills, reverse=True)
 
 
+@pytest.mark.recorded
 def test_a_symptom_is_confirmed_once(kube: LocalCluster):
     def create(kube: LocalCluster) -> None:
         kube.apply(build_site(servers=-1))
@@ -110,7 +119,9 @@ def test_a_symptom_is_confirmed_once(kube: LocalCluster):
     assert len(observed.list_begun("confirmation")) == 1
 
 
-def test_a_budget_begins_after_the_references_and_does_not_pass_what_it_has_left_out(kube: LocalCluster):
+@pytest.mark.recorded
+def test_a_budget_begins_after_the_references_and_does_not_pass_what_it_has_left_out(kube: LocalCluster, monkeypatch):
+    end_budget_after_first_run(monkeypatch)
     options = {"faults": ["500", "kill"], "properties": ["restart"], "budget_s": 0.01}
     with pytest.raises(ExplorationError, match=r"^the budget has ended before a run of restart.* would do") as caught:
         explore_source(kube, SCALER, scenario=scale_to_three, samples=build_site(servers=3), **options)
@@ -128,13 +139,14 @@ controller.run(reconcile)
 """It knows only one image. With another one it creates nothing, and keeps what it has."""
 
 
+@pytest.mark.recorded
 def test_a_change_that_does_not_work_is_no_basis_for_faults(kube: LocalCluster):
     result = explore_source(kube, WAITER, samples=build_site(image="blog:1"), only="early:*", list_only=True)
     assert [fault.at.method for fault in result.planned] == ["delete", "apply"]
     assert "does not work when it is created: the operator creates no Secret for it" in result.notes[-1]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_change_that_crashes_the_operator_is_an_alarm_and_is_left_out_of_the_scenario(kube: LocalCluster):
     source = SCALER.replace("    try:", "    assert new > 2\n    try:")
     result = explore_source(kube, source, samples=build_site(servers=3), only="500:create:*")
@@ -169,7 +181,7 @@ def scale_to_three(kube: LocalCluster) -> None:
         kube.apply(build_site(servers=servers))
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_an_exit_in_a_shared_run_does_not_repair_the_damage_of_an_earlier_fault(kube: LocalCluster):
     only = ["500:create:configmaps:step-1:1", "429:create:configmaps:step-2:1"]
     observed = observe(kube, FORGETFUL, scenario=scale_to_three, samples=None, only=only)
@@ -186,14 +198,14 @@ def test_a_fault_that_has_had_no_effect_in_its_step_does_not_disturb_the_next_fa
     assert observed.result.runs[1].symptoms == []
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_without_its_tolerance_an_exit_after_a_fault_is_an_alarm(kube: LocalCluster):
     options = {"only": "429:create:configmaps:step-2:1", "disabled_tolerances": ["exit-after-fault"]}
     [alarm] = explore_source(kube, FORGETFUL, scenario=scale_to_three, samples=None, **options).alarms
     assert (alarm.verdict, alarm.symptoms) == ("operator exited", ["the operator exits with code 1"])
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_an_error_of_a_late_run_does_not_discard_the_alarms(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     run_cases = scheduler.Scheduler.run
 
@@ -224,7 +236,7 @@ controller.run(reconcile)
 """
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 @pytest.mark.kube(nodes=1, apply=[CRD])
 def test_a_scale_down_that_starts_early_need_not_leave_the_volumes_of_the_references(kube: LocalCluster):
     def scale_down(kube: LocalCluster) -> None:
@@ -258,7 +270,7 @@ controller.run(reconcile, on_delete=on_delete)
 """After an error, it acts like a reconcile that is still under way when its Site is deleted."""
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_a_dependent_that_is_created_again_after_a_users_deletion_is_a_warning(kube: LocalCluster):
     def create_and_delete(kube: LocalCluster) -> None:
         kube.apply(build_site(servers=1))
@@ -268,7 +280,7 @@ def test_a_dependent_that_is_created_again_after_a_users_deletion_is_a_warning(k
     assert [(run.verdict, run.tolerance) for run in result.runs] == [("warning", "recreated-dependent")]
 
 
-@pytest.mark.slow
+@pytest.mark.recorded
 def test_that_warning_does_not_cover_a_later_loss_of_the_same_dependent(kube: LocalCluster):
     def create_twice(kube: LocalCluster) -> None:
         kube.apply(build_site(servers=1))
@@ -312,3 +324,4 @@ controller.run(reconcile)
         explore_source(kube, source, scenario=scale_to_three, samples=None, only=only, patience_s=3600)
     symptoms = [run.symptoms for run in caught.value.exploration.runs]
     assert symptoms == [["configmap/step-1 is missing"], ["configmap/step-2 is missing"]]
+    assert {warning.tolerance for warning in caught.value.exploration.warnings} == {"unconfirmed"}

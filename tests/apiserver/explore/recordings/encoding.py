@@ -66,8 +66,15 @@ class RecordedRun(NamedTuple):
 
 
 class RecordedExploration(NamedTuple):
-    """The runs in the order of their starts, and the server's response to the dry run of each change."""
+    """One call of `kube.explore`.
 
+    Attributes:
+        operator: A digest of the operator's command, which may contain its source.
+        runs: The runs in the order of their starts.
+        rejections: The server's response to the dry run of each change.
+    """
+
+    operator: str
     runs: list[RecordedRun]
     rejections: dict[str, str | None]
 
@@ -80,6 +87,7 @@ def write_recording(path: Path, exploration: RecordedExploration) -> None:
         samples = [] if run.details is None else list(encoder.encode_samples(run.samples))
         runs.append([run.experiment, samples, run.actions, encoder.encode(run.details)])
     content = {
+        "operator": exploration.operator,
         "objects": encoder.objects,
         "requests": encoder.requests,
         "runs": runs,
@@ -101,7 +109,7 @@ def read_recording(path: Path, catalog: Catalog) -> RecordedExploration:
     runs = []
     for experiment, samples, actions, details in content["runs"]:
         runs.append(RecordedRun(experiment, list(decoder.decode_samples(samples)), actions, decoder.decode(details)))
-    return RecordedExploration(runs, content["rejections"])
+    return RecordedExploration(content["operator"], runs, content["rejections"])
 
 
 class _Encoder:

@@ -9,14 +9,14 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from math import inf
 from typing import Any, NoReturn
 
 import pytest
 
-from apiserver import Exploration
 from apiserver.explore import hook
 from apiserver.explore.properties import accepted_changes
 from apiserver.explore.properties.changes import Change, find_rejection
@@ -39,10 +39,8 @@ from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from tests.apiserver.explore.recordings.encoding import RecordedExploration, RecordedRun
 from tests.waiting import WAIT_S
 
-Explore = Callable[[], Exploration]
 
-
-def _fail(problem: str) -> NoReturn:
+def reject_recording(problem: str) -> NoReturn:
     raise AssertionError(f"{problem}\nIf that is intended, record again: make explore-recordings")
 
 
@@ -91,9 +89,9 @@ class _OrderedPool(pool.ClusterPool):
         return len(asyncio.all_tasks()) == 1
 
 
-def record(explore: Explore) -> tuple[Exploration, RecordedExploration]:
-    """Calls `explore` with real operators."""
-    recorded = RecordedExploration([], {})
+@contextmanager
+def recording_runs(recorded: RecordedExploration) -> Iterator[None]:
+    """An exploration in this block has a real operator, and adds its runs to `recorded`."""
 
     class RecordingDriver(RunDriver):
         def __init__(self, machine: RunMachine, *arguments: Any) -> None:
@@ -144,23 +142,26 @@ def record(explore: Explore) -> tuple[Exploration, RecordedExploration]:
         monkeypatch.setattr(hook, "ClusterPool", _OrderedPool)
         monkeypatch.setattr(pool, "RunDriver", RecordingDriver)
         monkeypatch.setattr(accepted_changes, "find_rejection", find_and_keep_rejection)
-        return explore(), recorded
+        yield
 
 
-def replay(explore: Explore, recorded: RecordedExploration) -> Exploration:
-    """Calls `explore` with recorded runs. Raises AssertionError if it does anything else than was recorded."""
+@contextmanager
+def replaying_runs(recorded: RecordedExploration) -> Iterator[None]:
+    """An exploration in this block gets recorded runs. Raises AssertionError if it does anything else than was recorded."""
     remaining = list(recorded.runs)
 
     class ReplayingPool(_OrderedPool):
-        async def run(self, experiment: Experiment, on_interim: pool.OnInterim | None = None) -> Recording:
+        async def _run_once(self, experiment: Experiment, on_interim: pool.OnInterim | None) -> Recording:
             description = _describe_experiment(experiment)
             position = next((index for index, run in enumerate(remaining) if run.experiment == description), None)
             if position is None:
-                _fail(f"The recording lacks this run: {description}")
+                reject_recording(f"The recording lacks this run: {description}")
             run = remaining.pop(position)
             if run.details is None:
                 await asyncio.sleep(WAIT_S)  # the end of the exploration cancels this
-                _fail(f"The exploration waits for a run that it has cancelled in the recording: {description}")
+                reject_recording(
+                    f"The exploration waits for a run that it has cancelled in the recording: {description}"
+                )
 
             for action in replay_run(self.settings.build_machine(experiment, is_alone=False), run):
                 match action:
@@ -175,18 +176,17 @@ def replay(explore: Explore, recorded: RecordedExploration) -> Exploration:
     async def find_recorded_rejection(client: Any, resource: str, sample: Any, change: Change) -> str | None:
         description = _describe_change(sample, change)
         if description not in recorded.rejections:
-            _fail(f"The recording lacks this dry run: {description}")
+            reject_recording(f"The recording lacks this dry run: {description}")
         return recorded.rejections[description]
 
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(hook, "ClusterPool", ReplayingPool)
         monkeypatch.setattr(scheduler, "POLL_S", 0)
         monkeypatch.setattr(accepted_changes, "find_rejection", find_recorded_rejection)
-        exploration = explore()
+        yield
     for run in remaining:
         if run.details is not None:
-            _fail(f"The exploration has left out this run: {run.experiment}")
-    return exploration
+            reject_recording(f"The exploration has left out this run: {run.experiment}")
 
 
 def replay_run(machine: RunMachine, run: RecordedRun) -> list[Action]:
@@ -202,7 +202,7 @@ def replay_run(machine: RunMachine, run: RecordedRun) -> list[Action]:
             break
     for chosen, expected in zip([*descriptions, "nothing"], [*run.actions, "nothing"], strict=False):
         if chosen != expected:
-            _fail(
+            reject_recording(
                 f"The state machine chooses another action in: {run.experiment}\n  now {chosen}\n  recorded {expected}"
             )
     return actions

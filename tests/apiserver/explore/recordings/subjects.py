@@ -86,7 +86,7 @@ class Subject(NamedTuple):
     """An exploration.
 
     Attributes:
-        name: The name of its file.
+        name: The name of its file in testdata/subjects.
         installation: The key of its cluster in INSTALLATIONS.
         options: The arguments of `kube.explore`.
         verdict: The verdict that a run must have, unless it is "passed". Then the whole exploration must pass.
@@ -102,10 +102,6 @@ class Subject(NamedTuple):
     symptom: str = ""
     warnings: tuple[str, ...] = ()
     shows: str = ""
-
-    @property
-    def path(self) -> Path:
-        return HERE / "testdata" / f"{self.name}.json.xz"
 
     def explore(self, kube: LocalCluster) -> Exploration:
         return kube.explore(**{"patience_s": 3, "check": False, **self.options})

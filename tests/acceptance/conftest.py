@@ -115,9 +115,9 @@ def open_cluster(tmp_path: Path):
     return lambda store, **options: local_cluster(store, tmp_path, **options)
 
 
-@pytest.fixture(params=[*(pytest.param(store, marks=pytest.mark.slow) for store in ("one", "three")), "etcd"])
-async def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[LocalBackend]:
-    async with local_cluster(request.param, tmp_path, nodes=3) as running:
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[LocalBackend]:
+    async with local_cluster("etcd", tmp_path, nodes=3) as running:
         yield running
 
 

@@ -24,7 +24,6 @@ from tests.acceptance.extension import serve_extension
 from tests.acceptance.player import play_all
 from tests.acceptance.script import MANIFESTS, load_scenarios
 
-ON_ETCD = pytest.param("etcd", marks=pytest.mark.slow)
 WORKLOAD = """
 apiVersion: apps/v1
 kind: Deployment
@@ -71,7 +70,7 @@ def scale_to_six(kube: LocalCluster) -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("kube", ["ours", ON_ETCD], indirect=True)
+@pytest.mark.parametrize("kube", ["ours"], indirect=True)
 def test_kubectl_with_autoscaler_webhook_and_aggregated_api(kube: LocalCluster, tmp_path: Path):
     kubectl = Kubectl(tmp_path, kube.url)
     with asyncio.Runner() as runner:

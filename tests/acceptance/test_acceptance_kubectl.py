@@ -1,7 +1,6 @@
 """kubectl deploys an application, watches its pods, and deletes its namespace.
 
-`make test` runs these tests on a real etcd, `make slow` also on our store with one and with three members. Everything else that
-kubectl does is in scripts/*.txt.
+These tests use a real etcd. test_acceptance_scripts.py has everything else that kubectl does, on our store.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from tests.conformance import fetch
 from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.integration, pytest.mark.third_party, pytest.mark.timeout(1800)]
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples" / "third_party"
 CONSTRAINTS = Path(__file__).with_name("operator_constraints.txt")

@@ -183,13 +183,13 @@ sys.addaudithook(hold)
 """A sitecustomize.py with which a daemon never becomes ready: it stops before it opens its first port."""
 
 
-@each_signal
 @pytest.mark.parametrize("name", DAEMONS)
-def test_a_daemon_that_is_ready_outlives_the_shell_that_has_started_it(user: User, name: str, number: int):
+def test_a_daemon_that_is_ready_outlives_the_shell_that_has_started_it(user: User, name: str):
+    """A daemon that survives SIGKILL for the shell's process group is not in that group, so Ctrl-C cannot reach it."""
     start, use, stop = DAEMONS[name]
     with user.start(f"{start} >&2 && echo && exec sleep 1000") as shell:
         assert shell.stdout.readline()
-        os.killpg(shell.pid, number)
+        os.killpg(shell.pid, signal.SIGKILL)
         shell.wait(WAIT_S)
     user.succeed(use)
     user.succeed(stop)

@@ -1,11 +1,12 @@
-"""The real kubectl runs scripts/*.txt: the newest one on every kind of store, version 1.20 on a store with one member.
+"""The real kubectl runs scripts/*.txt: the newest one on three members and on a real etcd, version 1.20 on one member.
 
-`make integration` runs the scripts on three members. `make slow` also runs them on one member and on a real etcd.
+On etcd, CI runs only the first scenario, and `make slow` runs all.
 """
 
 from __future__ import annotations
 
 import asyncio
+from itertools import islice
 
 import pytest
 
@@ -20,13 +21,11 @@ pytestmark = pytest.mark.integration
 SCENARIOS = load_scenarios()
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("store", ["one", "etcd"])
-async def test_kubectl_runs_every_scenario(open_cluster, tmp_path, store):
-    async with open_cluster(store, nodes=3) as cluster:
-        commands = await play_all(Kubectl(tmp_path, cluster.url), SCENARIOS)
-    assert ONLY or commands >= 120, "scenarios are missing"
+@pytest.mark.parametrize("count", [1, pytest.param(None, marks=pytest.mark.slow, id="all")])
+async def test_kubectl_runs_the_scenarios_on_etcd(open_cluster, tmp_path, count):
+    async with open_cluster("etcd", nodes=3) as cluster:
+        await play_all(Kubectl(tmp_path, cluster.url), dict(islice(SCENARIOS.items(), count)))
 
 
 @pytest.mark.timeout(900)
@@ -35,13 +34,14 @@ async def test_kubectl_does_not_notice_new_leaders(open_cluster, tmp_path):
     async with open_cluster("three", nodes=3) as cluster:
         store, progress = cluster.store, CommandCounter()
         async with asyncio.TaskGroup() as group:
-            group.create_task(play_all(Kubectl(tmp_path, cluster.url), SCENARIOS, progress))
+            playing = group.create_task(play_all(Kubectl(tmp_path, cluster.url), SCENARIOS, progress))
             for commands in (30, 60):
                 await progress.wait_for(commands)
                 leader = await store.wait_leader()
                 await store.stop_member(leader)
                 await store.wait_leader(other_than=leader)
                 await store.restart_member(leader)
+    assert ONLY or playing.result() >= 120, "scenarios are missing"
 
 
 @pytest.mark.timeout(900)

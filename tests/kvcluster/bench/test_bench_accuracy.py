@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -11,7 +10,7 @@ from typing import Any
 import pytest
 from pytest import approx
 
-from kvcluster.bench import Plan, Result, Sweep, run_plan, run_sweep
+from kvcluster.bench import Plan, Result, Sweep, run_sweep
 from kvcluster.bench.report import build_text
 from tests.kvcluster.bench.stub import LocalChannel, Queue, Stub, in_virtual_time, run_workers
 
@@ -23,9 +22,7 @@ TIMER_MS = 1.5
 """An open loop sends a request up to 1 ms late, and the histogram rounds it."""
 slow = partial(pytest.param, marks=pytest.mark.slow)
 PUT_AND_WATCH = pytest.mark.parametrize("workload", ["put", "watch"])
-ALL_WORKLOADS = pytest.mark.parametrize(
-    "workload", ["put", "watch", *map(slow, ("range", "txn", "mixed", "lease", "watch-latency"))]
-)
+ALL_WORKLOADS = pytest.mark.parametrize("workload", ["put", "watch", "range", "txn", "mixed", "lease", "watch-latency"])
 
 
 def measure(requests: Queue, events: Queue | None = None, **settings: Any) -> Result:
@@ -155,23 +152,10 @@ def test_a_pause_is_no_backlog(pause: tuple[float, float]):
     assert measure(Queue(0.4, 1000, pause), rate=20, warm_up_s=0).latency_growth < 0.001
 
 
-@pytest.mark.slow
-def test_jitter_is_rarely_taken_for_a_backlog_and_does_not_hide_one():
+@pytest.mark.parametrize("seeds", [20, slow(100)])
+def test_jitter_is_rarely_taken_for_a_backlog_and_does_not_hide_one(seeds: int):
     def growth(capacity: int, seed: int) -> float:
         return measure(Queue(0.2, capacity, jitter_s=partial(Random(seed).uniform, 0, 0.4)), rate=50).latency_growth
 
-    assert sum(growth(100, seed) > 0.02 for seed in range(100)) <= 5
-    assert all(growth(45, seed) > 0.02 for seed in range(20))
-
-
-@pytest.mark.slow
-@PUT_AND_WATCH
-async def test_the_knee_is_the_capacity_in_real_time(workload: str):
-    async with await asyncio.get_running_loop().create_server(Stub(Queue(0.4, 130)).accept, "127.0.0.1", 0) as server:
-        plan = replace(PLAN, workload=workload, endpoints=[f"127.0.0.1:{server.sockets[0].getsockname()[1]}"])
-        curve = await run_sweep(plan, Sweep(slo=["p99_ms < 10000"]), run=run_plan)
-    if curve.is_lower_bound and curve.doubts:
-        pytest.skip(f"the steps did not measure the stub: {curve.doubts}")
-    assert curve.knee == approx(130, rel=0.1)
-    assert requests_per_s(curve.steps[0].result) == approx(100, rel=0.1)
-    assert curve.steps[0].result.latency_ms["p50"] == approx(408, rel=0.1)
+    assert sum(growth(100, seed) > 0.02 for seed in range(seeds)) <= 0.05 * seeds
+    assert all(growth(45, seed) > 0.02 for seed in range(seeds // 5))

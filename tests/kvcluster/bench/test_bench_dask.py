@@ -28,7 +28,7 @@ async def test_too_few_threads_are_reported():
             await run_on_dask(Plan(workload="watch", timeout_s=0.01), scheduler.address, lambda progress: None)
 
 
-@pytest.mark.parametrize("spare_threads", [0, pytest.param(1, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("spare_threads", [0, 1])
 async def test_a_run_ends_with_its_result_if_a_dask_worker_dies(spare_threads: int):
     """With a spare thread, Dask starts the lost task again. Without one, it keeps the task until there is a thread."""
     distributed = pytest.importorskip("distributed")

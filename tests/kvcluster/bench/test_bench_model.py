@@ -217,7 +217,7 @@ async def test_a_compaction_of_a_store_with_other_keys_needs_yes():
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("flags", [["--delete"], pytest.param([], marks=pytest.mark.slow)])
+@pytest.mark.parametrize("flags", [["--delete"], []])
 async def test_after_sigterm_the_keys_are_deleted_or_the_command_for_that_is_printed(tmp_path: Path, flags: list[str]):
     file = write(tmp_path, "{duration_s: 600, prefix: theirs/, writers: [{rate: 50}], watchers: [{}]}")
     async with AsyncCluster(members=1) as cluster, await connect([url := await cluster.listen()]) as client:
@@ -235,7 +235,7 @@ async def test_after_sigterm_the_keys_are_deleted_or_the_command_for_that_is_pri
         assert not (await client.range(b"ours/", prefix_end(b"ours/"))).kvs
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_flags_that_the_file_replaces_are_rejected(tmp_path: Path):
     output = await run_bench("watch", "--file", str(write(tmp_path, EVERYTHING)), "--streams", "2")
     assert output.code == 2 and "--streams cannot be combined with --file" in output.err

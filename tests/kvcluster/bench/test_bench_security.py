@@ -104,7 +104,6 @@ async def test_workload_runs_with_mtls_and_a_user(plan: Plan, workload: Any):
     assert PASSWORD not in json.dumps(result.to_json()) + repr(result)
 
 
-@pytest.mark.slow
 async def test_workers_on_dask_use_mtls_and_the_user(plan: Plan):
     from distributed import LocalCluster  # noqa: PLC0415 - slow to load
 
@@ -114,14 +113,14 @@ async def test_workers_on_dask_use_mtls_and_the_user(plan: Plan):
     assert result.error_messages == {} and result.interrupted is None and result.operations == 4 * plan.put_total
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("rate", [0.0, 200.0])
-async def test_an_expired_token_is_renewed(tmp_path: Path, pki: Path, rate: float):
-    """A JWT expires even if it is in use."""
+async def test_an_expired_token_is_renewed(tmp_path: Path, pki: Path):
+    """A JWT expires even if it is in use. A closed loop and an open loop run at the same time, for longer than its TTL."""
     jwt = f"--auth-token=jwt,sign-method=ES256,priv-key={pki}/other.key,ttl=2s"
     with run_secure_etcd(tmp_path, pki, jwt) as plan:
-        result = await run_plan(replace(plan, total=0, duration_s=5.0, rate=rate))
-    assert result.error_messages == {} and result.interrupted is None and result.operations > 0
+        plan = replace(plan, total=0, duration_s=3.0)
+        results = await asyncio.gather(run_plan(replace(plan, rate=0.0)), run_plan(replace(plan, rate=50.0)))
+    for result in results:
+        assert result.error_messages == {} and result.interrupted is None and result.operations > 0
 
 
 async def run_and_revoke_tokens(plan: Plan) -> None:
@@ -148,7 +147,7 @@ async def run_and_revoke_tokens(plan: Plan) -> None:
     assert result.error_messages == {} and result.interrupted == "stopped by the user"
 
 
-@pytest.mark.parametrize("workload", ["put", pytest.param("watch", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("workload", ["put", "watch"])
 async def test_a_revoked_token_is_renewed(plan: Plan, workload: Any):
     await run_and_revoke_tokens(replace(plan, workload=workload))
 

@@ -151,7 +151,6 @@ async def test_run_survives_the_failure_of_the_leader():
     assert "A member failed" in build_text(result)
 
 
-@pytest.mark.slow
 async def test_failure_of_two_members_interrupts_the_run():
     async with AsyncCluster(members=3) as cluster:
         result = await run_and_stop_members(cluster, [0, 1, 2], 2)

@@ -101,15 +101,30 @@ def tab(browser: Any) -> Iterator[Any]:
     page.close()
 
 
+@pytest.fixture(scope="module")
+def shared_tab(browser: Any) -> Any:
+    """A new tab needs a new process of the browser, which costs more than most tests."""
+    page = browser.new_page(reduced_motion="reduce")
+    page.set_default_timeout(1000 * WAIT_S)
+    return page
+
+
 @pytest.fixture
-def page(tab: Any, kube: LocalCluster) -> Iterator[Any]:
-    """The open dashboard. At the end, its console must have no errors."""
-    page = tab
+def page(shared_tab: Any, kube: LocalCluster) -> Iterator[Any]:
+    """The dashboard, freshly loaded. At the end, its console must have no errors."""
+    page = shared_tab
     problems: list[str] = []
-    page.on("console", lambda message: message.type == "error" and problems.append(message.text))
-    page.on("pageerror", lambda error: problems.append(str(error)))
+    listeners = {
+        "console": lambda message: message.type == "error" and problems.append(message.text),
+        "pageerror": lambda error: problems.append(str(error)),
+    }
+    for event, listener in listeners.items():
+        page.on(event, listener)
     open_live(page, url_of(kube))
     yield page
+    for event, listener in listeners.items():
+        page.remove_listener(event, listener)
+    page.goto("about:blank")
     assert not problems
 
 

@@ -5,13 +5,16 @@ from __future__ import annotations
 import json
 import os
 import re
+from contextlib import chdir
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
 
 import pytest
 import yaml
+from click.testing import CliRunner
 
+from apiserver.cli.app import app
 from apiserver.diagnosis.assumptions import HEADING
 from tests.apiserver.cli.processes import ROOT, start
 from tests.secret_job import PASSWORD, SCRIPT, SECRET_AND_JOB
@@ -22,11 +25,11 @@ PAGE = (ROOT / "docs/try.md").read_text()
 LIMITS = ". Not examined: what containers do (they do not run)."
 
 
-async def run(directory: Path, *arguments: str) -> tuple[int | None, str, str]:
-    """Returns the exit code, stdout and stderr of `apiserver try`."""
-    process = await start(directory, "try", *arguments)
-    out, error = await process.communicate()
-    return process.returncode, out.decode(), error.decode()
+def run(directory: Path, *arguments: str) -> tuple[int, str, str]:
+    """Returns the exit code, stdout and stderr of `apiserver try`, which runs in this process."""
+    with chdir(directory):
+        result = CliRunner().invoke(app, ["try", *arguments], env={"GITHUB_STEP_SUMMARY": None})
+    return result.exit_code, result.stdout, result.stderr
 
 
 def omit_line_numbers(out: str) -> str:
@@ -37,30 +40,30 @@ def snippets(language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", PAGE, re.M | re.S)
 
 
-async def test_manifests_give_no_commands_to_a_ci_service(tmp_path: Path):
+def test_manifests_give_no_commands_to_a_ci_service(tmp_path: Path):
     """GitHub, Azure and TeamCity interpret some output lines as commands."""
     for number, name in enumerate(("::error file=x::y", "##vso[task.setvariable]x", "##teamcity[buildStop]")):
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": f"a\n{name}"}}
         (tmp_path / f"{number}.json").write_text(json.dumps(pod))
-    _, out, _ = await run(tmp_path, ".")
+    _, out, _ = run(tmp_path, ".")
     assert "error file=x" in out
     assert not re.search(r"^\s*::|##\w*\[", out, re.M)
 
 
 @pytest.mark.parametrize("output", ["text", "json", "junit"])
-async def test_an_assumption_shows_the_script_and_no_secret(tmp_path: Path, output: str):
+def test_an_assumption_shows_the_script_and_no_secret(tmp_path: Path, output: str):
     (tmp_path / "all.yaml").write_text(yaml.safe_dump_all(SECRET_AND_JOB))
-    code, out, _ = await run(tmp_path, "all.yaml", f"--output={output}", "--summary=summary.md")
+    code, out, _ = run(tmp_path, "all.yaml", f"--output={output}", "--summary=summary.md")
     assert code == 0
     for report in (out, (tmp_path / "summary.md").read_text()):
         assert SCRIPT in report and PASSWORD not in report
 
 
-async def test_a_named_pipe_is_no_manifest(tmp_path: Path):
+def test_a_named_pipe_is_no_manifest(tmp_path: Path):
     os.mkfifo(tmp_path / "pipe.yaml")
     (tmp_path / "map.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
-    assert await run(tmp_path, ".") == (0, f"1 object: all are accepted and ready{LIMITS}\n", "")
-    assert await run(tmp_path, "pipe.yaml") == (2, "", "apiserver: pipe.yaml: Not a regular file\n")
+    assert run(tmp_path, ".") == (0, f"1 object: all are accepted and ready{LIMITS}\n", "")
+    assert run(tmp_path, "pipe.yaml") == (2, "", "apiserver: pipe.yaml: Not a regular file\n")
 
 
 MISTAKES = """
@@ -108,9 +111,9 @@ spec:
 """
 
 
-async def test_mistakes_are_explained(tmp_path: Path):
+def test_mistakes_are_explained(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(MISTAKES)
-    code, out, _ = await run(tmp_path, "all.yaml", "--summary", "summary.md")
+    code, out, _ = run(tmp_path, "all.yaml", "--summary", "summary.md")
     assert code == 1
     lines = omit_line_numbers(out).splitlines()
     found = dict(zip(lines[:-1:2], map(str.strip, lines[1::2]), strict=False))
@@ -169,9 +172,9 @@ spec: {volumes: [{name: tls, secret: {secretName: web-tls}}], containers: [{name
 """
 
 
-async def test_missing_objects_are_mistakes_unless_a_controller_creates_them(tmp_path: Path):
+def test_missing_objects_are_mistakes_unless_a_controller_creates_them(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(INCOMPLETE)
-    code, out, _ = await run(tmp_path, "all.yaml")
+    code, out, _ = run(tmp_path, "all.yaml")
     assert code == 1
     assert omit_line_numbers(out).splitlines() == [
         "not ready: pod/nobody-makes-it (all.yaml)",
@@ -181,7 +184,7 @@ async def test_missing_objects_are_mistakes_unless_a_controller_creates_them(tmp
         f"4 objects, 2 problems{LIMITS}",
     ]
     (tmp_path / "all.yaml").write_text(GENERATED)
-    code, out, _ = await run(tmp_path, "all.yaml")
+    code, out, _ = run(tmp_path, "all.yaml")
     assert code == 0
     assert omit_line_numbers(out).splitlines() == [
         "warning: pod/web (all.yaml)",
@@ -273,9 +276,9 @@ spec: {selector: {cluster: orders}, ports: [{port: 5432}]}
 """
 
 
-async def test_objects_whose_target_is_missing_are_mistakes_unless_an_operator_makes_it(tmp_path: Path):
+def test_objects_whose_target_is_missing_are_mistakes_unless_an_operator_makes_it(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(LOST)
-    code, out, _ = await run(tmp_path, "all.yaml")
+    code, out, _ = run(tmp_path, "all.yaml")
     assert code == 1
     assert re.sub(r"api-\w+-\w+$", "api-…", omit_line_numbers(out), flags=re.M).splitlines() == [
         "not ready: service/web (all.yaml)",
@@ -298,7 +301,7 @@ async def test_objects_whose_target_is_missing_are_mistakes_unless_an_operator_m
         f"10 objects, 7 problems{LIMITS}",
     ]
     (tmp_path / "all.yaml").write_text(OPERATED)
-    code, out, _ = await run(tmp_path, "all.yaml")
+    code, out, _ = run(tmp_path, "all.yaml")
     assert code == 0
     assert "no pod has the labels cluster=orders; database/orders (all.yaml) may create it" in omit_line_numbers(out)
 
@@ -338,20 +341,20 @@ class Guard(BaseHTTPRequestHandler):
         """Prints nothing."""
 
 
-async def test_webhooks_decide_about_the_other_manifests(tmp_path: Path):
+def test_webhooks_decide_about_the_other_manifests(tmp_path: Path):
     (tmp_path / "all.yaml").write_text(WEBHOOK)
     with ThreadingHTTPServer(("127.0.0.1", 0), Guard) as server:
         Thread(target=server.serve_forever).start()
-        code, out, _ = await run(tmp_path, "all.yaml", f"--service=default/guard=http://127.0.0.1:{server.server_port}")
+        code, out, _ = run(tmp_path, "all.yaml", f"--service=default/guard=http://127.0.0.1:{server.server_port}")
         server.shutdown()
     assert code == 1
     assert 'admission webhook "guard.example.com" denied the request: not on Fridays' in out
-    code, out, _ = await run(tmp_path, "all.yaml")
+    code, out, _ = run(tmp_path, "all.yaml")
     assert code == 1 and 'failed calling webhook "guard.example.com"' in out
-    assert (await run(tmp_path, "all.yaml", "--service=guard"))[0] == 2
+    assert (run(tmp_path, "all.yaml", "--service=guard"))[0] == 2
 
 
-async def test_pods_that_need_a_gpu_are_placed_if_the_nodes_have_devices(tmp_path: Path):
+def test_pods_that_need_a_gpu_are_placed_if_the_nodes_have_devices(tmp_path: Path):
     (tmp_path / "train.yaml").write_text("""
 apiVersion: resource.k8s.io/v1
 kind: ResourceClaimTemplate
@@ -365,25 +368,25 @@ spec:
   containers: [{name: c, image: train}]
   resourceClaims: [{name: gpu, resourceClaimTemplateName: gpu}]
 """)
-    code, out, _ = await run(tmp_path, "train.yaml")
+    code, out, _ = run(tmp_path, "train.yaml")
     assert code == 1 and "request gpu: device class gpu.nvidia.com does not exist" in out
-    assert await run(tmp_path, "train.yaml", "--devices", "h100") == (
+    assert run(tmp_path, "train.yaml", "--devices", "h100") == (
         0,
         f"2 objects: all are accepted and ready{LIMITS}\n",
         "",
     )
 
 
-async def test_manifests_without_mistakes_and_without_files(tmp_path: Path):
-    assert await run(tmp_path, str(ROOT / "examples/web.yaml")) == (
+def test_manifests_without_mistakes_and_without_files(tmp_path: Path):
+    assert run(tmp_path, str(ROOT / "examples/web.yaml")) == (
         0,
         f"2 objects: all are accepted and ready{LIMITS}\n",
         "",
     )
-    assert (await run(tmp_path, "."))[::2] == (2, "apiserver: .: there are no manifests (.yaml, .yml, .json)\n")
+    assert (run(tmp_path, "."))[::2] == (2, "apiserver: .: there are no manifests (.yaml, .yml, .json)\n")
 
 
-async def test_warnings_fail_only_with_strict(tmp_path: Path):
+def test_warnings_fail_only_with_strict(tmp_path: Path):
     (tmp_path / "all.yaml").write_text("""
 {apiVersion: v1, kind: ServiceAccount, metadata: {name: robot}, imagePullSecrets: [{name: registry}]}
 ---
@@ -393,7 +396,7 @@ async def test_warnings_fail_only_with_strict(tmp_path: Path):
         ((), 0, f"2 objects: all are accepted and ready, 2 warnings{LIMITS}"),
         (("--strict",), 1, f"2 objects, 2 problems{LIMITS}"),
     ):
-        code, out, _ = await run(tmp_path, "all.yaml", *flags)
+        code, out, _ = run(tmp_path, "all.yaml", *flags)
         assert (code, out.splitlines()[-1]) == (expected_code, summary)
         assert 'dangling reference in imagePullSecrets: secret "registry" not found' in out
 

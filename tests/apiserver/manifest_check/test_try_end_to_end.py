@@ -5,15 +5,17 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from tests.apiserver.manifest_check.test_try_command import PAGE, run, snippets
+from tests.apiserver.cli.processes import start
+from tests.apiserver.manifest_check.test_try_command import PAGE, snippets
 
 
 async def test_the_documented_example(tmp_path: Path):
     (tmp_path / "deploy").mkdir()
     for name, text in zip(re.findall(r"`(deploy/\w+\.yaml)`", PAGE), snippets("yaml"), strict=False):
         (tmp_path / name).write_text(text)
-    code, out, error = await run(tmp_path, "deploy", "--summary", "summary.md")
-    assert (code, error) == (1, "")
-    assert re.sub(r"cart-\w+-\w+", "cart-9d58fb599-lvn8k", out) == snippets("text")[0]
+    process = await start(tmp_path, "try", "deploy", "--summary", "summary.md")
+    out, error = await process.communicate()
+    assert (process.returncode, error) == (1, b"")
+    assert re.sub(r"cart-\w+-\w+", "cart-9d58fb599-lvn8k", out.decode()) == snippets("text")[0]
     summary = (tmp_path / "summary.md").read_text()
     assert "| rejected | ` deployment/web ` | ` deploy/shop.yaml:1 ` | ` deployments.apps" in summary

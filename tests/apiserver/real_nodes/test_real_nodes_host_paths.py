@@ -7,11 +7,12 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from apiserver import LocalCluster
+from apiserver import LocalCluster, StatusError
 from apiserver.client import Object
 from apiserver.objects.placement.volumes import LOCAL_PROVISIONER, PROVISIONED_BY
 from apiserver.real_nodes import node_host
@@ -94,8 +95,9 @@ def run(cluster: LocalCluster, script: str, source: Object, node: str = "node-0"
     name = pod["metadata"]["name"]
     cluster.apply(pod)
     ended = cluster.wait(f"pod/{name}", lambda pod: pod["status"]["phase"] in ("Succeeded", "Failed"), timeout_s=WAIT_S)
-    command = [*kubectl_command(cluster.kubeconfig_path), "logs", name]
-    output = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S).stdout
+    output = ""
+    with suppress(StatusError):  # a container that could not start may have no log
+        output = cluster.logs(name)
     return output.strip() or ended["status"]["containerStatuses"][0]["state"]["terminated"].get("message", "")
 
 

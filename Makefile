@@ -188,7 +188,7 @@ decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with 
 
 $(TOOLS)/uv: constraints.txt
 	$(PYTHON) -m venv build/packaging
-	$(TOOLS)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt build twine uv
+	$(TOOLS)/python -m pip install --quiet --disable-pip-version-check --no-compile -c constraints.txt build twine uv
 	@touch $@
 
 # One file for all versions of Python. It also pins the tools that write it.
@@ -198,7 +198,7 @@ constraints: $(TOOLS)/uv  ## Pin the newest versions that pyproject.toml allows 
 
 # The wheel is built from the sdist, so both are tested. The newest versions are what pip gives a user.
 USER_PYTHON := build/dist/bin/python
-INSTALL_newest = $(USER_PYTHON) -m pip install --quiet --disable-pip-version-check "$$(echo dist/*.whl)[pytest$(EXTRAS:%=,%)]"
+INSTALL_newest = $(USER_PYTHON) -m pip install --quiet --disable-pip-version-check --no-compile "$$(echo dist/*.whl)[pytest$(EXTRAS:%=,%)]"
 INSTALL_lowest = $(TOOLS)/uv pip install --quiet --python $(USER_PYTHON) --compile-bytecode --resolution lowest-direct \
   --only-binary :all: --requirements pyproject.toml --extra pytest$(EXTRAS:%=,%) dist/*.whl
 

@@ -327,7 +327,7 @@ def test_tutorial_explore_kubebuilder(directory: Path):
 def libraries(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory with kopf and the official client. Only the examples use it, so that it changes no version under test."""
     target = tmp_path_factory.mktemp("libraries")
-    install = [sys.executable, "-m", "pip", "install", "--quiet", "--target", target]
+    install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile", "--target", target]
     subprocess.run([*install, "--constraint", ROOT / "constraints.txt", "kopf", "kubernetes"], check=True)
     return target
 

@@ -72,15 +72,18 @@ def compile_options() -> dict[str, Any]:
         if module not in interpreted and module.name != "__init__.py"
     ]
     # The dependencies are not installed where pip builds, so the types of modules that use them are incomplete there.
+    # --no-site-packages gives the same result in an environment that has them.
     flags = [
+        "--no-site-packages",
         "--follow-imports=silent",
         "--disable-error-code=import-not-found",
         "--disable-error-code=import-untyped",
         "--no-warn-unused-ignores",
     ]
-    # Level 2 takes the C compiler 40 % longer.
+    # Level 2 takes the C compiler 40 % longer. The test of this build uses level 0.
+    level = os.environ.get("MYPYC_OPT_LEVEL", "1")
     library, *stubs = mypycify(
-        [*flags, *modules], opt_level="1", debug_level="0", multi_file=True, group_name="kvcluster"
+        [*flags, *modules], opt_level=level, debug_level="0", multi_file=True, group_name="kvcluster"
     )
     library.sources = join_sources(library.sources)
     return {"ext_modules": [library, *stubs]}

@@ -40,6 +40,9 @@ gc.set_threshold(50_000)
 # CPU time.
 os.environ.update(GOGC="off", GOMEMLIMIT="128MiB")
 
+LONGEST_FILES = {"test_architecture_compiled.py", "test_etcdctl_check.py", "test_torture.py"}
+"""The files with tests that take a minute or more."""
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--rewrite", action="store_true", help="update Raft's transcripts and the known CRD differences")
@@ -70,8 +73,8 @@ def pytest_make_collect_report(
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """All workers need the same order. The torture runs take longest, so they start first, and no worker waits for them."""
-    items.sort(key=lambda item: (item.path.parent.name != "torture", item.path))
+    """All workers need the same order. The longest tests start first, so that no worker waits for them at the end."""
+    items.sort(key=lambda item: (item.path.name not in LONGEST_FILES, item.path))
     if build_version().endswith("compiled"):
         for item in items:
             if item.get_closest_marker("pure"):

@@ -1,4 +1,4 @@
-"""Divides the repetitions of a test, such as its seeds or stores, between `make test` and `make integration`."""
+"""Divides the repetitions of a test, such as its seeds or stores, among `make test`, `make integration` and `make slow`."""
 
 from __future__ import annotations
 
@@ -15,6 +15,12 @@ def integration_after(count: int, values: Iterable[Any]) -> list[Any]:
     """
     values = list(values)
     return values[:count] + [pytest.param(value, marks=pytest.mark.integration) for value in values[count:]]
+
+
+def slow_after(count: int, values: Iterable[Any]) -> list[Any]:
+    """Returns parameters of which CI runs the first `count`, and `make slow` the others."""
+    values = list(values)
+    return values[:count] + [pytest.param(value, marks=pytest.mark.slow) for value in values[count:]]
 
 
 def integration_if(is_expensive: Callable[[Any], bool], values: Iterable[Any]) -> list[Any]:

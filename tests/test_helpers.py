@@ -1,4 +1,4 @@
-"""The helpers that all tests share: ports, the timeout and the marker `integration`."""
+"""The helpers that all tests share: ports, the timeout, and the markers `integration` and `slow`."""
 
 from __future__ import annotations
 
@@ -54,3 +54,23 @@ def test_make_test_and_make_integration_divide_the_tests_between_them(tmp_path: 
     assert collect("-p", "tests.without_integration") == ["test_seed[0]"]
     assert not (tmp_path / "imported").exists()
     assert collect("-m", "integration") == ["test_seed[1]", "test_browser"]
+
+
+def test_a_slow_test_needs_a_smaller_form_that_ci_runs(tmp_path: Path):
+    (tmp_path / "test_other.py").write_text("def test_elsewhere(): pass\n")
+    (tmp_path / "test_sizes.py").write_text(
+        "import pytest\n"
+        "slow = pytest.mark.slow\n"
+        "def test_small(): pass\n"
+        "@pytest.mark.third_party\ndef test_spark(): pass\n"
+        "@pytest.mark.parametrize('seed', [0, pytest.param(1, marks=slow)])\ndef test_seeds(seed): pass\n"
+        "@slow(of='test_small')\ndef test_large(): pass\n"
+        "@slow(of='test_other.py::test_elsewhere')\ndef test_large_here(): pass\n"
+        "@slow\ndef test_alone(): pass\n"
+        "@slow(of='test_large')\ndef test_of_a_slow_one(): pass\n"
+        "@slow(of='test_spark')\ndef test_of_a_third_party_one(): pass\n"
+        "@slow(of='test_other.py::test_small')\ndef test_of_nothing(): pass\n"
+    )
+    command = [*RUN_PYTEST, "--disable-plugin-autoload", "--collect-only", "-p", "tests.slow_tests"]
+    report = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stdout
+    assert "): test_alone, test_of_a_slow_one, test_of_a_third_party_one, test_of_nothing\n" in report, report

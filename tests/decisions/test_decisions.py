@@ -163,7 +163,7 @@ def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster:
     check_question(runner, cluster, name, DEFAULT_VERSION)
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_the_recorded_version_decides_without_differences(
@@ -173,9 +173,9 @@ def test_the_recorded_version_decides_without_differences(
 
 
 def question_param(name: str) -> object:
-    """Marks a question as slow, unless its responses have changed since the recorded version."""
+    """Leaves a question to `make integration`, unless its responses have changed since the recorded version."""
     has_changed = any(each.is_newer for step in QUESTIONS[name].steps for each in step.differences)
-    return pytest.param(name, marks=() if has_changed else pytest.mark.slow)
+    return pytest.param(name, marks=() if has_changed else pytest.mark.integration)
 
 
 @pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)

@@ -62,13 +62,8 @@ def test_no_page_installs_the_project_from_pypi():
     assert [page.name for page in PAGES if re.search(r"pip install (?!\./)\S*kvcluster", page.read_text())] == []
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(1800)  # it installs two environments
-def test_readme_and_tutorial_work_from_the_top(tmp_path_factory: pytest.TempPathFactory):
-    tmp_path = tmp_path_factory.mktemp("new")  # short: the README's command needs the store's Unix socket in the clone
-    clone = copy_repository(tmp_path / "kvcluster")
-    environment = clean_environment(tmp_path / "home")
-    up, in_another_terminal = list_commands(clone / "README.md")[:2]
+def check_first_commands_of_the_readme(clone: Path, environment: dict[str, str]) -> None:
+    up, in_another_terminal = list_commands(ROOT / "README.md")[:2]
     with subprocess.Popen(
         ["sh", "-ec", up], cwd=clone, env=environment, stdout=subprocess.PIPE, text=True, start_new_session=True
     ) as cluster:
@@ -79,6 +74,28 @@ def test_readme_and_tutorial_work_from_the_top(tmp_path_factory: pytest.TempPath
         finally:
             os.killpg(cluster.pid, signal.SIGINT)
     assert printed.count("Running") == printed.count("/registry/pods/default/web-") == 3
+
+
+@pytest.mark.integration
+def test_the_first_commands_of_the_readme_work(tmp_path_factory: pytest.TempPathFactory):
+    """With the environment of this test run, so that `make up` has nothing to install."""
+    clone = tmp_path_factory.mktemp("new")  # short: the README's command needs the store's Unix socket in the clone
+    for name in ("Makefile", "pyproject.toml", "constraints.txt", "examples"):
+        (clone / name).symlink_to(ROOT / name)
+    (clone / ".venv").mkdir()
+    (clone / ".venv/bin").symlink_to(Path(sys.executable).parent)
+    for stamp in (".installed-project", ".installed"):
+        (clone / ".venv" / stamp).touch()
+    check_first_commands_of_the_readme(clone, clean_environment(clone / "home"))
+
+
+@pytest.mark.third_party  # it downloads kubectl, etcdctl and all libraries, for two environments
+@pytest.mark.timeout(1800)
+def test_readme_and_tutorial_work_from_the_top(tmp_path_factory: pytest.TempPathFactory):
+    tmp_path = tmp_path_factory.mktemp("new")
+    clone = copy_repository(tmp_path / "kvcluster")
+    environment = clean_environment(tmp_path / "home")
+    check_first_commands_of_the_readme(clone, environment)
 
     install = list_commands(clone / "docs/testing.md")[0]
     for name, code in list_test_files()["testing"].items():

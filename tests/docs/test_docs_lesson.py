@@ -39,7 +39,6 @@ def test_the_lesson_with_real_nodes(tmp_path: Path):
     assert "not ready\nhello 2 from hello-" in output, "the pods do not serve requests without a quorum"
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
 def test_the_lesson_with_simulated_nodes(tmp_path: Path):
     output = run_lesson(tmp_path, "Simulated nodes")

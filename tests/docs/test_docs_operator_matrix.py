@@ -10,9 +10,10 @@ import pytest
 from apiserver.features import RELEASES
 from benchmarks.control_planes import kubernetes_with
 from tests.processes import RUN_PYTEST, find_binary, kubectl_command
+from tests.repetitions import slow_after
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = pytest.mark.integration
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
@@ -25,12 +26,14 @@ def run_operator_tests(option: str) -> str:
     return run.stdout
 
 
-@pytest.mark.parametrize("version", RELEASES)
+@pytest.mark.parametrize("version", slow_after(1, sorted(RELEASES)))
 def test_the_operator_passes_in_each_version(version: str):
+    """CI runs the oldest version here, and the default one in test_docs_examples.py."""
     report = run_operator_tests(f"--kvcluster-version={version}")
     assert f"Kubernetes {version}" in report and "4 passed" in report, report
 
 
+@pytest.mark.third_party
 @pytest.mark.skipif(
     not all(map(find_binary, CONTROL_PLANE)), reason=f"not installed: python tools/binaries {' '.join(CONTROL_PLANE)}"
 )

@@ -69,7 +69,7 @@ needs_containerd = pytest.mark.skipif(
 )
 
 
-@pytest.mark.parametrize("runtime", ["process", pytest.param("cri", marks=[needs_containerd, pytest.mark.slow])])
+@pytest.mark.parametrize("runtime", ["process", pytest.param("cri", marks=needs_containerd)])
 def test_the_demo(runtime: str, settings: dict[str, str]):
     run_demo(runtime, settings)
 
@@ -89,7 +89,6 @@ buildah build --isolation chroot --tag docker.io/library/python:3.13-slim .
 """Builds the base image of the shop's Dockerfile from the host's Python, because tests need no network."""
 
 
-@pytest.mark.slow
 @needs_containerd
 @pytest.mark.skipif(
     not (shutil.which("buildah") and Path("/usr/bin/python3.11").exists()), reason="needs Debian 12 with buildah"

@@ -118,7 +118,7 @@ def test_snippets_with_tests_pass(tmp_path: Path):
     assert run.returncode == 0, run.stdout + run.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.slow(of="test_snippets_with_tests_pass")
 def test_snippets_with_thousands_of_nodes_pass(tmp_path: Path):
     codes = [code for files in list_test_files().values() for code in files.values() if MANY_NODES in code]
     assert codes

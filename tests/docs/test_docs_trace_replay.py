@@ -23,13 +23,16 @@ def compare(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     return importlib.import_module("compare")
 
 
-def test_the_small_trace_gives_the_table_of_the_page(compare: ModuleType, capsys: pytest.CaptureFixture[str]):
-    compare.main([str(EXAMPLE / "small.csv"), "--nodes", "2"])
+def test_the_small_trace_gives_the_table_of_the_page_and_a_plot(
+    compare: ModuleType, capsys: pytest.CaptureFixture[str], tmp_path: Path
+):
+    compare.main([str(EXAMPLE / "small.csv"), "--nodes", "2", "--plot", str(tmp_path / "plot.png")])
+    assert (tmp_path / "plot.png").read_bytes().startswith(b"\x89PNG")
     assert f"```\n{capsys.readouterr().out}```" in PAGE
     assert f"```csv\n{(EXAMPLE / 'small.csv').read_text()}```" in PAGE
 
 
-@pytest.mark.slow
+@pytest.mark.slow(of="test_the_small_trace_gives_the_table_of_the_page_and_a_plot")
 @pytest.mark.timeout(600)
 def test_the_generated_trace_gives_the_table_of_the_page_and_a_plot(
     compare: ModuleType, capsys: pytest.CaptureFixture[str], tmp_path: Path

@@ -66,7 +66,6 @@ def test_the_test_api_from_a_shell(tmp_path: Path):
     run(tmp_path, "sh", "-ec", f"trap 'apiserver down' EXIT\n{snippets('test-api.md', 'sh')}trap - EXIT")
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
 def test_the_page_about_kind(tmp_path: Path):
     commands = f"trap 'kind delete clusters --all' EXIT\n{snippets('kind.md', 'sh')}trap - EXIT"

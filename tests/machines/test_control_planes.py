@@ -19,7 +19,7 @@ from tests.ports import free_ports
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.integration, pytest.mark.third_party]
 
 KUBE_APISERVER = shutil.which("kube-apiserver")
 POD = {

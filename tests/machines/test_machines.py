@@ -17,7 +17,7 @@ from apiserver.real_nodes.runtimes.requirements import missing_packages
 from tests.apiserver.real_nodes.runtimes.containers import write_busybox
 from tests.waiting import WAIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.integration, pytest.mark.third_party]
 
 ADDRESS = "10.211.0.2"
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "real-machines.md"

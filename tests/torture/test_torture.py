@@ -34,7 +34,7 @@ async def test_no_fault_causes_a_violation_on_members_with_disks():
     assert report.power_cuts == 4 and report.failed_writes, report
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_a_run_that_does_not_reach_the_cold_tier_fails(monkeypatch):
     monkeypatch.setattr("tests.torture.load.NEW_KEY_SHARE", 0)
     monkeypatch.setattr("tests.torture.run.HOLDERS_PER_MEMBER", 0)

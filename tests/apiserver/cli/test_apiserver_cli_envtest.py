@@ -37,7 +37,9 @@ from tests.waiting import WAIT_S
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="the binaries are shell scripts")
 
 each_etcd = pytest.mark.parametrize(
-    "etcd_flags", [(), pytest.param(("--log-level=warn",), marks=pytest.mark.slow)], ids=["placeholder", "member"]
+    "etcd_flags",
+    [(), pytest.param(("--log-level=warn",), marks=pytest.mark.integration)],
+    ids=["placeholder", "member"],
 )
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
@@ -149,7 +151,7 @@ async def test_objects_survive_restarts_and_etcd_clients_see_them(directory: Pat
         assert call(environment, "GET", f"{CONFIG_MAPS}/a")[0] == 404
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_etcd_works_without_an_api_server(directory: Path):
     with new_environment(directory) as environment:
         environment.start_etcd()
@@ -223,7 +225,7 @@ def test_flags_of_serve_are_passed_on(extended: Environment):
     assert created["spec"]["ports"][0]["nodePort"] == 7000
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_all_controllers_run_a_deployment(directory: Path):
     with new_environment(directory, "--controllers=all", "--nodes=3", "--test-api", "--time=manual") as environment:
         environment.start_etcd()
@@ -235,7 +237,7 @@ def test_all_controllers_run_a_deployment(directory: Path):
         assert call(environment, "GET", "/apis/apps/v1/namespaces/default/deployments/web")[0] == 404
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_controllers_run_without_nodes_and_in_real_time(directory: Path):
     with new_environment(directory, "--controllers=garbage-collector") as environment:
         environment.start_etcd()

@@ -148,7 +148,7 @@ def test_a_cluster_looks_like_one_of_kind(kind: Kind) -> None:
     assert not kind.list_state()
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_concurrent_commands_create_each_name_once(kind: Kind) -> None:
     with ThreadPoolExecutor() as pool:
         results = list(pool.map(kind, [f"create cluster --name {name}" for name in "aab"]))
@@ -160,7 +160,7 @@ def test_concurrent_commands_create_each_name_once(kind: Kind) -> None:
     kind.kubectl("get node a-control-plane --context kind-a")
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_the_delays_are_realistic(kind: Kind) -> None:
     assert kind("create cluster --wait 1m").returncode == 0
     (pod,) = kind.list_objects("pods --namespace=kube-system --selector=k8s-app=kube-proxy").values()
@@ -168,7 +168,7 @@ def test_the_delays_are_realistic(kind: Kind) -> None:
     assert container["state"]["running"]["startedAt"] > pod["metadata"]["creationTimestamp"]  # in whole seconds
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_cluster_that_has_died_is_replaced(kind: Kind) -> None:
     assert kind("create cluster").returncode == 0
     (directory,) = kind.list_state()
@@ -183,7 +183,7 @@ def test_a_cluster_that_has_died_is_replaced(kind: Kind) -> None:
     assert (kind.home / "other").read_text() == kind("get kubeconfig").stdout
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("arguments", "config", "options", "message"),
     [

@@ -117,7 +117,7 @@ def test_commands_fail_if_the_api_server_is_unresponsive_or_unreachable(
     assert run(kubeconfig, "why")[1].startswith(f"apiserver: the API server is unreachable: GET {url}")
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.skipif(not Path("/proc/self").exists(), reason="needs /proc")
 @pytest.mark.parametrize("flags", [[], ["--processes"]])
 async def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path: Path, flags: list[str]):

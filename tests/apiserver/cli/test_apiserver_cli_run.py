@@ -124,7 +124,7 @@ def test_the_command_gets_each_signal_once(home: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "run", [pytest.param(STORE, marks=pytest.mark.integration), pytest.param(KUBERNETES, marks=pytest.mark.slow)]
+    "run", [pytest.param(STORE, marks=pytest.mark.integration), pytest.param(KUBERNETES, marks=pytest.mark.integration)]
 )
 def test_a_killed_wrapper_leaves_no_process_and_no_file(home: Path, run: tuple[str, ...]) -> None:
     with wrap(home, *run, "--", "sh", "-c", "(setsid sleep 600 &); echo ready; sleep 600") as wrapper:
@@ -134,7 +134,7 @@ def test_a_killed_wrapper_leaves_no_process_and_no_file(home: Path, run: tuple[s
     assert not list(home.iterdir())
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_the_command_reads_standard_input_and_injects_faults(home: Path) -> None:
     script = 'read name; echo "$ETCDCTL_ENDPOINTS"; kvcluster kill $name; (setsid sleep 600 &); kill -KILL $$'
     with wrap(
@@ -146,7 +146,7 @@ def test_the_command_reads_standard_input_and_injects_faults(home: Path) -> None
     assert not list(home.iterdir())
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_a_signal_during_the_start_is_no_success(home: Path) -> None:
     with wrap(home, *KUBERNETES, "--log-level=debug", "--", "sleep", "600") as wrapper:
         assert wrapper.stderr is not None

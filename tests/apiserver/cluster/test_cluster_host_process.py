@@ -36,7 +36,6 @@ def test_a_cluster_changes_no_setting_of_its_process(name: str):
     assert json.loads(run_script("state", name)) == UNCHANGED
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(bool(missing_packages("process")), reason="real nodes need more packages")
 def test_real_nodes_change_no_setting_of_their_process():
     assert json.loads(run_script("state", "LocalCluster", "process")) == UNCHANGED
@@ -82,7 +81,7 @@ def test_stopped_clusters_leave_no_objects_behind():
     assert int(run_script("objects", "10")) <= 0
 
 
-@pytest.mark.slow
+@pytest.mark.slow(of="test_stopped_clusters_leave_no_objects_behind")
 @pytest.mark.timeout(900)
 def test_memory_stays_level_over_1000_clusters():
     growth_bytes = int(run_script("growth", "1000"))

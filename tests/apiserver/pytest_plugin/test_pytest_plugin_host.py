@@ -114,7 +114,7 @@ def test_modules(kube):
     assert "1 passed" in report, report
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_the_settings_of_a_project_apply_although_the_kubeconfig_is_elsewhere(project: Path):
     """pytest takes the value of a plugin's option for a test path when it looks for pytest.ini."""
     kubeconfig = project.parent / "kubeconfig"
@@ -174,7 +174,7 @@ def test_tests_with_the_fixture_leave_no_objects_behind(project: Path):
     assert measure_growth(project, "count_objects", 20) < 20
 
 
-@pytest.mark.slow
+@pytest.mark.slow(of="test_tests_with_the_fixture_leave_no_objects_behind")
 @pytest.mark.timeout(900)
 def test_memory_stays_level_over_2000_tests(project: Path):
     growth_bytes = measure_growth(project, "resident_bytes", 2000)
@@ -182,8 +182,9 @@ def test_memory_stays_level_over_2000_tests(project: Path):
     assert growth_bytes < MAX_GROWTH_BYTES
 
 
-@pytest.mark.slow
-def test_the_first_test_takes_at_most_twice_the_cpu_time_of_a_script(project: Path):
+@pytest.mark.integration
+@pytest.mark.parametrize("repetitions", [2, pytest.param(5, marks=pytest.mark.slow)])
+def test_the_first_test_takes_at_most_twice_the_cpu_time_of_a_script(project: Path, repetitions: int):
     """pytest's own start counts, but not the plugins of other projects."""
 
     def cpu_time_s(*arguments: str) -> float:
@@ -197,7 +198,7 @@ def test_the_first_test_takes_at_most_twice_the_cpu_time_of_a_script(project: Pa
     )
     rounds = [
         (cpu_time_s("-m", "pytest", "--disable-plugin-autoload", "-p", "kvcluster"), cpu_time_s("script.py"))
-        for _ in range(5)
+        for _ in range(repetitions)
     ]
     test_s, script_s = map(min, zip(*rounds, strict=True))
     print(f"{test_s:.2f} s for the test, {script_s:.2f} s for the script")

@@ -20,6 +20,7 @@ from apiserver.controllers.node.lifecycle import TTL
 from apiserver.protocols.kubelet_socket import HOST_ANNOTATION, SOCKET_ANNOTATION
 from tests.apiserver.pytest_plugin.runs import run_pytest
 from tests.builders import config_map, deployment
+from tests.repetitions import integration_after, slow_after
 
 Edit = Callable[[LocalCluster, Object], None]
 CLUSTERS = {
@@ -107,10 +108,7 @@ def check_restore(arguments: dict[str, Any], choose: Callable[[Object], Edit | N
 
 
 @pytest.mark.parametrize("edit", [delete, change])
-@pytest.mark.parametrize(
-    "cluster",
-    ["default", pytest.param("rbac", marks=pytest.mark.integration), pytest.param("devices", marks=pytest.mark.slow)],
-)
+@pytest.mark.parametrize("cluster", integration_after(1, ["default", "rbac", "devices"]))
 def test_a_restore_keeps_what_was_done_to_all_initial_objects(cluster: str, edit: Edit):
     check_restore(CLUSTERS[cluster], lambda obj: edit)
 
@@ -127,8 +125,8 @@ def test_nodes_are_restored_without_the_namespace_of_their_leases():
         kube.wait("node/node-1", "Ready")
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.integration
+@pytest.mark.parametrize("seed", slow_after(1, range(10)))
 @pytest.mark.parametrize("cluster", CLUSTERS)
 def test_a_restore_keeps_what_was_done_to_some_initial_objects(cluster: str, seed: int):
     random = Random(seed)

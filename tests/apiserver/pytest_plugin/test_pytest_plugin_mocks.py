@@ -61,7 +61,7 @@ async def list_pods(kube):
 MOCKS = ("freezegun", "time_machine", "asyncio.sleep", "time")
 
 
-@pytest.mark.parametrize("first", [MOCKS[0], *(pytest.param(name, marks=pytest.mark.slow) for name in MOCKS[1:])])
+@pytest.mark.parametrize("first", MOCKS)
 def test_mocks_of_time_and_sleep_change_nothing(tmp_path: Path, first: str):
     cases = [(first, True), *((name, False) for name in MOCKS)]
     report = run_pytest_process(tmp_path, f"import asyncio\nCASES = {cases}\n{SUITE}", "-p", "no:randomly")

@@ -52,7 +52,10 @@ async def test_namespace(kube, number):
 
 @pytest.mark.parametrize(
     ("ending", "result"),
-    [pytest.param("assert False", "1 failed", marks=pytest.mark.slow), ("raise KeyboardInterrupt", "exit code 2")],
+    [
+        pytest.param("assert False", "1 failed", marks=pytest.mark.integration),
+        ("raise KeyboardInterrupt", "exit code 2"),
+    ],
 )
 def test_only_what_kube_has_created_is_deleted(kube, theirs, tmp_path: Path, ending: str, result: str):
     suite = f"""
@@ -149,7 +152,7 @@ async def test_cancel(kube):
 
 
 @pytest.mark.pure
-@pytest.mark.slow
+@pytest.mark.integration
 def test_only_finalizers_of_the_tests_own_kinds_are_removed(kube, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(cleanup, "FINALIZER_GRACE_S", 0)
     suite = 'def test_site(kube): kube.apply([CRD, build("Site", "blog", "example.com/v1", finalizers=["a.io/b"])])'
@@ -280,7 +283,7 @@ def test_the_environment_selects_no_cluster_unless_a_context_is_named(kube, tmp_
         assert "assert 'pytest-" in run_pytest(tmp_path, suite, "--kvcluster-context=kvcluster")
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_an_expired_token_is_renewed(kube, tmp_path: Path):
     """The paths in the kubeconfig are relative, and the file changes during the run."""
     kubeconfig = kube.kubeconfig()
@@ -305,7 +308,7 @@ def test_any(kube): pass
 @pytest.mark.parametrize(
     ("cluster", "user", "message"),
     [
-        pytest.param({}, {}, "Unauthorized", marks=pytest.mark.slow),
+        pytest.param({}, {}, "Unauthorized", marks=pytest.mark.integration),
         ({"server": "https://127.0.0.1:1"}, {}, "Cannot connect"),
         ({}, {"client-key-data": "?"}, "client-key-data is not base64"),
     ],

@@ -59,9 +59,7 @@ def assert_blocked(read: ReadOwner) -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(
-    "package", ["kubernetes", pytest.param("kubernetes.aio", marks=pytest.mark.slow), "kubernetes_asyncio"]
-)
+@pytest.mark.parametrize("package", ["kubernetes", "kubernetes.aio", "kubernetes_asyncio"])
 def test_the_defaults_of_a_generated_client_are_redirected(
     kube: LocalCluster, package: str, monkeypatch: pytest.MonkeyPatch
 ):

@@ -34,7 +34,7 @@ def complaints(monkeypatch: pytest.MonkeyPatch) -> set[str]:
 
 
 @pytest.mark.parametrize(
-    "version", ["1.34", *(pytest.param(each, marks=pytest.mark.slow) for each in ("1.35", "1.36"))]
+    "version", ["1.34", *(pytest.param(each, marks=pytest.mark.integration) for each in ("1.35", "1.36"))]
 )
 def test_components_use_only_what_the_version_has(
     version: KubernetesVersion, complaints: set[str], caplog: pytest.LogCaptureFixture
@@ -56,7 +56,7 @@ def test_components_use_only_what_the_version_has(
     assert [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_the_version_reaches_the_nodes_in_another_process(tmp_path: Path):
     process = await start(
         tmp_path, "up", "--kubernetes-version=1.35", "--data-dir=data", "--nodes=1", "--json", "--exit-with-stdin"
@@ -81,7 +81,7 @@ async def served_minor(directory: Path, *flags: str) -> str:
         await process.communicate(b"")
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_a_data_directory_keeps_its_version_until_it_is_upgraded(tmp_path: Path):
     assert await served_minor(tmp_path, "--kubernetes-version=1.35") == "35"
     assert await served_minor(tmp_path) == "35"
@@ -91,7 +91,7 @@ async def test_a_data_directory_keeps_its_version_until_it_is_upgraded(tmp_path:
     assert (process.returncode, b"data has the data of Kubernetes 1.37" in errors) == (2, True)
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_try_checks_manifests_against_the_version(tmp_path: Path):
     pod = {"apiVersion": "v1", "kind": "Pod", **builders.pod(schedulingGroup={"podGroupName": "g"})}
     (tmp_path / "pod.json").write_text(json.dumps(pod))

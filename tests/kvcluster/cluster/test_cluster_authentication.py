@@ -50,7 +50,7 @@ async def test_start_and_status_need_no_user(tmp_path: Path):
         assert not cluster.is_running("m0")
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 async def test_membership_changes_need_the_root_role(tmp_path: Path):
     async with ProcessCluster(base_port=0, state_dir=tmp_path, serve_args=FLAGS, ready_s=WAIT_S) as cluster:
         await enable_auth(cluster)

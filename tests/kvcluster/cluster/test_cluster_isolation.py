@@ -170,7 +170,7 @@ def test_no_use_of_a_cluster_changes_the_next_one(first: dict[int, Any], members
     use_and_compare(first, members, steps)
 
 
-@pytest.mark.slow
+@pytest.mark.slow(of="test_no_use_of_a_cluster_changes_the_next_one")
 @settings(max_examples=150)
 @given(members=st.sampled_from([1, 3]), steps=st.lists(st.one_of(list_steps()), min_size=4, max_size=20))
 def test_no_long_use_of_a_cluster_changes_the_next_one(first: dict[int, Any], members: int, steps: list[Any]):

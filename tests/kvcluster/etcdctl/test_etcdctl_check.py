@@ -8,35 +8,42 @@ from pathlib import Path
 import pytest
 
 from tests.kvcluster.etcdctl.conftest import find_etcdctls
-from tests.kvcluster.etcdctl.sides import Side, environment, serving, wait_ready
+from tests.kvcluster.etcdctl.sides import environment, serving, wait_ready
 from tests.waiting import WAIT_S
 
+pytestmark = pytest.mark.integration
+
 BINARIES = find_etcdctls()
+PERF_S = 60
+"""How long `etcdctl check perf` sends requests. No flag changes that."""
 
 
-def check(binary: str, side: Side, *arguments: str) -> str:
-    """Runs a check that must pass (exit code 0), and returns its output."""
-    command = [binary, "--endpoints", side.urls[0], "check", *arguments]
-    run = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=WAIT_S)
-    assert run.returncode == 0, run.stdout + run.stderr
-    return run.stdout
-
-
-@pytest.mark.slow
-def test_check_datascale_passes(tmp_path: Path) -> None:
-    binary = BINARIES["bundled"]
-    with serving("ours", 1, tmp_path) as side:
+def check(binary: str, directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    """Runs a check on a new member."""
+    with serving("ours", 1, directory) as side:
         wait_ready(binary, side)
-        assert "PASS: Approximate system memory used" in check(binary, side, "datascale", "--load", "s")
+        command = [binary, "--endpoints", side.urls[0], "check", *arguments]
+        return subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=PERF_S + WAIT_S)
 
 
-@pytest.mark.slow
+def test_check_datascale_passes(tmp_path: Path) -> None:
+    run = check(BINARIES["bundled"], tmp_path, "datascale", "--load", "s")
+    assert run.returncode == 0, run.stdout + run.stderr
+    assert "PASS: Approximate system memory used" in run.stdout
+
+
+def test_check_perf_gets_no_errors(tmp_path: Path) -> None:
+    """etcdctl also rates the speed, which depends on what else the host runs."""
+    run = check(BINARIES["bundled"], tmp_path, "perf", "--load", "s")
+    assert "Throughput" in run.stdout and "Slowest request took" in run.stdout, run.stdout + run.stderr
+    assert "too many errors" not in run.stdout and "Error" not in run.stderr, run.stdout + run.stderr
+
+
+@pytest.mark.slow(of="test_check_perf_gets_no_errors")
 @pytest.mark.parametrize("label", BINARIES)
 def test_check_perf_passes(label: str, tmp_path: Path) -> None:
-    binary = BINARIES[label]
-    with serving("ours", 1, tmp_path) as side:
-        wait_ready(binary, side)
-        output = check(binary, side, "perf", "--load", "s")
-    assert "PASS: Throughput is" in output
-    assert "PASS: Slowest request took" in output
-    assert "FAIL" not in output
+    run = check(BINARIES[label], tmp_path, "perf", "--load", "s")
+    assert run.returncode == 0, run.stdout + run.stderr
+    assert "PASS: Throughput is" in run.stdout
+    assert "PASS: Slowest request took" in run.stdout
+    assert "FAIL" not in run.stdout

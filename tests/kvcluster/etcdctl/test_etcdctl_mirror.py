@@ -43,9 +43,7 @@ def mirroring(binary: str, source: Side, destination: Side, *flags: str) -> Iter
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(
-    "label", [pytest.param(label, marks=pytest.mark.slow if label == "system" else ()) for label in BINARIES]
-)
+@pytest.mark.parametrize("label", BINARIES)
 @pytest.mark.parametrize(("source", "destination"), [("etcd", "ours"), ("ours", "etcd")])
 def test_make_mirror_copies_keys_and_later_changes(source: str, destination: str, label: str, tmp_path: Path) -> None:
     binary = BINARIES[label]

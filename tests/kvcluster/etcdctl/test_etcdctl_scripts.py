@@ -1,7 +1,7 @@
 """Runs the etcdctl commands in scripts/*.txt on a real etcd 3.5.1 and on our server: output and exit codes must be the same.
 
 script.py describes the scripts. All of them run with etcdctl 3.5. If the system has another etcdctl, such as Debian's 3.4,
-`make slow` runs them with it, too; `make test` shows in test_etcdctl_commands.py that it works.
+`make integration` runs them with it, too; `make test` shows in test_etcdctl_commands.py that it works.
 """
 
 from __future__ import annotations
@@ -27,10 +27,8 @@ def cases() -> Iterator[object]:
         for number, script in enumerate(parse(file.read_text())):
             for label in BINARIES if script.old else ["bundled"]:
                 marks = [pytest.mark.xfail(reason=script.xfail, strict=True)] if script.xfail else []
-                if label == "system":
-                    marks.append(pytest.mark.slow)
                 # `make test` runs the first script of each file, unless that script starts two clusters of its own.
-                if number > 0 or script.fresh:
+                if number > 0 or script.fresh or label == "system":
                     marks.append(pytest.mark.integration)
                 yield pytest.param(script, label, id=f"{file.stem}: {script.title} ({label})", marks=marks)
 

@@ -77,10 +77,11 @@ def test_planted_faults_are_found():
     with_our_server(scenario.seed, replay)
 
 
-@pytest.mark.slow
-def test_a_seed_determines_its_scenarios():
+@pytest.mark.integration
+@pytest.mark.parametrize("count", [10, pytest.param(90, marks=pytest.mark.slow)])
+def test_a_seed_determines_its_scenarios(count: int):
     async def generate(transport: Transport) -> list[Request]:
         scenarios = record(transport, await discover(transport), seed=1)
-        return [step.request for _ in range(90) for step in (await anext(scenarios)).steps]
+        return [step.request for _ in range(count) for step in (await anext(scenarios)).steps]
 
     assert with_our_server(1, generate) == with_our_server(1, generate)

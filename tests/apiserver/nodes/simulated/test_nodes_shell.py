@@ -88,7 +88,7 @@ def test_exit_code_and_output_are_those_of_dash(seed):
     compare_with_dash(seed)
 
 
-@pytest.mark.slow
+@pytest.mark.slow(of="test_exit_code_and_output_are_those_of_dash")
 def test_many_more_scripts_agree_with_dash():
     for seed in range(8, 300):
         compare_with_dash(seed)

@@ -51,7 +51,7 @@ async def test_responses_are_those_of_kubernetes(file: Path):
     assert await play("1.34", cases.load(file)) == {}
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.stem)
 async def test_the_default_version_differs_in_no_other_cases(file: Path):
     differences = await play(DEFAULT_VERSION, cases.load(file), NEWER)

@@ -68,7 +68,7 @@ def load(path: Path) -> list[list[Any]]:
 
 
 @pytest.mark.parametrize(
-    "version", [DEFAULT_VERSION, *(pytest.param(each, marks=pytest.mark.slow) for each in ("1.34", "1.36"))]
+    "version", [DEFAULT_VERSION, *(pytest.param(each, marks=pytest.mark.integration) for each in ("1.34", "1.36"))]
 )
 async def test_responses_to_recorded_requests_equal_those_of_kube_apiserver(version: KubernetesVersion):
     recorded = load(RECORDED)

@@ -46,7 +46,7 @@ def assert_explained(differences: dict[str, str], reasons: dict[str, str]) -> No
 
 def both_versions(newer: dict[str, str]) -> pytest.MarkDecorator:
     """Runs a test with the recorded version, and with the default version, which also has the differences `newer`."""
-    default = pytest.param(ApiServerConfig(), newer, marks=pytest.mark.slow, id="default")
+    default = pytest.param(ApiServerConfig(), newer, marks=pytest.mark.integration, id="default")
     return pytest.mark.parametrize(("config", "newer"), [pytest.param(RECORDED, {}, id="recorded"), default])
 
 

@@ -98,7 +98,7 @@ test-fast: fast $(INTEGRATION_STAMP)  ## Run the tests on the compiled packages 
 	  $(BIN)/python -m pytest -n auto --dist worksteal $(or $(ARGS),tests/kvcluster tests/apiserver)
 
 slow: $(INTEGRATION_STAMP)  ## Run the slow tests: more seeds and larger sizes of the tests that CI runs
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m 'slow and not third_party' $(or $(ARGS),-n auto --dist worksteal)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m '(slow or hypothesis) and not third_party' --hypothesis-profile slow $(or $(ARGS),-n auto --dist worksteal)
 
 third-party: $(INTEGRATION_STAMP)  ## Run the tests that install third-party programs, such as Spark and the components of Kubernetes
 	@$(BIN)/python tools/binaries kubeadm kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler || test -z "$$STRICT_INSTALL"  # or tests skip

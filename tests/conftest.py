@@ -7,15 +7,18 @@ process they start inherits that. A Go binary then ignores the SIGINT with which
 from __future__ import annotations
 
 import gc
+import itertools
 import os
 import signal
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
+from functools import cache
 
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 
 from kvcluster.support.process.listening import raise_open_files_limit
+from kvcluster.support.security import pki
 from kvcluster.version import build_version
 from tests import waiting  # noqa: F401 - a bad KVCLUSTER_TEST_WAIT_S stops the run here, with one message
 from tests.hypothesis_constants import ignore_local_constants
@@ -23,8 +26,10 @@ from tests.hypothesis_constants import ignore_local_constants
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# Deadlines are meaningless while other tests run in parallel. Each run tries new examples, so 50 are enough.
-settings.register_profile("suite", max_examples=50, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+# Deadlines are meaningless while other tests run in parallel. Each run tries new examples, so few are enough.
+# `make slow` runs all tests of Hypothesis again, with the profile "slow".
+settings.register_profile("suite", max_examples=25, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("slow", settings.get_profile("suite"), max_examples=100)
 settings.load_profile("suite")
 ignore_local_constants()
 # With the default string strategy, Hypothesis first checks which characters UTF-8 can encode: another 4 s.
@@ -40,8 +45,30 @@ gc.set_threshold(50_000)
 # CPU time.
 os.environ.update(GOGC="off", GOMEMLIMIT="128MiB")
 
+
+def reuse_kubeconfig_keys() -> None:
+    """Each server with TLS creates an RSA key, which takes longer than most tests. Four keys take turns instead."""
+    make_key = pki.make_kubeconfig_key
+    numbers = itertools.cycle(range(4))
+    key_by_number = cache(lambda number: make_key())
+    pki.make_kubeconfig_key = lambda: key_by_number(next(numbers))
+
+
+reuse_kubeconfig_keys()
+
 LONGEST_FILES = {"test_architecture_compiled.py", "test_etcdctl_check.py", "test_torture.py"}
 """The files with tests that take a minute or more."""
+
+
+@pytest.fixture
+def small_heap() -> Iterator[None]:
+    """Hides all earlier objects from the garbage collector, for a test that calls `gc.collect` or `gc.get_objects`.
+
+    Otherwise each call visits the millions of objects of a worker, which takes up to a second.
+    """
+    gc.freeze()
+    yield
+    gc.unfreeze()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 import pytest
+from hypothesis import settings
 
 
 def integration_after(count: int, values: Iterable[Any]) -> list[Any]:
@@ -21,6 +22,16 @@ def slow_after(count: int, values: Iterable[Any]) -> list[Any]:
     """Returns parameters of which CI runs the first `count`, and `make slow` the others."""
     values = list(values)
     return values[:count] + [pytest.param(value, marks=pytest.mark.slow) for value in values[count:]]
+
+
+def divide_seeds(*, test: int, ci: int, total: int) -> list[Any]:
+    """Returns `total` seeds. `make test` runs the first `test` of them, CI the first `ci`, and `make slow` the others."""
+    return [*integration_after(test, range(ci)), *slow_after(0, range(ci, total))]
+
+
+def more_examples(factor: int) -> settings:
+    """Returns a decorator with which Hypothesis tries `factor` times the examples of the profile (tests/conftest.py)."""
+    return settings(max_examples=factor * settings().max_examples)
 
 
 def integration_if(is_expensive: Callable[[Any], bool], values: Iterable[Any]) -> list[Any]:

@@ -7,6 +7,8 @@ from apiserver.server.storage import Stored
 
 
 def _is_intact(stored: Stored) -> bool:
+    if stored._obj is None and stored._shared is None:
+        return True  # nobody has got a decoded object, as is true of most objects that a new server creates
     obj = Stored(stored.key, stored.value, stored.revision).obj
     if stored.obj != obj:
         return False

@@ -61,7 +61,7 @@ def test_setup_py_names_modules_that_exist(table: str):
 
 @pytest.mark.integration
 @pytest.mark.skipif(not CAN_COMPILE, reason="needs a C compiler and the headers of Python")
-@pytest.mark.timeout(1800)  # two minutes of CPU time, beside all other workers
+@pytest.mark.timeout(1800)  # three minutes of CPU time, beside all other workers
 def test_the_compiled_build_passes_a_sample_of_the_tests(tmp_path: Path):
     """It is compiled without optimization, which takes the C compiler less time."""
     source, installed = tmp_path / "source", tmp_path / "installed"

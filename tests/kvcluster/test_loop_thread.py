@@ -24,6 +24,7 @@ class InterruptedLoop(asyncio.SelectorEventLoop):
         return super().call_soon_threadsafe(callback, *arguments, context=context)
 
 
+@pytest.mark.usefixtures("small_heap")
 def test_an_interrupted_call_leaves_no_coroutine_behind(recwarn: pytest.WarningsRecorder):
     thread = LoopThread("the loop", InterruptedLoop)
     with pytest.raises(KeyboardInterrupt):

@@ -55,6 +55,7 @@ async def test_a_server_with_a_data_directory_changes_no_setting_of_its_process(
         await server.stop()
 
 
+@pytest.mark.usefixtures("small_heap")
 def test_reference_cycles_of_the_host_are_collected_while_a_cluster_runs():
     class Cycle:
         def __init__(self) -> None:

@@ -43,6 +43,7 @@ def find_decoded(name: str) -> list[dict[str, Any]]:
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("small_heap")
 async def test_decoded_pods_and_events_are_released():
     async with LocalBackend(nodes=3) as cluster:
         client = cluster.client()

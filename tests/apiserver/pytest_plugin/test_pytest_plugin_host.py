@@ -183,7 +183,7 @@ def test_memory_stays_level_over_2000_tests(project: Path):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("repetitions", [2, pytest.param(5, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("repetitions", [3, pytest.param(5, marks=pytest.mark.slow)])
 def test_the_first_test_takes_at_most_twice_the_cpu_time_of_a_script(project: Path, repetitions: int):
     """pytest's own start counts, but not the plugins of other projects."""
 

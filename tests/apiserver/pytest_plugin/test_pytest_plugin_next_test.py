@@ -74,6 +74,7 @@ def test_observe_and_use({fixture}, seed):
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 @pytest.mark.parametrize("fixture", ["kube", "kube_session", "etcd"])
 @pytest.mark.parametrize("tests", [12, pytest.param(2000, marks=SLOW)])
+@pytest.mark.usefixtures("small_heap")
 def test_many_tests_in_a_row_keep_no_memory_thread_or_file(tmp_path: Path, fixture: str, tests: int):
     suite = f"""
 import asyncio, gc, os, sys, threading

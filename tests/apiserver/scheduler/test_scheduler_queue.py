@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.scheduler import PodInfo, PodKey
@@ -10,6 +10,7 @@ from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.queue import SchedulingQueue
 from tests import builders
 from tests.clocks import ManualClock
+from tests.repetitions import more_examples
 
 
 def queued_pod(name: str, *, priority: int = 0, node: str = "", gates: bool = False, uid: str = "") -> PodInfo:
@@ -182,7 +183,7 @@ def small_node(name: str) -> dict:
     return builders.node(name, status={"allocatable": {"cpu": "4", "pods": "10"}})
 
 
-@settings(max_examples=80)
+@more_examples(2)
 @given(
     st.lists(
         st.tuples(
@@ -317,7 +318,7 @@ def test_equivalent_pods_are_retried_when_the_preemption_of_their_probe_fails():
 OPERATIONS = st.sampled_from(["add", "add", "fail", "fail", "place", "error", "remove", "update", "event", "wait"])
 
 
-@settings(max_examples=80)
+@more_examples(2)
 @given(st.lists(st.tuples(OPERATIONS, st.integers(0, 5)), max_size=60))
 def test_no_pod_is_lost(steps: list[tuple[str, int]]):
     clock = ManualClock()

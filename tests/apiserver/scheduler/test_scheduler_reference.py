@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.scheduler import PodInfo
@@ -16,6 +16,7 @@ from apiserver.scheduler.plugins import default_plugins
 from apiserver.scheduler.pod_info import key_of
 from apiserver.scheduler.profile import SchedulingProfile
 from tests.apiserver.scheduler.reference import HOSTNAME, PREFERRED, REQUIRED, ZONE, decide, preempt
+from tests.repetitions import more_examples
 
 pytestmark = pytest.mark.usefixtures("default_version")
 
@@ -187,7 +188,7 @@ STEPS = st.one_of(
 )
 
 
-@settings(max_examples=150)
+@more_examples(3)
 @given(st.lists(NODES, min_size=2, max_size=5), st.lists(STEPS, min_size=5, max_size=25))
 def test_decisions_equal_those_of_the_reference(nodes: list[tuple[Object, ...]], steps: list[tuple[Any, ...]]):
     comparison = Comparison()

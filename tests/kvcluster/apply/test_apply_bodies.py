@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -25,6 +26,7 @@ from kvcluster.mvcc import DELETED_KVS, KeyValue, Store, encode_pairs
 from kvcluster.steps import finish
 from kvcluster.watch import WatchHub
 from tests.kvcluster.mvcc.test_mvcc_encoding import to_message
+from tests.repetitions import slow_after
 
 int64s = st.integers(-(2**63), 2**63 - 1)
 revisions = st.integers(0, 2**63 - 1)
@@ -133,8 +135,9 @@ def model_range(states: list[dict[bytes, KeyValue]], compacted: int, request: pb
     return response
 
 
-def test_random_range_requests_return_what_the_model_returns() -> None:
-    for seed in range(400):
+@pytest.mark.parametrize("seeds", slow_after(1, [150, 400]))
+def test_random_range_requests_return_what_the_model_returns(seeds: int) -> None:
+    for seed in range(seeds):
         compare_ranges(Random(seed))
 
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kvcluster.bolt import BoltError, BoltReader
 from kvcluster.bolt.writer import PAGE_BYTES
 from tests.kvcluster.bolt.test_bolt_writer import write
+from tests.repetitions import more_examples
 
 BUCKETS = {b"few": {b"a": b"1", b"b": b""}, b"many": {b"%05d" % number: bytes(number % 99) for number in range(5000)},
            b"large": {b"k": bytes(3 * PAGE_BYTES)}, b"none": {}}  # fmt: skip
@@ -22,7 +23,7 @@ def test_items_are_returned_in_order():
     assert list(reader.items(b"nothing")) == []
 
 
-@settings(max_examples=200, deadline=None)
+@more_examples(4)
 @given(st.lists(st.tuples(st.integers(0, len(FILE) - 1), st.integers(0, 255)), min_size=1, max_size=20), st.booleans())
 @example([(len(FILE) - 1, 255)], False)
 @example([(388_862, 255)], False)  # a page number that is too large for any file

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster.bolt import BoltWriter
@@ -90,7 +90,6 @@ names = st.binary(min_size=1, max_size=8)
 values = st.one_of(st.binary(max_size=20), st.integers(0, 9000).map(lambda size: b"v" * size))
 
 
-@settings(max_examples=40)
 @given(st.dictionaries(names, st.dictionaries(st.binary(min_size=1, max_size=40), values, max_size=60), max_size=4))
 def test_random_buckets(buckets: dict[bytes, dict[bytes, bytes]]) -> None:
     assert read(write(buckets)) == buckets

@@ -266,6 +266,7 @@ async def test_a_stopped_cluster_stays_stopped():
 
 
 @pytest.mark.pure
+@pytest.mark.usefixtures("small_heap")
 async def test_a_reset_frees_the_old_members():
     clock = VirtualClock("manual")
     clock.new_event_loop().close()  # this test needs only the clock's time

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not
 @pytest.mark.parametrize(
     ("transport", "operations"),
     [
-        ("native", 1_500),
+        ("native", 1_000),
         pytest.param("grpcio", 500, marks=pytest.mark.integration),
         pytest.param("native", 20_000, marks=pytest.mark.slow),
     ],

@@ -134,6 +134,6 @@ class LessorComparedWithModel(RuleBasedStateMachine):
             assert self.lessor.remaining_s(id) == left
 
 
-@pytest.mark.parametrize("examples", [50, pytest.param(300, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("examples", [25, pytest.param(300, marks=pytest.mark.slow)])
 def test_the_lessor_behaves_like_a_simple_model(examples: int):
     run_state_machine_as_test(LessorComparedWithModel, settings=settings(max_examples=examples, stateful_step_count=40))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster import pb
@@ -28,6 +28,7 @@ from kvcluster.mvcc import Store, TierLimits
 from kvcluster.raft import Message, MessageType
 from kvcluster.watch import Subscription, WatchHub
 from tests.kvcluster.member.network import Network, Results, grant, put
+from tests.repetitions import more_examples
 
 
 class Watcher:
@@ -177,7 +178,7 @@ def test_a_loaded_state_equals_the_encoded_one() -> None:
     assert loaded.lessor.get(7).keys == [b"k0", b"k1"] and loaded.hub.revision == 6
 
 
-@settings(max_examples=150, deadline=None)
+@more_examples(3)
 @given(st.data())
 def test_a_corrupt_state_is_rejected_and_changes_nothing(data: Any) -> None:
     valid = encode_state(filled_state())

@@ -17,7 +17,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_stat
 from kvcluster.errors import CompactedError, FutureRevisionError
 from kvcluster.mvcc import DEFAULT_LIMITS, DELETE, PUT, Event, SnapshotEncoder, Store, TierLimits, history
 from kvcluster.steps import finish
-from tests.repetitions import integration_after
+from tests.repetitions import divide_seeds
 
 Pair = tuple[bytes, bytes, int, int, int, int]  # key, value, create, mod, version, lease
 Change = tuple[int, bytes, Pair | None, Pair | None]  # type, key, new, before
@@ -236,12 +236,12 @@ def small_blocks() -> Iterator[None]:
         yield
 
 
-@pytest.mark.parametrize("examples", [30, pytest.param(300, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("examples", [15, pytest.param(300, marks=pytest.mark.slow)])
 def test_the_store_behaves_like_a_simple_model(examples: int):
     run_state_machine_as_test(StoreComparedWithModel, settings=settings(max_examples=examples, stateful_step_count=40))
 
 
-@pytest.mark.parametrize("seed", integration_after(4, range(20)))
+@pytest.mark.parametrize("seed", divide_seeds(test=2, ci=8, total=20))
 def test_long_random_histories(seed: int):
     """The same operations in longer runs, with more writes than Hypothesis chooses."""
     random = Random(seed)

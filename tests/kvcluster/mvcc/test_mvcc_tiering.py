@@ -28,7 +28,7 @@ from kvcluster.mvcc import (
 from kvcluster.mvcc.slabs import MAX_RECORD_BYTES
 from kvcluster.steps import finish
 from tests.call_counter import calls_of
-from tests.repetitions import integration_after
+from tests.repetitions import divide_seeds
 
 ALL_HOT = TierLimits(min_keys=1 << 60)
 ALL_COLD = TierLimits(min_keys=0, hot_revisions=0)
@@ -176,9 +176,7 @@ class Twins:
         assert _walk(self.tiered) == _walk(self.hot)
 
 
-@pytest.mark.parametrize(
-    "seed", [*integration_after(3, range(16)), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(16, 200))]
-)
+@pytest.mark.parametrize("seed", divide_seeds(test=2, ci=8, total=200))
 def test_clients_cannot_observe_the_tiers(monkeypatch: pytest.MonkeyPatch, seed: int):
     monkeypatch.setattr(history, "BLOCK", 5)
     twins = Twins(seed)
@@ -347,6 +345,7 @@ def _memory_per_snapshot_byte(store: Store, chunk_bytes: int) -> float:
         tracemalloc.stop()
 
 
+@pytest.mark.usefixtures("small_heap")
 def test_a_loaded_store_keeps_slabs_of_different_sizes_in_memory_once():
     store = Store(ALL_COLD._replace(slab_records=16))
     for number in range(1024):
@@ -356,6 +355,7 @@ def test_a_loaded_store_keeps_slabs_of_different_sizes_in_memory_once():
 
 
 @pytest.mark.pure
+@pytest.mark.usefixtures("small_heap")
 def test_slabs_do_not_keep_a_whole_snapshot_from_the_leader_in_memory(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(chunks, "MAX_SHARED_CHUNK_BYTES", 1 << 20)
     store = _filled(ALL_COLD._replace(slab_records=16), 16)

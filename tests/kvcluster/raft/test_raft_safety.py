@@ -15,7 +15,7 @@ from random import Random
 import pytest
 
 from kvcluster.raft import Config, Entry, MemoryStorage, Message, ProposalDropped, RawNode, Ready, Role
-from tests.repetitions import integration_after
+from tests.repetitions import divide_seeds
 
 
 class Network:
@@ -173,9 +173,7 @@ class Network:
                     self.nodes[m.to].step(m)
 
 
-@pytest.mark.parametrize(
-    "seed", [*integration_after(6, range(12)), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(12, 100))]
-)
+@pytest.mark.parametrize("seed", divide_seeds(test=4, ci=8, total=100))
 def test_safety_properties_hold(seed: int):
     options = [
         {},

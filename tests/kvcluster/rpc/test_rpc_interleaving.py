@@ -14,6 +14,7 @@ import pytest
 from kvcluster import pb
 from kvcluster.mvcc import TierLimits
 from kvcluster.rpc.fair import MAX_LONG_REQUESTS
+from tests.repetitions import slow_after
 
 from .conftest import Bench, FakeCall, Stream
 
@@ -99,7 +100,7 @@ def draw_write(random: Random, revision: int) -> tuple[str, Any]:
     ])  # fmt: skip
 
 
-@pytest.mark.parametrize("seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(6, 100))])
+@pytest.mark.parametrize("seed", slow_after(4, range(100)))
 def test_responses_equal_those_of_a_member_that_never_pauses(seed: int) -> None:
     random = Random(seed)
     oracle = Bench()

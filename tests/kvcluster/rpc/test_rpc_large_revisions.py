@@ -14,6 +14,7 @@ from kvcluster.mvcc import records
 from kvcluster.steps import batched
 from kvcluster.version import build_version
 from kvcluster.wire import HIGH_WATER_BYTES
+from tests.repetitions import slow_after
 
 from .conftest import Bench, FakeCall, Stream
 
@@ -109,7 +110,7 @@ def draw_range(random: Random, overlap: str, number: int, watcher_count: int, ke
     return range(start, start + random.choice([1, key_count // 10, key_count]))
 
 
-@pytest.mark.parametrize("seed", [*range(16), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(16, 200))])
+@pytest.mark.parametrize("seed", slow_after(16, range(200)))
 def test_watchers_get_their_events_despite_a_compaction_and_cost_what_is_sent(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -15,7 +15,7 @@ import pytest
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.raft import ConfState, Entry, HardState, LogStorage, Snapshot, build_entries, chunks_of
 from kvcluster.wal import SECTOR_BYTES, DirFiles, DiskStorage
-from tests.repetitions import integration_after
+from tests.repetitions import integration_after, slow_after
 
 VOTERS = (1, 2, 3)
 
@@ -122,10 +122,11 @@ class RandomMember:
 
 
 @pytest.mark.parametrize("length", integration_after(2, [5, 10, 20, 40]))
-def test_a_crash_loses_only_unsynced_changes(length: int, new_files: Any) -> None:
+@pytest.mark.parametrize("seeds", slow_after(1, [150, 500]))
+def test_a_crash_loses_only_unsynced_changes(length: int, seeds: int, new_files: Any) -> None:
     steps = [*2 * ["append", "sync"], "receive_snapshot", "create_snapshot", "save_snapshot", "crash", "crash_in_sync"]
     steps.append("reclaim")
-    for seed in range(500):
+    for seed in range(seeds):
         random = Random(seed)
         member = RandomMember(new_files(), random.randrange)
         for step in [*random.choices(steps, k=length), "sync", "crash"]:

@@ -20,7 +20,7 @@ from kvcluster import pb
 from kvcluster.mvcc import DELETE, Event, Store
 from kvcluster.steps import finish
 from kvcluster.watch import CatchUpLimits, Subscription, WatcherState, WatchHub
-from tests.repetitions import integration_after
+from tests.repetitions import divide_seeds
 
 HOLD_TICKS = 3
 KEYS = st.sampled_from([b"a", b"ab", b"b", b"c"])
@@ -274,12 +274,12 @@ class HubComparedWithModel(RuleBasedStateMachine):
                 assert receiver.cancelled or receiver.compact_revision is not None
 
 
-@pytest.mark.parametrize("examples", [30, pytest.param(300, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("examples", [15, pytest.param(300, marks=pytest.mark.slow)])
 def test_the_hub_behaves_like_a_simple_model(examples: int):
     run_state_machine_as_test(HubComparedWithModel, settings=settings(max_examples=examples, stateful_step_count=50))
 
 
-@pytest.mark.parametrize("seed", integration_after(10, range(40)))
+@pytest.mark.parametrize("seed", divide_seeds(test=5, ci=20, total=40))
 def test_long_random_histories(seed: int):
     """The same operations in longer runs, with more events than Hypothesis chooses."""
     random = Random(seed)

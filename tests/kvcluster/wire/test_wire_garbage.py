@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster.wire import PREFACE, ClientConnection, Outcome, ServerConnection, WireLimits, frames
 from kvcluster.wire.frames import DATA, END_STREAM, GOAWAY, PADDED, frame
+from tests.repetitions import more_examples
 
 from .conftest import Toy, headers_frame, message
 
@@ -42,7 +43,6 @@ CONVERSATION = b"".join(
 )
 
 
-@settings(max_examples=60)
 @given(st.lists(st.integers(0, len(CONVERSATION)), max_size=30))
 def test_output_does_not_depend_on_how_the_input_is_split(cuts: list[int]):
     edges = [0, *sorted(cuts), len(CONVERSATION)]
@@ -81,14 +81,13 @@ valid_and_invalid_frames = st.one_of(
 )
 
 
-@settings(max_examples=100)
+@more_examples(2)
 @given(st.lists(valid_and_invalid_frames, max_size=25))
 def test_server_never_raises_and_closes_with_goaway(sent: list[bytes]):
     output, is_closed = serve(PREFACE + frames.settings_frame({}), *sent)
     assert is_closed == (last_frame_kind(output) == GOAWAY)
 
 
-@settings(max_examples=50)
 @given(st.binary(max_size=200))
 def test_random_bytes_instead_of_a_preface_close_the_connection(noise: bytes):
     output, is_closed = serve(noise)
@@ -96,7 +95,7 @@ def test_random_bytes_instead_of_a_preface_close_the_connection(noise: bytes):
     assert is_closed == (last_frame_kind(output) == GOAWAY)
 
 
-@settings(max_examples=100)
+@more_examples(2)
 @given(st.lists(valid_and_invalid_frames, max_size=25))
 def test_client_never_raises_and_ends_every_call_once(sent: list[bytes]):
     client = ClientConnection(limits=LIMITS)

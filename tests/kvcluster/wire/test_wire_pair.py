@@ -6,7 +6,7 @@ import random
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster.wire import (
@@ -133,7 +133,6 @@ def echo(call: Any, payload: bytes) -> None:
     call.respond(payload)
 
 
-@settings(max_examples=40)
 @given(
     sizes=st.lists(st.integers(0, 30_000), min_size=1, max_size=6),
     stream=st.integers(200, 3000),

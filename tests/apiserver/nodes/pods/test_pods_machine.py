@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from apiserver.nodes.pods.actions import ActionFailure
 from tests import builders
 from tests.apiserver.nodes.pods.pod_simulation import START_S, Behavior, PodSimulation, shop_pod
+from tests.repetitions import more_examples
 
 pytestmark = pytest.mark.usefixtures("default_version")
 
@@ -287,7 +288,7 @@ EXTRAS = st.fixed_dictionaries(
 )
 
 
-@settings(deadline=None, max_examples=150)
+@more_examples(3)
 @given(data=st.data())
 def test_a_deleted_pod_terminates_within_its_grace_period(data: st.DataObject):
     behaviors = {name: data.draw(BEHAVIORS) for name in ("one", "mesh", "web", "log")}

@@ -11,12 +11,13 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.errors import Cause, StatusError
 from apiserver.objects.kinds import BUILTIN, decode_body
 from apiserver.objects.meta import deep_copy, encode
+from tests.repetitions import more_examples
 
 DATA = Path(__file__).parent / "testdata" / "golden_defaults.json"
 TEXT = DATA.read_text().replace("<time>", "2026-01-02T03:04:05Z")
@@ -62,7 +63,7 @@ def damaged_objects(draw: st.DrawFn) -> dict[str, Any]:
     return obj
 
 
-@settings(max_examples=400, deadline=None)
+@more_examples(8)
 @given(damaged_objects(), damaged_objects())
 def test_hooks_accept_corrupt_objects(obj: dict[str, Any], other: dict[str, Any]):
     served = BY_KIND[obj["apiVersion"], obj["kind"]]

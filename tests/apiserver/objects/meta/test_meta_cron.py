@@ -6,7 +6,7 @@ from datetime import datetime
 from zoneinfo import ZoneInfo
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.objects.meta import CronError, format_time, parse_schedule, parse_time
@@ -108,7 +108,6 @@ def _matches(schedule, at: datetime) -> bool:
     st.integers(1_699_000_000, 1_735_000_000),
     st.sampled_from(["", "America/New_York", "Europe/Berlin", "Australia/Lord_Howe", "Asia/Kathmandu"]),
 )
-@settings(max_examples=60, deadline=None)
 def test_next_time_is_the_first_matching_minute(text, now_s, zone):
     schedule = parse_schedule(text, zone)
     found = schedule.next_after(now_s)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.objects.protobuf import (
@@ -16,6 +16,7 @@ from apiserver.objects.protobuf import (
     watch_frame,
     wrap,
 )
+from tests.repetitions import more_examples
 
 POD = {
     "metadata": {"name": "web", "labels": {"app": "web"}, "creationTimestamp": "2026-01-02T03:04:05Z"},
@@ -103,7 +104,7 @@ def test_depth_is_limited():
         decode_message("core.v1.Pod", b"\xa3\x1f" * 5000)
 
 
-@settings(max_examples=300, deadline=None, database=None)
+@more_examples(6)
 @given(st.data())
 def test_corrupt_messages_are_decoded_or_rejected(data: st.DataObject):
     body = bytearray(encode_message("core.v1.Pod", POD))
@@ -116,7 +117,7 @@ def test_corrupt_messages_are_decoded_or_rejected(data: st.DataObject):
         pass
 
 
-@settings(max_examples=300, deadline=None, database=None)
+@more_examples(6)
 @given(st.binary(max_size=60))
 def test_random_bytes_are_decoded_or_rejected(body: bytes):
     for name in ("core.v1.Pod", "apiextensions.v1.JSONSchemaProps", "core.v1.Event"):

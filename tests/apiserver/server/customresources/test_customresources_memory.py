@@ -16,7 +16,7 @@ TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 
 
 @pytest.fixture
-def no_collector() -> Iterator[None]:
+def no_collector(small_heap: None) -> Iterator[None]:
     """Disables the garbage collector. Reference counting must suffice, as it skips old objects (gc_tuning.py)."""
     gc.collect()
     gc.disable()

@@ -318,6 +318,7 @@ async def test_the_body_of_a_request_is_not_kept_after_its_response_has_begun(ht
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"], ids=["watch", "unfinished body"])
+@pytest.mark.usefixtures("small_heap")
 async def test_a_request_that_is_reset_is_freed_without_the_garbage_collector(client: Http2Client, method: str):
     """A full collection is rare, and each request may hold megabytes of its body until then."""
 

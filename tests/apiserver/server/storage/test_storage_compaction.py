@@ -66,6 +66,7 @@ async def pass_intervals(
 
 
 @pytest.mark.integration
+@pytest.mark.usefixtures("small_heap")
 async def test_deleted_objects_and_lists_are_freed_after_two_intervals():
     """They were kept until newer objects of 16 MB had replaced them: in a quiet cluster forever."""
     others = count_lists()  # of servers in earlier tests

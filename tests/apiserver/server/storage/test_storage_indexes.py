@@ -30,7 +30,7 @@ from apiserver.server.storage import (
 )
 from tests.apiserver.server.storage.conftest import Recorder, lose_watch
 from tests.call_counter import CountedCalls
-from tests.repetitions import integration_after
+from tests.repetitions import divide_seeds
 
 RENDER = JsonRender()
 
@@ -110,7 +110,7 @@ async def assert_pages_equal_those_of_the_store(
         position = decode_continue(page.token)
 
 
-@pytest.mark.parametrize("seed", integration_after(4, range(40)))
+@pytest.mark.parametrize("seed", divide_seeds(test=4, ci=12, total=40))
 async def test_reads_and_watches_have_the_same_results_with_and_without_indexes(
     kv, store, store_watch, monkeypatch, seed: int
 ):

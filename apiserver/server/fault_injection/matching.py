@@ -147,7 +147,8 @@ class RequestMatcher:
 
     def _find_client_mismatches(self, user: str, user_agent: str) -> Iterator[tuple[str, str]]:
         if self._agent is None:
-            if self._user is None and is_builtin_component(user_agent):
+            # A client that is named is not spared. `apiserver controllers` can be the operator of a test.
+            if self._user is None and self._process is None and is_builtin_component(user_agent):
                 yield "user_agent", user_agent
         elif not self._agent(user_agent) and not self._agent(user_agent.partition("/")[0]):
             yield "user_agent", user_agent

@@ -297,9 +297,8 @@ def test_a_rejected_taint_is_retried_without_waiting_for_the_rate_limit(runner: 
     assert runner.run(compare()) == ""
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(3600)
-def test_the_controllers_pass_an_exploration_as_a_subprocess():
+@pytest.mark.parametrize("only", ["kill:create:pods:*", pytest.param((), marks=SLOW, id="all")])
+def test_the_controllers_pass_an_exploration_as_a_subprocess(only: str | tuple[()]):
     def scenario(kube: LocalCluster) -> None:
         kube.apply(STATEFUL_SET)
         kube.wait("pod/db-0", "Ready")
@@ -315,4 +314,4 @@ def test_the_controllers_pass_an_exploration_as_a_subprocess():
         "--controllers=statefulset-controller",
     ]
     with LocalCluster(controllers=["*", "-statefulset-controller"]) as kube:
-        kube.explore(scenario, operator=command, jobs=2)
+        kube.explore(scenario, operator=command, only=only, jobs=2)

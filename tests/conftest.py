@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import gc
 import itertools
+import math
 import os
 import signal
 from collections.abc import Generator, Iterator
@@ -56,7 +57,7 @@ def reuse_kubeconfig_keys() -> None:
 
 reuse_kubeconfig_keys()
 
-LONGEST_FILES = {"test_architecture_compiled.py", "test_etcdctl_check.py", "test_torture.py"}
+LONGEST_FILES = ("test_architecture_compiled.py", "test_torture.py", "test_etcdctl_check.py")
 """The files with tests that take a minute or more."""
 
 
@@ -99,9 +100,18 @@ def pytest_make_collect_report(
     return report
 
 
+@pytest.hookimpl(trylast=True)  # after the deselection by markers
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """All workers need the same order. The longest tests start first, so that no worker waits for them at the end."""
-    items.sort(key=lambda item: (item.path.name not in LONGEST_FILES, item.path))
+    """All workers need the same order. Each begins with an equal share of the list, and the longest files open these shares.
+
+    So no worker waits for them at the end.
+    """
+    workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+    ordered = sorted((item for item in items if item.path.name not in LONGEST_FILES), key=lambda item: item.path)
+    for number, name in enumerate(LONGEST_FILES):
+        start = math.ceil(len(items) / workers) * min(number, workers - 1)
+        ordered[start:start] = [item for item in items if item.path.name == name]
+    items[:] = ordered
     if build_version().endswith("compiled"):
         for item in items:
             if item.get_closest_marker("pure"):

@@ -158,7 +158,7 @@ def test_a_random_change_is_reported_or_listed(recording: Recording, data: st.Da
     assert is_noticed(recording, data.draw(st.sampled_from(recording.mutations)))
 
 
-@pytest.mark.slow  # all mutations, of which test_a_random_change_is_reported_or_listed draws 25
+@pytest.mark.slow(of="test_a_random_change_is_reported_or_listed")
 def test_every_change_is_reported_or_listed(recording: Recording):
     assert [mutation for mutation in recording.mutations if not is_noticed(recording, mutation)] == []
 

@@ -66,7 +66,8 @@ class SimulationOptions:
     """How long a member decodes a received snapshot."""
     snapshot_sync_steps: int = 0
     """How long a disk writes a received snapshot."""
-    max_append_bytes: int = MemberConfig.max_append_bytes
+    max_append_bytes: int = 1 << 20
+    """The size of a message with entries. The default is that of a member."""
     smallest_disk_bytes: int | None = None
     """The size of one member's disk. The other disks are 6 to 12 times as large. With None, disks have no limit."""
     ballast_steps: int = 500

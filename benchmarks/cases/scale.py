@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Collection
 
 from apiserver.client import is_ready
@@ -47,12 +46,11 @@ async def measure_cluster(plane: ControlPlane, nodes: int, pods: int, period_s: 
         await asyncio.sleep(period_s)
         idle_share = (cpu_s(pids) - before_s) / period_s
 
-        # What the idle cluster would have used in the same time does not count for the pods.
+        # The idle share is not subtracted: a busy cluster does less of that work, so the difference could even be negative.
         before_s = cpu_s(pids)
-        began_s = time.monotonic()
         await client.create("apps/v1/deployments", build_deployment(pods), NAMESPACE)
         await wait_for(client, "apps/v1/deployments", is_available, NAMESPACE)
-        pods_s = cpu_s(pids) - before_s - idle_share * (time.monotonic() - began_s)
+        pods_s = cpu_s(pids) - before_s
         return {"start": start_s, "idle": idle_share * 100, "pod": pods_s / pods * 1e3, "memory": rss_mb(pids)}
 
 

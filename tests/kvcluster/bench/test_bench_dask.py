@@ -37,7 +37,7 @@ async def test_a_run_ends_with_its_result_if_a_dask_worker_dies(spare_threads: i
         AsyncCluster(members=1) as cluster,
         distributed.Scheduler(host="127.0.0.1", port=0, dashboard_address="127.0.0.1:0") as scheduler,
         distributed.Nanny(scheduler.address, nthreads=1) as victim,
-        distributed.Nanny(scheduler.address, nthreads=1) as survivor,
+        distributed.Worker(scheduler.address, nthreads=1, dashboard_address="127.0.0.1:0") as survivor,
     ):
         plan = Plan(workload="put", endpoints=[await cluster.listen()], workers=2, conns=2, rate=20, duration_s=600)
         plan = replace(plan, warm_up_s=0, clock="time")

@@ -33,8 +33,10 @@ from typing import TYPE_CHECKING, Any, Protocol, Unpack
 
 from kvcluster import pb
 from kvcluster.auth import SYSTEM
-from kvcluster.client import (
-    ClientClosedError,
+from kvcluster.client import codec
+from kvcluster.client.calls import UnaryCalls
+from kvcluster.client.errors import ClientClosedError, error_of, is_retryable
+from kvcluster.client.interface import (
     DeleteResult,
     Event,
     GetResult,
@@ -44,15 +46,11 @@ from kvcluster.client import (
     PutResult,
     RangeOptions,
     RangeResult,
-    UnaryCalls,
+    Watch,
     WatchBatch,
     Watcher,
-    WatchQueue,
-    codec,
-    error_of,
-    is_retryable,
 )
-from kvcluster.client.interface import Watch
+from kvcluster.client.queue import WatchQueue
 from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, LeaseNotFoundError, StoppedError, WrongLoopError
 from kvcluster.member import (
     MAX_TXN_OPS,

@@ -33,7 +33,7 @@ from kvcluster.cli import run
 from kvcluster.member import Member, MemberConfig, PeerMessage
 from kvcluster.mvcc import TierLimits
 from kvcluster.mvcc.index import KeyIndex
-from kvcluster.peer import TcpPeerTransport
+from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import Message
 from kvcluster.wal import SECTOR_BYTES, DirFiles, files
 

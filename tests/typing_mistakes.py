@@ -24,7 +24,8 @@ from apiserver.scheduler import (
 )
 from kvcluster import Cluster, Compare, ProcessCluster
 from kvcluster.bench import Plan
-from kvcluster.client import READ, RemoteClient
+from kvcluster.client import RemoteClient
+from kvcluster.client.admin import READ
 from kvcluster.client.sync import SyncClient
 
 

@@ -36,7 +36,8 @@ from apiserver.cluster.system_pods import keep_system_pods
 from apiserver.config import ApiServerConfig
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.nodes.simulated import DeviceSource
-from apiserver.objects.kinds import Catalog, catalog_of
+from apiserver.objects.kinds.builtin import catalog_of
+from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.scheduler import PluginError
 from apiserver.server.registry import find_unreadable
 from apiserver.testing.aio import LocalBackend, add_extra_mounts, fail_unknown_outcomes

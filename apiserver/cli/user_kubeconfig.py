@@ -11,7 +11,7 @@ import yaml
 from apiserver.cli.running import fail
 from apiserver.cluster.kubeconfig import build_kubeconfig, write_kubeconfig
 from apiserver.server import Credentials
-from apiserver.server.assembly import CertDir
+from apiserver.server.assembly.cert_dir import CertDir
 from kvcluster.support.security.pki import PkiError, issue_client, make_kubeconfig_key
 
 

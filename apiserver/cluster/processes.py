@@ -167,7 +167,7 @@ class SupervisedCluster:
             access = access._replace(cert_dir=str((data_dir or Path(self._directory.name)) / "pki"))
         self._server = server._replace(access=access)
         if server.feature_gates or server.runtime_config:
-            from apiserver.server.assembly import build_catalog  # noqa: PLC0415 - the server is slow to load
+            from apiserver.server.assembly.server import build_catalog  # noqa: PLC0415 - the server is slow to load
 
             build_catalog(server)  # reports errors and warnings here, because the output of the processes is hidden
         self._member_count = members
@@ -340,7 +340,7 @@ class SupervisedCluster:
     def _signing_args(self) -> list[str]:
         if not self._server.access.cert_dir:
             return []
-        from apiserver.server.assembly import CertDir  # noqa: PLC0415 - cryptography is slow to load
+        from apiserver.server.assembly.cert_dir import CertDir  # noqa: PLC0415 - cryptography is slow to load
 
         directory = Path(self._server.access.cert_dir)
         certificate, key = CertDir(directory).ca_files()

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from apiserver.client import MIRROR, Client, Object, ServerUnreachableError, is_deleting
 from apiserver.errors import StatusError, ignoring
-from apiserver.nodes.reports import build_pod_conditions, preserve_timestamps
+from apiserver.nodes.reports.pod_conditions import build_pod_conditions, preserve_timestamps
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.nodes import is_external_node
 from kvcluster.support.timing import unpatched

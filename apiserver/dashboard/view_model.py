@@ -19,7 +19,7 @@ from apiserver.client import (
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS
 from apiserver.diagnosis.readiness import classify_pod, describe_unready_state
-from apiserver.objects.kinds import catalog
+from apiserver.objects.kinds.builtin import catalog
 from apiserver.objects.kinds.core.node import node_status
 from apiserver.objects.kinds.core.pod_row import summarize_pod
 from apiserver.objects.placement.resources import parse_resource_list, pod_requests

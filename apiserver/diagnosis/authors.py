@@ -62,7 +62,7 @@ def _node_of(kind: str, obj: Object) -> str:
 @cache
 def _controller_name(user_agent: str) -> str:
     """Returns the controller that a user agent such as kube-controller-manager/…/replicaset-controller names, or ""."""
-    from apiserver.objects.kinds import catalog  # noqa: PLC0415 - it loads every kind
+    from apiserver.objects.kinds.builtin import catalog  # noqa: PLC0415 - it loads every kind
 
     name = user_agent.rpartition("/")[2].rpartition(":")[2]
     if not name.endswith("-controller"):

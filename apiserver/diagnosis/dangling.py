@@ -154,7 +154,7 @@ def _list_bootstrap_objects() -> frozenset[tuple[str, str, str]]:
     Every cluster with RBAC has the roles, but a cluster with AlwaysAllow does not create them. The server's version
     is not known here, so these are the roles of the newest one: a role too many only costs a warning.
     """
-    from apiserver.server.auth import build_bootstrap_policy  # noqa: PLC0415 - the server is slow to load
+    from apiserver.server.auth.bootstrap_policy import build_bootstrap_policy  # noqa: PLC0415 - the server is slow to load
 
     identities = set()
     with using_features(find_features(DEFAULT_VERSION)):

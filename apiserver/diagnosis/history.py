@@ -27,7 +27,8 @@ from apiserver.client import Object, ResourceName, find_condition
 from apiserver.diagnosis.authors import API_SERVER, author_name, find_author, select_fields
 from apiserver.diagnosis.changes import query_server
 from apiserver.diagnosis.differences import Difference, differences
-from apiserver.objects.kinds import Catalog, Resource
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import format_local_time, parse_time
 from apiserver.server.registry import Writers, convert_stored
 from kvcluster.client import Client, Event

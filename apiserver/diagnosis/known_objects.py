@@ -13,7 +13,7 @@ from apiserver.objects.meta import LabelSelector, label_selector_of
 from apiserver.objects.placement.references import Reference
 
 if TYPE_CHECKING:
-    from apiserver.objects.kinds import Resource
+    from apiserver.objects.kinds.resource import Resource
 
 WORKLOADS = {
     "Deployment": "apps/v1/deployments",
@@ -61,7 +61,7 @@ def builtin_groups() -> frozenset[str]:
 
 
 def _list_builtin_resources() -> Sequence[Resource]:
-    from apiserver.objects.kinds import catalog  # noqa: PLC0415 - it loads every kind
+    from apiserver.objects.kinds.builtin import catalog  # noqa: PLC0415 - it loads every kind
 
     return catalog.resources()
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from uuid import uuid4
 
 from apiserver.client import LoopClock
-from apiserver.nodes.reports import LogQuery
+from apiserver.nodes.reports.log_query import LogQuery
 from apiserver.nodes.runtime import ContainerConfig, PortMapping, Runtime, RuntimeFailure, SandboxConfig
 from apiserver.real_nodes.kubelet import read_log
 from apiserver.real_nodes.runtimes.cri import Containerd, CriRuntime, ImageArchives, lock_dir

@@ -18,19 +18,19 @@ from typing import TYPE_CHECKING
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from apiserver.server.assembly import ApiServer, Credentials, InProcessTransport, Listener, SavedServer
+    from apiserver.server.assembly.identity import Credentials
+    from apiserver.server.assembly.in_process import InProcessTransport
+    from apiserver.server.assembly.listener import Listener
+    from apiserver.server.assembly.server import ApiServer, SavedServer
     from apiserver.server.auth import User
 else:
     __getattr__ = lazy_getattr(
         __name__,
         {
-            "apiserver.server.assembly": [
-                "ApiServer",
-                "Credentials",
-                "InProcessTransport",
-                "Listener",
-                "SavedServer",
-            ],
+            "apiserver.server.assembly.identity": ["Credentials"],
+            "apiserver.server.assembly.in_process": ["InProcessTransport"],
+            "apiserver.server.assembly.listener": ["Listener"],
+            "apiserver.server.assembly.server": ["ApiServer", "SavedServer"],
             "apiserver.server.auth": ["User"],
         },
     )

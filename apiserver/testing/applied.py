@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from apiserver.client import Manifests, Object, load_manifests, read_sources
 from apiserver.config import ApiServerConfig
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import encode, format_time
 from apiserver.server.registry import Registry
 from apiserver.server.storage import encode_value

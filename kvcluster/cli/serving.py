@@ -22,7 +22,7 @@ from kvcluster.cli.logs import set_up_logs
 from kvcluster.cli.running import UsageError, fail, run_command
 from kvcluster.config import ServerConfig, is_https
 from kvcluster.errors import ConfigError, KvClusterError, MemberRemovedError
-from kvcluster.peer import PeerRejectedError
+from kvcluster.peer.tcp import PeerRejectedError
 from kvcluster.server import SERVER_VERSION, Server
 from kvcluster.support.configuration.settings import build, split_list
 from kvcluster.support.configuration.tls_files import TlsFiles

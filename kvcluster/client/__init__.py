@@ -12,7 +12,8 @@ calls, admin      all RPCs as methods        concurrency   locks, elections, sof
 namespace         keys under a prefix        sync          blocking client for code without an event loop
 
 Read interface.py first: the embedded client (kvcluster.embedded) shares its protocols and types. Modules are imported
-lazily, because the embedded client needs only the interface.
+lazily, because the embedded client needs only the interface. This package exports what the API server and the load tester
+use; `kvcluster` exports the public names.
 
 Upstream: etcd's client/v3.
 """
@@ -23,49 +24,26 @@ from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
     from kvcluster.client import codec
-    from kvcluster.client.admin import READ, READWRITE, WRITE, Alarm, Permission
+    from kvcluster.client.admin import Alarm
     from kvcluster.client.calls import UnaryCalls
     from kvcluster.client.channel import Channel, open_channel
-    from kvcluster.client.concurrency import Election, Lock, NoLeader, NotLeader, Session, SessionExpired, Stm, run_stm
     from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
-    from kvcluster.client.errors import (
-        TOKEN_ERRORS,
-        UNAVAILABLE,
-        ClientClosedError,
-        RpcError,
-        UnavailableError,
-        error_of,
-        is_retryable,
-    )
+    from kvcluster.client.errors import TOKEN_ERRORS, UNAVAILABLE, error_of
     from kvcluster.client.interface import (
         Client,
         Compare,
         DeleteOp,
         DeleteResult,
         Event,
-        GetResult,
         KeyValue,
-        Lease,
-        LeaseInfo,
         MemberInfo,
-        Op,
         PutIfResult,
         PutOp,
-        PutResult,
         RangeOp,
-        RangeOptions,
         RangeResult,
-        Status,
-        TxnOp,
-        TxnResult,
-        Watch,
-        WatchBatch,
         Watcher,
         prefix_end,
     )
-    from kvcluster.client.keepalive import KeepAlive, LeaseLost, keep_alive
-    from kvcluster.client.namespace import Namespaced
-    from kvcluster.client.queue import WatchQueue
     from kvcluster.client.remote import RemoteClient, connect
     from kvcluster.status_marker import STATUS_MARKER
 else:
@@ -73,58 +51,26 @@ else:
         __name__,
         {
             "kvcluster.client": ["codec"],
-            "kvcluster.client.admin": ["READ", "READWRITE", "WRITE", "Alarm", "Permission"],
+            "kvcluster.client.admin": ["Alarm"],
             "kvcluster.client.calls": ["UnaryCalls"],
             "kvcluster.client.channel": ["Channel", "open_channel"],
-            "kvcluster.client.concurrency": [
-                "Election",
-                "Lock",
-                "NoLeader",
-                "NotLeader",
-                "Session",
-                "SessionExpired",
-                "Stm",
-                "run_stm",
-            ],
             "kvcluster.client.endpoints": ["Endpoint", "TlsConfig", "parse_endpoints"],
-            "kvcluster.client.errors": [
-                "TOKEN_ERRORS",
-                "UNAVAILABLE",
-                "ClientClosedError",
-                "RpcError",
-                "UnavailableError",
-                "error_of",
-                "is_retryable",
-            ],
+            "kvcluster.client.errors": ["TOKEN_ERRORS", "UNAVAILABLE", "error_of"],
             "kvcluster.client.interface": [
                 "Client",
                 "Compare",
                 "DeleteOp",
                 "DeleteResult",
                 "Event",
-                "GetResult",
                 "KeyValue",
-                "Lease",
-                "LeaseInfo",
                 "MemberInfo",
-                "Op",
                 "PutIfResult",
                 "PutOp",
-                "PutResult",
                 "RangeOp",
-                "RangeOptions",
                 "RangeResult",
-                "Status",
-                "TxnOp",
-                "TxnResult",
-                "Watch",
-                "WatchBatch",
                 "Watcher",
                 "prefix_end",
             ],
-            "kvcluster.client.keepalive": ["KeepAlive", "LeaseLost", "keep_alive"],
-            "kvcluster.client.namespace": ["Namespaced"],
-            "kvcluster.client.queue": ["WatchQueue"],
             "kvcluster.client.remote": ["RemoteClient", "connect"],
             "kvcluster.status_marker": ["STATUS_MARKER"],
         },

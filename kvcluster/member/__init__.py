@@ -4,8 +4,6 @@ Read member.py first: it explains how to drive a member. Other packages use `app
 Upstream: server/etcdserver.
 """
 
-from typing import TYPE_CHECKING
-
 from kvcluster.apply import (
     MAX_TXN_OPS,
     Applied,
@@ -56,18 +54,3 @@ from kvcluster.member.peer_messages import (
 )
 from kvcluster.member.proposals import ENTRY_HEADER_BYTES
 from kvcluster.member.snapshot import estimate_snapshot_bytes, estimate_snapshot_cost
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:
-    from kvcluster.member.backup import Backup
-    from kvcluster.member.force_new_cluster import remove_other_members
-    from kvcluster.member.restore import convert_backup, describe_backup, export_snapshot
-else:  # most members never read or write a backup
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "kvcluster.member.backup": ["Backup"],
-            "kvcluster.member.force_new_cluster": ["remove_other_members"],
-            "kvcluster.member.restore": ["convert_backup", "describe_backup", "export_snapshot"],
-        },
-    )

@@ -16,7 +16,8 @@ import hashlib
 from typing import Final
 
 from kvcluster import pb
-from kvcluster.member import Backup, Member
+from kvcluster.member import Member
+from kvcluster.member.backup import Backup
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.version import CLUSTER_VERSION

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 from kvcluster.support.lazy import lazy_getattr
 
 if TYPE_CHECKING:
-    from kvcluster.member import describe_backup
+    from kvcluster.member.restore import describe_backup
     from kvcluster.rpc import SERVER_VERSION
     from kvcluster.server.data_dir import find_peer_url
     from kvcluster.server.driver import Driver
@@ -31,7 +31,7 @@ else:
     __getattr__ = lazy_getattr(
         __name__,
         {
-            "kvcluster.member": ["describe_backup"],
+            "kvcluster.member.restore": ["describe_backup"],
             "kvcluster.rpc": ["SERVER_VERSION"],
             "kvcluster.server.data_dir": ["find_peer_url"],
             "kvcluster.server.driver": ["Driver"],

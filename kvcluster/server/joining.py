@@ -18,7 +18,8 @@ from typing import Any
 from kvcluster.config import ServerConfig, parse_url
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member, MemberConfig, MemberRecord
-from kvcluster.peer import PeerSecret, fetch_membership
+from kvcluster.peer.handshake import fetch_membership
+from kvcluster.peer.secret import PeerSecret
 
 
 def common_fields(config: ServerConfig, incarnation: int) -> dict[str, Any]:

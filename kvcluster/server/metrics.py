@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry, ProcessCollector
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
-from kvcluster.peer import TcpPeerTransport
+from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION, RpcServices
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver

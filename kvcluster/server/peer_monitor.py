@@ -11,7 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from kvcluster.member import Member
-from kvcluster.peer import TcpPeerTransport
+from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.server.event_log import EventLog
 from kvcluster.support.timing import unpatched
 

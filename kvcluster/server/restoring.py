@@ -12,7 +12,7 @@ from pathlib import Path
 
 from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError, CorruptSnapshotError
-from kvcluster.member import convert_backup, export_snapshot
+from kvcluster.member.restore import convert_backup, export_snapshot
 from kvcluster.raft import ConfState, HardState, Snapshot
 from kvcluster.server.data_dir import DataDir
 from kvcluster.server.server import build_member_config

@@ -19,8 +19,10 @@ from typing import Any
 
 from kvcluster.config import ServerConfig, is_https, parse_url
 from kvcluster.errors import MemberRemovedError, StoppedError
-from kvcluster.member import Member, MemberConfig, MemberRecord, member_id, remove_other_members
-from kvcluster.peer import PeerSecret, TcpPeerTransport, read_secret
+from kvcluster.member import Member, MemberConfig, MemberRecord, member_id
+from kvcluster.member.force_new_cluster import remove_other_members
+from kvcluster.peer.secret import PeerSecret, read_secret
+from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage
 from kvcluster.rpc import AuthOptions, RpcServices
 from kvcluster.server.connections import ClientPort

@@ -14,7 +14,7 @@ from apiserver.client import Client, LineStream, Object, TransportResponse
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError, expired
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
-from apiserver.objects.kinds import catalog
+from apiserver.objects.kinds.builtin import catalog
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.servers import running

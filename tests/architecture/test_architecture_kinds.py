@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.objects.kinds import BUILTIN
+from apiserver.objects.kinds.builtin import BUILTIN
 
 ROOT = Path(__file__).resolve().parents[2]
 PLURALS = {resource.plural for resource in BUILTIN} - {"namespaces"}  # part of the path of every namespaced object

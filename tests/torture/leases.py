@@ -13,7 +13,8 @@ import asyncio
 import time
 from random import Random
 
-from kvcluster.client import LeaseInfo, RemoteClient, connect
+from kvcluster.client import RemoteClient, connect
+from kvcluster.client.interface import LeaseInfo
 from kvcluster.errors import LeaseNotFoundError
 from tests.simulation import Violation
 from tests.torture.load import FAILURES, RETRY_S, TIMEOUT_S

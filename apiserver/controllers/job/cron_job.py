@@ -26,7 +26,8 @@ from apiserver.controllers.job.status import find_true_condition, is_finished
 from apiserver.controllers.workload.ownership import controller_reference, owner_of
 from apiserver.controllers.workload.pod_control import is_namespace_terminating
 from apiserver.errors import StatusError
-from apiserver.objects.meta import CronError, Schedule, format_time, parse_schedule, parse_time
+from apiserver.objects.meta import format_time, parse_time
+from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
 
 CRON_JOBS = "batch/v1/cronjobs"
 JOBS = "batch/v1/jobs"

@@ -40,7 +40,7 @@ from apiserver.explore.differences import (
 )
 from apiserver.explore.paths import Path, Role, Segment, ends_with_unnamed_item, fields, format_path
 from apiserver.explore.tolerances import VARYING, Tolerances, describe_exclusion
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 
 DELETION = fields("metadata", "deletionTimestamp")
 NO_RESTART = "the references do not restart the pod when this object changes"

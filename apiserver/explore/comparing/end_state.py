@@ -28,7 +28,7 @@ from apiserver.explore.comparing.pod_inputs import ContainerStart, update_starts
 from apiserver.explore.comparing.times import Period
 from apiserver.explore.differences import NODE, POD, SECRET, SERVICE, ObjectName
 from apiserver.explore.tolerances import EVENTS_AND_LEASES, Tolerances
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.testing.operator.redaction import REDACTED, choose_hidden_values, list_secret_values, redact
 from kvcluster.client import Event, Watcher
 from kvcluster.support.timing import unpatched

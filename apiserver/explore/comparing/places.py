@@ -8,7 +8,7 @@ from apiserver.client import Object
 from apiserver.explore.differences import SECRET, ObjectName
 from apiserver.explore.paths import ANNOTATIONS, METADATA, SPEC, STATUS, Path, Role, Segment, fields, is_within
 from apiserver.explore.tolerances import Tolerances
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Type
 from apiserver.objects.meta.schema import RAW
 

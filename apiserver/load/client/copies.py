@@ -26,7 +26,7 @@ from apiserver.client import Client, ManifestError, Manifests, Object, ResourceN
 from apiserver.errors import StatusError
 from apiserver.load.client.samples import ANNOTATION, INDEX_DIGITS, Change, CopyNames
 from apiserver.load.client.settings import MAX_OBJECTS, FieldChange
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import format_time
 from apiserver.server.interception import Stored, WatchCache, encode_value, parse_selection
 from kvcluster.bench import STOPPED_BY_USER, LoadError, PlanError

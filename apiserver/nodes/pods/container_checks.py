@@ -10,7 +10,7 @@ import re
 from apiserver.client import Object
 from apiserver.nodes.pods.actions import ActionFailure
 from apiserver.nodes.pods.variable_references import CONFIG_ERROR
-from apiserver.nodes.reports import format_pod
+from apiserver.nodes.reports.pod_conditions import format_pod
 from apiserver.nodes.runtime import RuntimeFailure
 
 _COMPONENT = r"[a-z0-9]+(?:(?:\.|_{1,2}|-+)[a-z0-9]+)*"

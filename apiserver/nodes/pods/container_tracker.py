@@ -14,12 +14,7 @@ from typing import Literal, NamedTuple
 
 from apiserver.client import Object
 from apiserver.nodes.pods.probing import PROBE_KINDS, ProbeState
-from apiserver.nodes.reports import (
-    RESTARTING_ALL,
-    RESTARTING_ALL_CODE,
-    RESTARTING_ALL_MESSAGE,
-    BackOff,
-)
+from apiserver.nodes.reports.restarts import RESTARTING_ALL, RESTARTING_ALL_CODE, RESTARTING_ALL_MESSAGE, BackOff
 from apiserver.nodes.runtime import Container
 from apiserver.objects.meta import parse_time
 from apiserver.objects.placement.restarts import RESTART_ALL, find_rule, should_restart

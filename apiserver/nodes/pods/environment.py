@@ -16,7 +16,7 @@ from pathlib import Path
 from apiserver.client import Object
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
 from apiserver.nodes.pods.variable_references import CONFIG_ERROR, SizeLimit, expand, max_expansion_of, referenced_names
-from apiserver.nodes.reports import format_os_error
+from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.sandbox.safe_open import read_beneath
 

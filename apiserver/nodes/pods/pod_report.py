@@ -12,7 +12,9 @@ from apiserver.client import Object
 from apiserver.features import is_enabled
 from apiserver.nodes.pods.container_tracker import KILLED, POD, ContainerTracker
 from apiserver.nodes.pods.state_machine import PodStateMachine
-from apiserver.nodes.reports import build_pod_conditions, preserve_timestamps, restart_conditions, total_resources
+from apiserver.nodes.reports.pod_conditions import build_pod_conditions, preserve_timestamps
+from apiserver.nodes.reports.resizing import total_resources
+from apiserver.nodes.reports.restarts import restart_conditions
 from apiserver.nodes.runtime import Container
 from apiserver.objects.meta import format_time
 

@@ -11,7 +11,8 @@ from collections.abc import Iterator, Mapping
 from apiserver.client import Object
 from apiserver.nodes.pods.actions import PodEvent
 from apiserver.nodes.pods.container_tracker import POD, ContainerTracker
-from apiserver.nodes.reports import ResizeRejection, Resizing, reported_resources
+from apiserver.nodes.reports.admit import ResizeRejection
+from apiserver.nodes.reports.resizing import Resizing, reported_resources
 
 
 class PodSize:

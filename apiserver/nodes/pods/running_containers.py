@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, StepContext
 from apiserver.nodes.pods.container_tracker import IMAGE, ContainerTracker, Termination
 from apiserver.nodes.pods.pod_size import PodSize
-from apiserver.nodes.reports import needs_restart
+from apiserver.nodes.reports.resizing import needs_restart
 
 MIN_GRACE_S = 2.0
 """The minimum time between SIGTERM and SIGKILL, even if the preStop hook has used up the grace period.

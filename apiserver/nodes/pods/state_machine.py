@@ -25,7 +25,8 @@ from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, PodE
 from apiserver.nodes.pods.container_tracker import ContainerTracker, Role, WaitingState
 from apiserver.nodes.pods.pod_size import PodSize, with_pod_resources
 from apiserver.nodes.pods.running_containers import RunningContainers
-from apiserver.nodes.reports import BackOff, format_delay, format_pod
+from apiserver.nodes.reports.pod_conditions import format_delay, format_pod
+from apiserver.nodes.reports.restarts import BackOff
 from apiserver.nodes.runtime import Container, Sandbox
 from apiserver.objects.meta import is_condition_true, parse_time
 from kvcluster.support.timing.clock import backoff_s

@@ -13,7 +13,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock, key_of
 from apiserver.errors import StatusError
-from apiserver.nodes.reports import build_status_patch, is_overwritten, is_reported, order_conditions
+from apiserver.nodes.reports.pod_conditions import build_status_patch, is_overwritten, is_reported, order_conditions
 from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)

@@ -14,7 +14,7 @@ from apiserver.client import Client, Informer, InformerFactory, Object, TimerClo
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.nodes.pods.environment import Find
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value, find_container, resource_value
-from apiserver.nodes.reports import format_os_error
+from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.objects.placement.volumes import is_prebound_to, pvc_name_of
 

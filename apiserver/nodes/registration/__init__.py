@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock, is_ready, resource_name
 from apiserver.errors import StatusError, ignoring
-from apiserver.nodes.reports import preserve_timestamps
+from apiserver.nodes.reports.pod_conditions import preserve_timestamps
 from apiserver.objects.meta import format_micro_time
 from kvcluster.support.timing.clock import backoff_s
 

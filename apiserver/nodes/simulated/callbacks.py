@@ -12,7 +12,7 @@ from copy import deepcopy
 from typing import Any, TypeVar
 
 from apiserver.client import Object, TimerClock, key_of
-from apiserver.nodes.reports import LogQuery, RejectedError
+from apiserver.nodes.reports.log_query import LogQuery, RejectedError
 from apiserver.nodes.simulated.container_logs import Log, LogLine, read_log
 from kvcluster.support.process.failed_checks import report_failed_check
 

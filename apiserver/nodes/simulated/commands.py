@@ -20,7 +20,7 @@ from math import inf
 from aiohttp import web
 
 from apiserver.client import Object, TimerClock, key_of
-from apiserver.nodes.reports import RejectedError
+from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated import shell
 from apiserver.nodes.simulated.callbacks import ExecFunction, call_in_thread

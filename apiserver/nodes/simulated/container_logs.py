@@ -23,7 +23,7 @@ from math import inf
 from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock
-from apiserver.nodes.reports import LogQuery, RejectedError, waiting_error
+from apiserver.nodes.reports.log_query import LogQuery, RejectedError, waiting_error
 from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE
 from apiserver.nodes.simulated.assumptions import Outcome, build_assumption, explain_unknown_outcome
 from apiserver.nodes.simulated.behaviors import Behavior

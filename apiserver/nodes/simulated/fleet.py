@@ -34,7 +34,8 @@ from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features
 from apiserver.features.delays import DELAY_TABLES, Delays
 from apiserver.nodes.pods import ActionFailure, Sources
 from apiserver.nodes.registration import NODES
-from apiserver.nodes.reports import RejectedError, find_forbidden_sysctl, find_rejection
+from apiserver.nodes.reports.admit import find_forbidden_sysctl, find_rejection
+from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.nodes.simulated.addresses import MAX_NODES
 from apiserver.nodes.simulated.assumptions import AssumptionRecord
 from apiserver.nodes.simulated.attachments import Attachments

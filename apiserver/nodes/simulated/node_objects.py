@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from apiserver.client import Object
-from apiserver.nodes.reports import build_node_conditions, kubelet_version
+from apiserver.nodes.reports.node_conditions import build_node_conditions, kubelet_version
 from apiserver.objects.placement.node_features import declared_features_status
 
 CAPACITY = {

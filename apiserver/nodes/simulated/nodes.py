@@ -36,7 +36,7 @@ from apiserver.client import (
 from apiserver.errors import StatusError, ignoring
 from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.registration import LEASE_NAMESPACE, NODES, RENEW_INTERVAL_S, NodeRegistration
-from apiserver.nodes.reports import build_node_conditions, is_healthy
+from apiserver.nodes.reports.node_conditions import build_node_conditions, is_healthy
 from apiserver.nodes.simulated.addresses import PodAddresses, node_address, pod_network
 from apiserver.nodes.simulated.device_driver import DeviceDriver, dry_run_devices
 from apiserver.nodes.simulated.device_status import DeviceStatus

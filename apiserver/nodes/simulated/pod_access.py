@@ -9,7 +9,7 @@ from typing import Any
 from aiohttp import web
 
 from apiserver.client import Object, TimerClock
-from apiserver.nodes.reports import RejectedError, read_log_query
+from apiserver.nodes.reports.log_query import RejectedError, read_log_query
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
 from apiserver.nodes.simulated.callbacks import callback_log
 from apiserver.nodes.simulated.commands import REAL_PODS_HINT, BuildEnvironment, is_running, run_command

@@ -23,7 +23,7 @@ from apiserver.nodes.pods import (
     find_bound_volume,
     mount_failure,
 )
-from apiserver.nodes.reports import ClaimRejectedError, claim_statuses, read_claims
+from apiserver.nodes.reports.device_claims import ClaimRejectedError, claim_statuses, read_claims
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated.attachments import DRIVERS, Attachments, is_exclusive
 from apiserver.nodes.simulated.command_outcomes import expand_command

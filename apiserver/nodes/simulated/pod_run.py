@@ -45,7 +45,8 @@ from apiserver.nodes.pods import (
     check_user,
     find_port,
 )
-from apiserver.nodes.reports import ResizeRejection, preserve_timestamps
+from apiserver.nodes.reports.admit import ResizeRejection
+from apiserver.nodes.reports.pod_conditions import preserve_timestamps
 from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of

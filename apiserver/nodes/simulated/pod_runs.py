@@ -8,7 +8,7 @@ from collections.abc import Callable, Container, Mapping
 from math import inf
 
 from apiserver.client import Object, Objects, TimerClock, TimerHandle, controller_of, is_deleting, is_finished, key_of
-from apiserver.nodes.reports import is_overwritten, is_stale
+from apiserver.nodes.reports.pod_conditions import is_overwritten, is_stale
 from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_run import STATUS_FIELDS, PodRun, RunContext

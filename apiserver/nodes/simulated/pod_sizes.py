@@ -11,7 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from apiserver.client import Object, Objects, find_condition, is_finished
-from apiserver.nodes.reports import ResizeRejection, find_resize_rejection, resize_rank
+from apiserver.nodes.reports.admit import ResizeRejection, find_resize_rejection
+from apiserver.nodes.reports.resizing import resize_rank
 from apiserver.objects.placement.resizing import DEFERRED, RESIZE_PENDING, allocated_spec
 
 

@@ -18,7 +18,7 @@ from typing import Any, Protocol, TypeVar
 
 from aiohttp import web
 
-from apiserver.nodes.reports import RejectedError
+from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.protocols.pod_usage import PodUsage, encode_summary
 
 SHUTDOWN_S = 0.2

@@ -16,8 +16,6 @@ deadlines, defaults_budget                                   the deadline of a w
 Only `decode_typed`, `decode_changed` and `set_field` change their arguments.
 """
 
-from typing import TYPE_CHECKING
-
 from apiserver.objects.meta.addresses import (
     INVALID_CIDR,
     INVALID_IP,
@@ -198,9 +196,3 @@ from apiserver.objects.meta.times import (
 )
 from apiserver.objects.meta.typed import DecodeError, decode_changed, decode_typed, wrap_integers
 from apiserver.objects.meta.zero_values import after_protobuf, with_zero_values
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:
-    from apiserver.objects.meta.cron import CronError, Schedule, parse_schedule
-else:  # zoneinfo is slow to load
-    __getattr__ = lazy_getattr(__name__, {"apiserver.objects.meta.cron": ["CronError", "Schedule", "parse_schedule"]})

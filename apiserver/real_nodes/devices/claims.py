@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from apiserver.client import Client, Object, resource_name
-from apiserver.nodes.reports import ClaimRejectedError, read_claims
+from apiserver.nodes.reports.device_claims import ClaimRejectedError, read_claims
 from apiserver.objects.placement.resource_claims import claim_devices, extended_resource_claim, pod_claims
 from apiserver.real_nodes.devices.drivers import DraDriver, Drivers
 from apiserver.real_nodes.devices.sockets import DriverError

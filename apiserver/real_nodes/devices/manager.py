@@ -17,7 +17,8 @@ from typing import NamedTuple
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
-from apiserver.nodes.reports import claim_statuses, format_os_error
+from apiserver.nodes.reports.device_claims import claim_statuses
+from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import DeviceNode, Mount, RuntimeFailure
 from apiserver.real_nodes.devices.cdi import CdiError, find_edits
 from apiserver.real_nodes.devices.claims import Claims

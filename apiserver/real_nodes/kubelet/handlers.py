@@ -25,7 +25,7 @@ from apiserver.nodes.pods import (
     find_port,
     variables_for_probes,
 )
-from apiserver.nodes.reports import format_os_error
+from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.protocols.requesting import InvalidResponseError, send_request
 from kvcluster.support.security.trust import build_client_context

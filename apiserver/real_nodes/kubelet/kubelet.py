@@ -33,7 +33,8 @@ from apiserver.client import (
 )
 from apiserver.config import ExtraMount
 from apiserver.nodes.pods import MIN_GRACE_S, ActionFailure, ClusterDns, HostInfo, Sources
-from apiserver.nodes.reports import find_rejection, find_resize_rejection, resize_rank
+from apiserver.nodes.reports.admit import find_rejection, find_resize_rejection
+from apiserver.nodes.reports.resizing import resize_rank
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.resizing import allocated_spec

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from apiserver.client import Object, TimerClock
-from apiserver.nodes.reports import LogQuery
+from apiserver.nodes.reports.log_query import LogQuery
 from apiserver.objects.meta import parse_time
 
 MAX_MESSAGE = 4096

@@ -22,7 +22,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from apiserver.client import Object
-from apiserver.nodes.reports import kubelet_version
+from apiserver.nodes.reports.node_conditions import kubelet_version
 from apiserver.nodes.runtime import ResourceUsage, Runtime
 from apiserver.real_nodes.kubelet.host_facts import read_host_usage, total_memory_bytes
 from apiserver.real_nodes.kubelet.pod_worker import PodWorker

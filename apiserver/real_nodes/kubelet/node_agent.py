@@ -12,7 +12,7 @@ from typing import NamedTuple
 from apiserver.client import Client, EventRecorder, Object, ServerUnreachableError, TimerClock
 from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.registration import NODES, RENEW_INTERVAL_S, NodeRegistration
-from apiserver.nodes.reports import build_node_conditions, kubelet_version
+from apiserver.nodes.reports.node_conditions import build_node_conditions, kubelet_version
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects.placement.node_features import declared_features_status
 from apiserver.real_nodes.kubelet.host_facts import read_node_info

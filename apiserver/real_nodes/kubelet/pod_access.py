@@ -15,7 +15,7 @@ from typing import NamedTuple
 from aiohttp import web
 
 from apiserver.client import TimerClock
-from apiserver.nodes.reports import RejectedError, read_log_query, waiting_error
+from apiserver.nodes.reports.log_query import RejectedError, read_log_query, waiting_error
 from apiserver.nodes.runtime import AttachedStreams, ResourceUsage, Runtime, RuntimeFailure
 from apiserver.nodes.streaming import send_text, serve_attached, serve_command, serve_ports
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage

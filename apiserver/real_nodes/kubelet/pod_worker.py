@@ -47,7 +47,7 @@ from apiserver.nodes.pods import (
     hosts_file,
     max_expansion_of,
 )
-from apiserver.nodes.reports import format_os_error, preserve_timestamps
+from apiserver.nodes.reports.pod_conditions import format_os_error, preserve_timestamps
 from apiserver.nodes.runtime import Container, Limits, Mount, Runtime, RuntimeFailure
 from apiserver.real_nodes.devices import DeviceManager, PluginAllocationError
 from apiserver.real_nodes.kubelet.configs import (

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from apiserver.client import Client, Object, ServerUnreachableError
 from apiserver.errors import StatusError
-from apiserver.nodes.reports import RejectedError
+from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.protocols.forwarding import is_pod_address
 from apiserver.protocols.kubelet_socket import ConnectionServer
 from kvcluster.support.process.listening import listen_tcp, serve_tcp

@@ -30,7 +30,7 @@ from apiserver.nodes.pods import (
     mount_failure,
     write_files,
 )
-from apiserver.nodes.reports import format_os_error
+from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import Mount, Runtime, RuntimeFailure
 from apiserver.objects.meta import int_value, parse_time
 from apiserver.real_nodes.node_files import NodeFiles

@@ -47,14 +47,14 @@ from kvcluster.support.lazy import lazy_getattr
 if TYPE_CHECKING:
     from apiserver.server.admission.mutating_policies import MutatingPolicies
     from apiserver.server.admission.validating_policies import ValidatingPolicies
-    from apiserver.server.admission.webhooks import CallError, Webhooks
+    from apiserver.server.admission.webhooks import Webhooks
 else:  # most servers have no policies and no webhooks
     __getattr__ = lazy_getattr(
         __name__,
         {
             "apiserver.server.admission.mutating_policies": ["MutatingPolicies"],
             "apiserver.server.admission.validating_policies": ["ValidatingPolicies"],
-            "apiserver.server.admission.webhooks": ["CallError", "Webhooks"],
+            "apiserver.server.admission.webhooks": ["Webhooks"],
         },
     )
 

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, Protocol
 
 from apiserver.errors import Cause, StatusError, forbidden
 from apiserver.features import is_enabled
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.admission.options import DeleteOptions, WriteOptions
 from kvcluster.support.timing.clock import Clock

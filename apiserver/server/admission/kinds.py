@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from apiserver.objects.kinds import Resource, Subresource, find_type
+from apiserver.objects.kinds.resource import Resource, Subresource
+from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import Object, Type
 from apiserver.server.auth import DEFAULT_SECONDS
 

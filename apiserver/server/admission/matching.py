@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from apiserver.errors import not_found
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import LARGE_BYTES, Object, label_selector_of, offload
 from apiserver.server.admission.chain import CONNECT, Attributes
 from apiserver.server.admission.kinds import find_subresource_with_own_kind

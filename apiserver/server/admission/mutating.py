@@ -10,7 +10,10 @@ from contextlib import suppress
 from typing import Any
 
 from apiserver.errors import StatusError, invalid
-from apiserver.objects.kinds import USER_METADATA, Resource, check_type_meta, find_type
+from apiserver.objects.kinds.decoding import check_type_meta
+from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.kinds.schemas import find_type
+from apiserver.objects.kinds.strategy import USER_METADATA
 from apiserver.objects.meta import DecodeError, Object, decode_typed, deep_copy, equal_json
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.admission.chain import CONNECT, EMPTY_VALUES, Attributes, Reinvoke

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from apiserver.errors import PatchError, StatusError, internal_error
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import DecodeError, Object, deep_copy, equal_json, json_patch, overlay
 from apiserver.server.admission.chain import Attributes, Reinvoke, reject
 from apiserver.server.admission.matching import MatchConditionError, evaluate_with_budget

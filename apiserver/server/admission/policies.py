@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, label_selector_of, split_api_version
 from apiserver.server.admission.chain import Attributes
 from apiserver.server.admission.matching import AdmissionMatcher, Conditions

@@ -10,7 +10,7 @@ import re
 from typing import Any, NamedTuple
 
 from apiserver.errors import PatchError, StatusError, internal_error
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, json_patch, parse_json, sorted_copy, split_api_version, with_zero_values
 from apiserver.server.admission.chain import CONNECT, Attributes
 from apiserver.server.admission.kinds import body_type, request_kind

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.admission.chain import Attributes, reject
 from apiserver.server.admission.matching import MatchConditionError, evaluate_with_budget

@@ -20,7 +20,7 @@ from itertools import starmap
 from uuid import uuid4
 
 from apiserver.errors import StatusError, bad_request, forbidden, internal_error
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import DecodeError, Object, check_deadline, equal_json, remaining_s
 from apiserver.server.admission.chain import Attributes, Reinvoke
 from apiserver.server.admission.matching import AdmissionMatcher, Conditions, MatchConditionError

@@ -23,7 +23,7 @@ import orjson
 
 from apiserver.errors import StatusError, ignoring, no_such_resource
 from apiserver.objects import kinds  # loads the modules for OpenAPI on first use
-from apiserver.objects.kinds import AGGREGATED_MEDIA_TYPE
+from apiserver.objects.kinds.documents.discovery import AGGREGATED_MEDIA_TYPE
 from apiserver.objects.meta import Object, encode, find_condition, format_time, set_condition
 from apiserver.server.aggregation.availability import Availability, check_availability, read_json
 from apiserver.server.aggregation.documents import (
@@ -264,7 +264,7 @@ class ApiAggregator:
             upstream = await self._addresses.resolve(service["namespace"], service["name"], service.get("port", 443))
         except StatusError:
             return text_response("service unavailable\n", 503)
-        from apiserver.server.http import forward  # noqa: PLC0415 - aiohttp is slow to load
+        from apiserver.server.http.reverse_proxy import forward  # noqa: PLC0415 - aiohttp is slow to load
 
         response = await forward(request, upstream, request.url, _front_proxy_headers(request.user), remote.tls)
         if self._rejects_redirects and 300 <= response.status < 400 and response.headers.get("Location"):

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from apiserver.errors import internal_error
 from apiserver.features import is_enabled
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import (
     INVALID_IP,
     Object,

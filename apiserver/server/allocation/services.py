@@ -20,8 +20,8 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from apiserver.errors import StatusError, ignoring, internal_error, invalid
-from apiserver.objects.kinds import Resource
 from apiserver.objects.kinds.core.service_update import EXTERNAL_NAME, node_ports_of
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, parse_legacy_ip
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.objects.placement.services import HEADLESS, Network, is_headless

@@ -14,7 +14,8 @@ from functools import partial
 import orjson
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds import Resource, decode_object
+from apiserver.objects.kinds.decoding import decode_object
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, ResultCache, deep_copy, format_time
 from apiserver.server.allocation import ServiceAllocator
 from apiserver.server.assembly.initial_objects import InitialObject

@@ -19,7 +19,9 @@ from apiserver.config import ApiServerConfig, features_of
 from apiserver.errors import service_unavailable
 from apiserver.features import FeatureSet, using_features
 from apiserver.features.delays import DELAY_TABLES
-from apiserver.objects.kinds import METRICS, Catalog, catalog_of
+from apiserver.objects.kinds.builtin import catalog_of
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.metrics import METRICS
 from apiserver.objects.kinds.runtime_config import disable_resources, find_unserved_versions, parse_runtime_config
 from apiserver.objects.meta import format_time
 from apiserver.server.aggregation import ApiAggregator
@@ -67,7 +69,7 @@ from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 if TYPE_CHECKING:
     from apiserver.server.audit import Auditor, AuditPolicy
-    from apiserver.server.http import HttpServer
+    from apiserver.server.http.connections import HttpServer
 
 log = logging.getLogger(__name__)
 
@@ -422,7 +424,7 @@ class ApiServer:
 
 
 def _build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
-    from apiserver.server.subresources import build_handlers
+    from apiserver.server.subresources.handlers import build_handlers
 
     return build_handlers(kubelets, addresses)
 

@@ -14,7 +14,8 @@ from functools import partial
 from typing import NamedTuple
 
 from apiserver.errors import ignoring
-from apiserver.objects.kinds import GROUPS, Catalog, Resource
+from apiserver.objects.kinds.catalogs import GROUPS, Catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, join_api_version
 from apiserver.server.registry import DeleteOptions, Registry, Write, as_change
 

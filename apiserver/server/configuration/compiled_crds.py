@@ -19,8 +19,9 @@ from typing import NamedTuple
 import orjson
 
 from apiserver.features import current_features
-from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.kinds.apiextensions.crd_status import structural_condition
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, SizedCache, deep_copy, shrink_to_fit
 from apiserver.server.storage import Stored
 

@@ -22,7 +22,6 @@ from typing import Any
 from apiserver.errors import StatusError, ignoring
 from apiserver.features import using_features
 from apiserver.features.delays import DelayTable
-from apiserver.objects.kinds import Catalog, Resource
 from apiserver.objects.kinds.apiextensions.crd_status import (
     DELETION_DONE,
     DELETION_IN_PROGRESS,
@@ -36,6 +35,8 @@ from apiserver.objects.kinds.apiextensions.crd_status import (
     set_condition,
     structural_condition,
 )
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, format_time, is_condition_true
 from apiserver.server.configuration.api_services import GROUP as API_SERVICES
 from apiserver.server.configuration.api_services import find_repairs, sync_api_services

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object
 from apiserver.server import admission  # loads the modules of policies and webhooks on first use
 from apiserver.server.admission import CONNECT, CREATE, DELETE, UPDATE, Attributes, Plugin, PluginStep

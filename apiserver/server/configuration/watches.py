@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager, contextmanager
 
 from apiserver.errors import StatusError
 from apiserver.features import using_features
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.registry import Allocator, Registry, Reservation
 from apiserver.server.storage import EncodedLines, Stored, WatchCache

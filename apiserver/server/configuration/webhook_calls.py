@@ -20,7 +20,7 @@ import aiohttp
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta import DEADLINE, Object, encode, go_quote, parse_json
-from apiserver.server.admission import CallError
+from apiserver.server.admission.webhooks import CallError
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session, tls_context
 from kvcluster.support.timing import unpatched
 

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from difflib import get_close_matches
 from typing import Literal, Protocol, TypedDict, get_args
 
-from apiserver.objects.kinds import Catalog
+from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.server.fault_injection.contents import sent_name
 from apiserver.server.http import Request, RequestInfo
 from kvcluster.support.faults.request_log import compile_pattern, describe_difference

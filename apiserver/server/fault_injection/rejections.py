@@ -24,7 +24,7 @@ from apiserver.errors import (
     too_large,
     unauthorized,
 )
-from apiserver.objects.kinds import Catalog
+from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.auth import rejection
 from apiserver.server.fault_injection.contents import sent_name

@@ -30,8 +30,6 @@ No module here is specific to a kind: the package `subresources` has those handl
 Upstream: apiserver/pkg/endpoints.
 """
 
-from typing import TYPE_CHECKING
-
 from apiserver.server.http.access import authenticate_early, authorization_request, authorize, selected_field_value
 from apiserver.server.http.bodies import (
     patch_options,
@@ -77,18 +75,3 @@ from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import SWEEP_S, RequestTimeout
 from apiserver.server.http.watch_events import encode_error
 from apiserver.server.http.watching import read_stream
-from kvcluster.support.lazy import lazy_getattr
-
-if TYPE_CHECKING:
-    from apiserver.server.http.connections import HttpServer
-    from apiserver.server.http.http2 import Http2Settings
-    from apiserver.server.http.reverse_proxy import ProxiedBody, forward
-else:  # these modules import aiohttp, which is the slowest import
-    __getattr__ = lazy_getattr(
-        __name__,
-        {
-            "apiserver.server.http.connections": ["HttpServer"],
-            "apiserver.server.http.http2": ["Http2Settings"],
-            "apiserver.server.http.reverse_proxy": ["ProxiedBody", "forward"],
-        },
-    )

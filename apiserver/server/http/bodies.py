@@ -14,16 +14,16 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from apiserver.errors import Cause, StatusError, bad_request, invalid, unsupported_media_type
-from apiserver.objects.kinds import (
+from apiserver.objects.kinds.decoding import (
     FIELD_VALIDATIONS,
     WARN,
-    Resource,
     check_type_meta,
     decode_body,
     decode_body_of,
     decode_options,
-    find_type,
 )
+from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import (
     LARGE_BYTES,
     Object,

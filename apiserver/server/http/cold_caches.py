@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 from apiserver.errors import StatusError
 from apiserver.features.delays import DelayTable
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.server.http.requests import Request
 from kvcluster.support.timing.timers import TimerClock
 

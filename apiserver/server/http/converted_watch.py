@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 
 from apiserver.errors import ServerUnreachableError, StatusError
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, parse_json
 from apiserver.server.http.media import JSON, OBJECT, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, requested_revision

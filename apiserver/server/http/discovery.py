@@ -24,9 +24,9 @@ import orjson
 from apiserver.errors import not_acceptable
 from apiserver.features import FeatureSet, current_features
 from apiserver.objects import kinds  # loads the modules for OpenAPI on first use
-from apiserver.objects.kinds import (
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.documents.discovery import (
     AGGREGATED_MEDIA_TYPE,
-    Catalog,
     aggregated_discovery,
     api_group_list,
     api_versions,

@@ -11,7 +11,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 
 from apiserver.errors import StatusError, bad_request, invalid
-from apiserver.objects.kinds import Resource, check_type_meta, decode_object
+from apiserver.objects.kinds.decoding import check_type_meta, decode_object
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, offload
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.http.bodies import (

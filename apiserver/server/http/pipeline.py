@@ -20,7 +20,8 @@ from typing import Protocol
 
 from apiserver.errors import no_such_resource, service_unavailable, too_large
 from apiserver.features import CURRENT_FEATURES
-from apiserver.objects.kinds import Catalog, Resource
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import DEADLINE, MAX_BODY_BYTES, Deadline
 from apiserver.server.auth import AuthChain
 from apiserver.server.http.access import authenticate_and_authorize

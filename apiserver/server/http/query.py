@@ -11,7 +11,7 @@ from functools import partial
 from typing import NamedTuple
 
 from apiserver.errors import Causes, StatusError, bad_request, invalid
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import (
     IN,
     FieldSelector,

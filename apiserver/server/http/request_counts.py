@@ -8,7 +8,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import NamedTuple
 
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.server.http.access import selected_field_value
 from apiserver.server.http.query import parse_dry_run
 from apiserver.server.http.requests import LONG_RUNNING_SUBRESOURCES, Request, RequestInfo

@@ -16,7 +16,7 @@ from typing import NamedTuple, Protocol
 from urllib.parse import quote, urlencode
 
 from apiserver.errors import bad_request
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import parse_duration
 from apiserver.server.auth import ANONYMOUS_USER, AuthChain, User
 from apiserver.server.http.query import parse_bool

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, Protocol
 import orjson
 
 from apiserver.errors import StatusError, bad_request, internal_error, not_acceptable, service_unavailable, timeout
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.kinds.tables import ONLY_NAME, Table
 from apiserver.objects.meta import (
     INCLUDE_METADATA,

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import bad_request, method_not_allowed, no_such_resource, not_found
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.server.http.media import RESOURCE_FORMS, UNSTORED_FORMS, check_route, negotiate
 from apiserver.server.http.objects import COLLECTION_HANDLERS, OBJECT_HANDLERS, SUBRESOURCE_HANDLERS, Handler, Handlers
 from apiserver.server.http.requests import (

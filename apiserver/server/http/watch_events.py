@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Mapping
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, build_table, encode, partial_object, sorted_copy, with_zero_values
 from apiserver.objects.protobuf import encode_message, watch_frame, wrap
 from apiserver.server.http.media import OBJECT, PROTOBUF, TABLE, ResponseFormat, in_requested_version

@@ -29,7 +29,7 @@ from random import Random
 
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.features import current_features, using_features
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.server.http.media import OBJECT, PARTIAL, PARTIAL_LIST, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, parse_number, requested_revision
 from apiserver.server.http.responses import BodyStream, Response, StreamSink

@@ -8,7 +8,8 @@ from __future__ import annotations
 from contextlib import suppress
 
 from apiserver.errors import StatusError, bad_request, conflict
-from apiserver.objects.kinds import Resource, decode_object
+from apiserver.objects.kinds.decoding import decode_object
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import (
     LAST_APPLIED,
     DecodeError,

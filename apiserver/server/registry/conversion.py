@@ -11,7 +11,7 @@ from typing import Any
 from uuid import uuid4
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds import validate_annotations, validate_labels
+from apiserver.objects.kinds.metadata import validate_annotations, validate_labels
 from apiserver.objects.meta import Object, deep_copy, encode, go_type
 from apiserver.server.storage import Stored, encode_value
 

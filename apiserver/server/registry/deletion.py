@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import conflict, invalid
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, format_time, not_supported, parse_time
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.admission import DeleteOptions

@@ -14,7 +14,8 @@ from typing import ParamSpec, TypeVar
 
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
-from apiserver.objects.kinds import Resource, decode_object
+from apiserver.objects.kinds.decoding import decode_object
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import FieldVersion, Object, check_typed, deep_copy, offload, sorted_json
 from apiserver.server.registry.resources import ServedResources
 

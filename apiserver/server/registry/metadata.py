@@ -17,8 +17,8 @@ from typing import Any
 
 from apiserver.errors import Cause, Causes, StatusError, bad_request, conflict, invalid
 from apiserver.features import is_enabled
-from apiserver.objects.kinds import Resource
-from apiserver.objects.kinds import restore as restore_fields
+from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.kinds.strategy import restore as restore_fields
 from apiserver.objects.meta import (
     FieldNode,
     FindVersion,

@@ -17,7 +17,8 @@ from weakref import WeakValueDictionary
 
 from apiserver.errors import StatusError, conflict
 from apiserver.features import FeatureSet
-from apiserver.objects.kinds import Catalog, Resource
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, check_deadline, deep_copy, encode, encode_sorted, without_deadline
 from apiserver.server.admission import EMPTY_VALUES, Attributes, RelatedUpdate, Step, WriteOptions
 from apiserver.server.registry import deletion

@@ -17,7 +17,7 @@ from typing import Any
 import orjson
 
 from apiserver.errors import invalid
-from apiserver.objects.kinds import Resource
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, equal_json, format_time, immutable
 from apiserver.server.admission import Attributes, WriteOptions
 from apiserver.server.registry.field_versions import VersionConverter

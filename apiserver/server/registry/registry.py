@@ -35,7 +35,8 @@ from apiserver.errors import (
     not_found,
 )
 from apiserver.features import FeatureSet, is_enabled
-from apiserver.objects.kinds import Catalog, Resource
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import LARGE_BYTES, Object, encode, format_time, parse_json
 from apiserver.server.admission import (
     CREATE,

@@ -13,7 +13,8 @@ from typing import Any
 
 from apiserver.errors import no_such_resource, not_found, service_unavailable
 from apiserver.features import FeatureSet, using_features
-from apiserver.objects.kinds import Catalog, Resource
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, split_api_version
 from apiserver.server.registry.conversion import Call, RecentEvents, convert_by_webhook
 from apiserver.server.registry.stored_protobuf import convert_stored

@@ -10,7 +10,7 @@ Upstream: apimachinery/pkg/runtime/serializer/protobuf.
 from __future__ import annotations
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds import Catalog
+from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.meta import split_api_version
 from apiserver.objects.protobuf import MAGIC, ProtobufError, decode_message, open_envelope
 from apiserver.server.storage import encode_value

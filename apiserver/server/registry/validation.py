@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from apiserver.errors import Cause, Causes, invalid
-from apiserver.objects.kinds import Resource, Validator
+from apiserver.objects.kinds.metadata import Validator
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import (
     LARGE_BYTES,
     RATCHETED,

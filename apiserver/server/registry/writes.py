@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from apiserver.objects.kinds import Resource, restore
+from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.kinds.strategy import restore
 from apiserver.objects.meta import Object, deep_copy
 from apiserver.server.admission import WriteOptions
 from apiserver.server.registry.metadata import (

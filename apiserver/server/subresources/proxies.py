@@ -71,7 +71,7 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
             request.headers = without_origin(request.headers)
         upstream = await _find_upstream(kubelets, registry, request, target, addresses)
         tls = kubelets.tls if target.resource.plural == "nodes" and not upstream.socket else tls_context(verifies=False)
-        from apiserver.server.http import forward  # noqa: PLC0415 - aiohttp is slow to load
+        from apiserver.server.http.reverse_proxy import forward  # noqa: PLC0415 - aiohttp is slow to load
 
         added = [("x-forwarded-uri", prefix + rest), ("x-forwarded-proto", "http"), ("accept-encoding", "identity")]
         if "host" in request.headers:

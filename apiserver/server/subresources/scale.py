@@ -12,15 +12,10 @@ from collections.abc import Callable
 from functools import partial
 
 from apiserver.errors import StatusError, bad_request, conflict, internal_error, invalid
-from apiserver.objects.kinds import (
-    Resource,
-    apply_scale,
-    decode_object,
-    find_type,
-    scale_of,
-    scale_table,
-    validate_scale,
-)
+from apiserver.objects.kinds.decoding import decode_object
+from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.kinds.scaling import apply_scale, scale_of, scale_table, validate_scale
+from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import (
     FieldNode,
     Managed,

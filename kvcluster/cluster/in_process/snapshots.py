@@ -109,7 +109,7 @@ class Snapshots:
         Raises CorruptSnapshotError, without changing anything.
         """
         leader = self._members[await self._cluster.wait_leader()].running.member
-        from kvcluster.member import convert_backup  # noqa: PLC0415 - most clusters need no bbolt
+        from kvcluster.member.restore import convert_backup  # noqa: PLC0415 - most clusters need no bbolt
 
         data = convert_backup(backup, tuple(leader.members()))
         await self.restore((await self.create())._replace(data=data))

@@ -14,7 +14,7 @@ from apiserver.client import Client
 from apiserver.cluster.processes import SupervisedCluster
 from apiserver.diagnosis.differences import differences
 from apiserver.diagnosis.history import build_history, build_last_changes, read_events
-from apiserver.objects.kinds import catalog
+from apiserver.objects.kinds.builtin import catalog
 from apiserver.server.registry import Writers
 from apiserver.testing.aio import LocalBackend
 from kvcluster.support.timing.clock import SystemClock

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from apiserver import LocalCluster
-from apiserver.objects.kinds import catalog
+from apiserver.objects.kinds.builtin import catalog
 from apiserver.objects.placement.references import REFERENCE_FIELDS
 from apiserver.objects.placement.volumes import PROVISIONED_BY
 

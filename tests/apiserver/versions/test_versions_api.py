@@ -15,10 +15,10 @@ from apiserver.client import Client, Object
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.features import KubernetesVersion, find_features, nearest_version, using_features
-from apiserver.objects.kinds import catalog_of
+from apiserver.objects.kinds.builtin import catalog_of
 from apiserver.objects.protobuf import decode_message, encode_message
 from apiserver.server import ApiServer
-from apiserver.server.auth import build_bootstrap_policy
+from apiserver.server.auth.bootstrap_policy import build_bootstrap_policy
 from kvcluster import AsyncCluster
 from tests import builders
 from tests.apiserver.servers import running

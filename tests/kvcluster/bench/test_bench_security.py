@@ -24,7 +24,8 @@ from cryptography.hazmat.primitives.serialization import (
 from kvcluster import AsyncCluster, cli
 from kvcluster.bench import BenchProgress, LoadError, Plan, run_on_dask, run_plan
 from kvcluster.bench.permissions import check_permissions
-from kvcluster.client import READ, READWRITE, WRITE, connect, prefix_end, sync
+from kvcluster.client import connect, prefix_end, sync
+from kvcluster.client.admin import READ, READWRITE, WRITE
 from kvcluster.errors import KvClusterError
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
 from tests.ports import free_ports

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from kvcluster import errors, pb
-from kvcluster.client import Channel, Endpoint, RpcError, UnavailableError, parse_endpoints, prefix_end
-from kvcluster.client.errors import error_from_cancel_reason, error_of, is_retryable
+from kvcluster.client import Channel, Endpoint, parse_endpoints, prefix_end
+from kvcluster.client.errors import RpcError, UnavailableError, error_from_cancel_reason, error_of, is_retryable
 from kvcluster.client.remote import receive_snapshot
 from kvcluster.wire import SERVER_STREAM, ClientConnection, RpcMethod, ServerConnection, ServiceCall
 

@@ -10,7 +10,9 @@ from typing import Any, TypeVar
 import pytest
 
 from kvcluster import AsyncCluster, Election, Lock, RangeOp, Session, connect, errors, keep_alive
-from kvcluster.client import LeaseInfo, RemoteClient, SessionExpired, Watcher
+from kvcluster.client import RemoteClient, Watcher
+from kvcluster.client.concurrency import SessionExpired
+from kvcluster.client.interface import LeaseInfo
 from kvcluster.client.sync import connect as connect_sync
 from tests.repetitions import integration_after
 from tests.waiting import WAIT_S

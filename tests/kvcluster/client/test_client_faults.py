@@ -9,8 +9,9 @@ from functools import partial
 import pytest
 
 from kvcluster import AsyncCluster, connect, errors
-from kvcluster.client import Client, Endpoint, Watcher, WatchQueue, open_channel, prefix_end
+from kvcluster.client import Client, Endpoint, Watcher, open_channel, prefix_end
 from kvcluster.client.channel import SILENT_INTERVALS_TO_PING
+from kvcluster.client.queue import WatchQueue
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 

@@ -7,19 +7,8 @@ import asyncio
 import pytest
 
 from kvcluster import errors
-from kvcluster.client import (
-    Client,
-    Compare,
-    DeleteOp,
-    DeleteResult,
-    PutOp,
-    PutResult,
-    RangeOp,
-    RangeResult,
-    TxnOp,
-    TxnResult,
-    prefix_end,
-)
+from kvcluster.client import Client, Compare, DeleteOp, DeleteResult, PutOp, RangeOp, RangeResult, prefix_end
+from kvcluster.client.interface import PutResult, TxnOp, TxnResult
 
 from .conftest import Key
 

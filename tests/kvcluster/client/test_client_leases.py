@@ -7,7 +7,9 @@ import asyncio
 import pytest
 
 from kvcluster import errors
-from kvcluster.client import Client, LeaseInfo, LeaseLost, keep_alive
+from kvcluster.client import Client
+from kvcluster.client.interface import LeaseInfo
+from kvcluster.client.keepalive import LeaseLost, keep_alive
 
 from .conftest import Key
 

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from kvcluster.client import WatchQueue
+from kvcluster.client.queue import WatchQueue
 
 
 async def test_batches_are_read_in_order():

@@ -10,25 +10,11 @@ from typing import Any
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.client import (
-    READWRITE,
-    Compare,
-    Election,
-    Lock,
-    Namespaced,
-    NoLeader,
-    NotLeader,
-    Permission,
-    PutOp,
-    RangeOp,
-    RemoteClient,
-    Session,
-    Stm,
-    TxnOp,
-    connect,
-    prefix_end,
-    run_stm,
-)
+from kvcluster.client import Compare, PutOp, RangeOp, RemoteClient, connect, prefix_end
+from kvcluster.client.admin import READWRITE, Permission
+from kvcluster.client.concurrency import Election, Lock, NoLeader, NotLeader, Session, Stm, run_stm
+from kvcluster.client.interface import TxnOp
+from kvcluster.client.namespace import Namespaced
 from kvcluster.client.sync import SyncClient
 from kvcluster.client.sync import connect as connect_sync
 from kvcluster.errors import (

@@ -7,17 +7,10 @@ import asyncio
 import pytest
 
 from kvcluster import errors
-from kvcluster.client import (
-    Client,
-    ClientClosedError,
-    DeleteOp,
-    Event,
-    Namespaced,
-    PutOp,
-    WatchBatch,
-    Watcher,
-    prefix_end,
-)
+from kvcluster.client import Client, DeleteOp, Event, PutOp, Watcher, prefix_end
+from kvcluster.client.errors import ClientClosedError
+from kvcluster.client.interface import WatchBatch
+from kvcluster.client.namespace import Namespaced
 
 from .conftest import Key
 

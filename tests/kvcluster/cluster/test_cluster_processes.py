@@ -27,7 +27,8 @@ from kvcluster.cluster.processes.state import StateDir, default_state_dir, termi
 from kvcluster.cluster.status.members import cluster_status
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
-from kvcluster.peer import fetch_membership, read_secret
+from kvcluster.peer.handshake import fetch_membership
+from kvcluster.peer.secret import read_secret
 from kvcluster.support.process.inspection import is_alive
 from kvcluster.support.process.private_dir import TEMP_SUFFIX
 from tests.ports import free_ports

@@ -17,7 +17,8 @@ from typing import Any
 
 import pytest
 
-from kvcluster.client import READWRITE, RangeResult, RemoteClient, connect
+from kvcluster.client import RangeResult, RemoteClient, connect
+from kvcluster.client.admin import READWRITE
 from kvcluster.config import ServerConfig
 from kvcluster.errors import CorruptSnapshotError, PermissionDeniedError
 from kvcluster.server import Server, extract_database, restore_snapshot

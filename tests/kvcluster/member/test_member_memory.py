@@ -10,7 +10,7 @@ import pytest
 
 from kvcluster.apply import State
 from kvcluster.lease import Lessor
-from kvcluster.member import Backup
+from kvcluster.member.backup import Backup
 from kvcluster.member.snapshot import StateDecoder, begin_snapshot, encode_state, load_state
 from kvcluster.mvcc import Image, Store, TierLimits
 from kvcluster.wal import DirFiles

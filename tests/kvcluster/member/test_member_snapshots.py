@@ -13,16 +13,9 @@ from kvcluster.apply import State
 from kvcluster.bolt import BoltWriter
 from kvcluster.errors import CorruptSnapshotError
 from kvcluster.lease import Lessor
-from kvcluster.member import (
-    Backup,
-    LeaseRequest,
-    LeaseResponse,
-    MemberRecord,
-    convert_backup,
-    decode_peer_message,
-    encode_peer_message,
-    ops,
-)
+from kvcluster.member import LeaseRequest, LeaseResponse, MemberRecord, decode_peer_message, encode_peer_message, ops
+from kvcluster.member.backup import Backup
+from kvcluster.member.restore import convert_backup
 from kvcluster.member.snapshot import encode_state, estimate_snapshot_cost, load_state
 from kvcluster.mvcc import Store, TierLimits
 from kvcluster.raft import Message, MessageType

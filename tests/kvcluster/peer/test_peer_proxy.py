@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 
 from kvcluster.links import Links, find_partition_sides
-from kvcluster.peer import PeerSecret, TcpPeerTransport
 from kvcluster.peer.proxy import Proxy
+from kvcluster.peer.secret import PeerSecret
+from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import Message, MessageType
 from tests.ports import free_ports
 

@@ -14,16 +14,8 @@ import pytest
 
 from kvcluster.errors import ConfigError
 from kvcluster.member import LeaseRequest, encode_peer_message
-from kvcluster.peer import (
-    PeerLimits,
-    PeerRejectedError,
-    PeerSecret,
-    TcpPeerTransport,
-    fetch_membership,
-    read_secret,
-    snapshots,
-    tcp,
-)
+from kvcluster.peer import snapshots, tcp
+from kvcluster.peer.handshake import fetch_membership
 from kvcluster.peer.protocol import (
     FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
@@ -37,6 +29,8 @@ from kvcluster.peer.protocol import (
     encode_versions,
     encode_welcome,
 )
+from kvcluster.peer.secret import PeerSecret, read_secret
+from kvcluster.peer.tcp import PeerLimits, PeerRejectedError, TcpPeerTransport
 from kvcluster.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot, chunks_of
 from kvcluster.support.timing.histogram import Histogram
 from tests.ports import free_ports

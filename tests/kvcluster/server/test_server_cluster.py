@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from kvcluster.client import connect
 from kvcluster.errors import ConfigError
-from kvcluster.peer import PeerRejectedError
+from kvcluster.peer.tcp import PeerRejectedError
 from kvcluster.server import Server
 from tests.ports import free_ports
 

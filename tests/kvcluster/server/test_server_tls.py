@@ -21,7 +21,7 @@ from cryptography.x509.oid import NameOID
 
 from kvcluster import pb
 from kvcluster.errors import ConfigError
-from kvcluster.peer import fetch_membership
+from kvcluster.peer.handshake import fetch_membership
 from kvcluster.server import Server
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.security.pki import load_pair, make_ca, parse_request, sign_request

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from apiserver.objects.kinds import find_type
 from apiserver.objects.kinds.admissionregistration.expressions import variable_types
 from apiserver.objects.kinds.admissionregistration.policy_expressions import declared_type
 from apiserver.objects.kinds.custom.cel_types import type_of
 from apiserver.objects.kinds.custom.cel_values import escape
+from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import Object, Type, find_field
 from apiserver.objects.meta.cel import DYN, LIST, MAP, CelType, CompileError, StructType, check_types, parse_type
 from apiserver.objects.meta.structural import Schema

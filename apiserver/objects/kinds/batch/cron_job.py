@@ -16,7 +16,8 @@ from apiserver.objects.kinds.fields import choice, fields_not_negative, not_nega
 from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.strategy import empty_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, Cell, column, nested, table_of, workload_columns
-from apiserver.objects.meta import Column, CronError, Object, age, invalid, missing, parse_schedule
+from apiserver.objects.meta import Column, Object, age, invalid, missing
+from apiserver.objects.meta.cron import CronError, parse_schedule
 
 _MAX_NAME = 52  # the names of its Jobs are 11 characters longer
 _ZONE_SEGMENT = re.compile(r"[A-Za-z.\-_0-9+]{1,14}")

@@ -29,7 +29,8 @@ from apiserver.explore.planning.tracker import Observation
 from apiserver.explore.results import Step
 from apiserver.explore.running.messages import Details, RunSample, ScenarioStatus
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
-from apiserver.objects.kinds import Catalog, Resource
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.server.auth.user import User
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.server.http import Request, Response

@@ -20,7 +20,9 @@ import pytest
 import yaml
 
 from apiserver.errors import Cause
-from apiserver.objects.kinds import Resource, catalog, decode_body
+from apiserver.objects.kinds.builtin import catalog
+from apiserver.objects.kinds.decoding import decode_body
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import deep_copy, encode, find_field, format_time, set_field
 
 Object = dict[str, Any]

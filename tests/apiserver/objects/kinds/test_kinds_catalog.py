@@ -6,19 +6,16 @@ from typing import Any
 
 import pytest
 
-from apiserver.objects.kinds import (
-    BUILTIN,
-    GROUPS,
-    Catalog,
+from apiserver.objects.kinds.builtin import BUILTIN, catalog, catalog_of
+from apiserver.objects.kinds.catalogs import GROUPS, Catalog
+from apiserver.objects.kinds.documents.discovery import (
     aggregated_discovery,
     api_group_list,
     api_versions,
-    catalog,
-    catalog_of,
     find_api_group,
     find_api_resource_list,
-    find_type,
 )
+from apiserver.objects.kinds.schemas import find_type
 
 
 def test_resources_are_found_by_plural_and_by_kind():

@@ -8,7 +8,9 @@ from __future__ import annotations
 import pytest
 
 from apiserver.errors import Cause, StatusError, invalid
-from apiserver.objects.kinds import catalog, decode_body, decode_body_of, decode_options, find_type
+from apiserver.objects.kinds.builtin import catalog
+from apiserver.objects.kinds.decoding import decode_body, decode_body_of, decode_options
+from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import encode
 from tests.apiserver.objects.kinds.cases import find
 

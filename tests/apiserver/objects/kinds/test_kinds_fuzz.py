@@ -15,7 +15,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.errors import Cause, StatusError
-from apiserver.objects.kinds import BUILTIN, decode_body
+from apiserver.objects.kinds.builtin import BUILTIN
+from apiserver.objects.kinds.decoding import decode_body
 from apiserver.objects.meta import deep_copy, encode
 from tests.repetitions import more_examples
 

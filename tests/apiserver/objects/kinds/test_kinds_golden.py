@@ -15,7 +15,9 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from apiserver.errors import StatusError, invalid
-from apiserver.objects.kinds import Resource, catalog, decode_body
+from apiserver.objects.kinds.builtin import catalog
+from apiserver.objects.kinds.decoding import decode_body
+from apiserver.objects.kinds.resource import Resource
 from tests.apiserver.objects.kinds.cases import GOLDEN_DEFAULTS
 
 DATA = Path(__file__).parent / "testdata"

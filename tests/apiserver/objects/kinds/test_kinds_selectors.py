@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds import BUILTIN, Resource, catalog
+from apiserver.objects.kinds.builtin import BUILTIN, catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import parse_field_selector
 
 _INVOLVED = ("kind", "namespace", "name", "uid", "apiVersion", "resourceVersion", "fieldPath")

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from apiserver.objects.kinds import BUILTIN, Resource
+from apiserver.objects.kinds.builtin import BUILTIN
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.kinds.strategy import replace_only_status
 from apiserver.objects.meta import deep_copy
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.objects.kinds import BUILTIN, Resource
-from apiserver.objects.kinds.builtin import catalog_of
+from apiserver.objects.kinds.builtin import BUILTIN, catalog_of
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.kinds.tables import ONLY_NAME
 
 COLUMNS = json.loads((Path(__file__).parent / "testdata" / "columns.json").read_text())["columns"]

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from apiserver.errors import MAX_CAUSES, invalid
-from apiserver.objects.kinds import BUILTIN, catalog, decode_body
+from apiserver.objects.kinds.builtin import BUILTIN, catalog
+from apiserver.objects.kinds.decoding import decode_body
 from apiserver.objects.kinds.metadata import Validator
 from apiserver.objects.kinds.strategy import no_causes
 from apiserver.objects.meta import encode

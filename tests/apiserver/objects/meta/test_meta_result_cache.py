@@ -6,7 +6,7 @@ import copy
 
 import pytest
 
-from apiserver.objects.kinds import find_type
+from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import DecodeError, ResultCache, decode_typed, result_cache
 
 POD = {

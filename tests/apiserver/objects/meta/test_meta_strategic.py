@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds import find_type
+from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import Types, merge_patch, strategic_merge
 
 MERGED = {"s": "merge", "k": "name"}

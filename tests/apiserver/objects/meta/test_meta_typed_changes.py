@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from apiserver.objects.kinds import find_type
+from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import DecodeError, decode_changed, decode_typed
 from tests.call_counter import calls_of
 

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
-from apiserver.objects.kinds import find_type, types
+from apiserver.objects.kinds.schemas import find_type, types
 from apiserver.objects.meta import decode_typed, with_zero_values
 from apiserver.objects.protobuf import decode_message, decode_object, encode_message, encode_object, fields_of, messages
 from tests.apiserver.objects.protobuf import reference_messages as reference

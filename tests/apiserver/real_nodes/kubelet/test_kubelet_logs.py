@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from apiserver.client import LoopClock
-from apiserver.nodes.reports import LogQuery
+from apiserver.nodes.reports.log_query import LogQuery
 from apiserver.real_nodes.kubelet.log_files import read_log, rotate
 from tests.waiting import WAIT_S
 

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds import Resource, catalog
+from apiserver.objects.kinds.builtin import catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.server.admission import CREATE, DELETE, UPDATE, Attributes
 from apiserver.server.admission.matching import AdmissionMatcher, Conditions, MatchConditionError
 from apiserver.server.admission.options import WriteOptions

@@ -10,7 +10,8 @@ import pytest
 from apiserver.client import Client
 from apiserver.config import ApiServerConfig
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
-from apiserver.objects.kinds import catalog, decode_object
+from apiserver.objects.kinds.builtin import catalog
+from apiserver.objects.kinds.decoding import decode_object
 from apiserver.objects.meta import deep_copy
 from apiserver.server import ApiServer
 from apiserver.server.assembly.initial_objects import (

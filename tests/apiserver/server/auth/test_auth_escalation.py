@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.server.auth import ResolvedRules, RoleIndex, User, build_bootstrap_policy, escalation_message, reconcile
+from apiserver.server.auth import ResolvedRules, User
 from apiserver.server.auth.authorization import AuthorizationRequest
-from apiserver.server.auth.bootstrap_policy import parse_rule
-from apiserver.server.auth.escalation import find_missing
+from apiserver.server.auth.bootstrap_policy import build_bootstrap_policy, parse_rule, reconcile
+from apiserver.server.auth.escalation import escalation_message, find_missing
+from apiserver.server.auth.rbac import RoleIndex
 
 pytestmark = pytest.mark.usefixtures("default_version")
 

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from apiserver.server.auth import AuthorizationRequest, RoleIndex, User, rejection, service_account_user
-from apiserver.server.auth.rbac import CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES
+from apiserver.server.auth import AuthorizationRequest, User, rejection, service_account_user
+from apiserver.server.auth.rbac import CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES, RoleIndex
 from tests.call_counter import CountedCalls
 
 ADA = User("ada", groups=("dev", "system:authenticated"))

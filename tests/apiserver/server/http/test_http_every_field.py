@@ -18,7 +18,9 @@ import msgspec
 import pytest
 from kubernetes import client
 
-from apiserver.objects.kinds import BUILTIN, Resource, decode_body
+from apiserver.objects.kinds.builtin import BUILTIN
+from apiserver.objects.kinds.decoding import decode_body
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.protobuf import decode_object, encode_object
 
 pytestmark = pytest.mark.integration

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds import catalog
+from apiserver.objects.kinds.builtin import catalog
 from apiserver.objects.protobuf import decode_message, decode_object, encode_message, encode_object, open_envelope, wrap
 from apiserver.objects.protobuf.wire import delimited
 from apiserver.server.http.media import JSON, PROTOBUF, YAML, check_route, negotiate

@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
-from apiserver.objects.kinds import Resource, catalog
+from apiserver.objects.kinds.builtin import catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.protobuf import MEDIA_TYPE, decode_object, encode_message, has_message, wrap
 
 _PATH = Path(__file__).parents[2] / "objects/protobuf/reference_messages.py"

@@ -18,7 +18,8 @@ import pytest
 from apiserver.client import Client
 from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.server.fault_injection.streams import DelayingSink
-from apiserver.server.http import ProxiedBody, StreamSink, exchanges, http1, messages, watching
+from apiserver.server.http import StreamSink, exchanges, http1, messages, watching
+from apiserver.server.http.reverse_proxy import ProxiedBody
 from apiserver.server.storage import watches
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, TABLE, Http, Wire, until
 from tests.clocks import ManualTimerClock

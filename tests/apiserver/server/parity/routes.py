@@ -7,7 +7,7 @@ otherwise the status code.
 
 from __future__ import annotations
 
-from apiserver.objects.kinds import BUILTIN
+from apiserver.objects.kinds.builtin import BUILTIN
 from tests.apiserver.server.parity.api import NAMESPACE, TESTDATA, Api, group_path, load_crds
 
 RECORDED = TESTDATA / "routes.txt"

@@ -24,7 +24,7 @@ import yaml
 
 from apiserver.client import Object
 from apiserver.features import DEFAULT_VERSION
-from apiserver.objects.kinds import BUILTIN
+from apiserver.objects.kinds.builtin import BUILTIN
 from apiserver.objects.kinds.schemas import types_of
 from tests.apiserver.server.parity.api import NAMESPACE, TESTDATA, Api, Result, group_path
 from tests.apiserver.server.parity.changes import changes_of

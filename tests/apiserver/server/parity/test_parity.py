@@ -9,7 +9,7 @@ from itertools import chain
 import pytest
 
 from apiserver.config import ApiServerConfig
-from apiserver.objects.kinds import BUILTIN
+from apiserver.objects.kinds.builtin import BUILTIN
 from apiserver.objects.placement.references import MIRROR
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster

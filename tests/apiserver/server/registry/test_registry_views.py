@@ -14,8 +14,9 @@ import pytest
 from apiserver.client import Client
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
-from apiserver.objects.kinds import BUILTIN, Catalog
-from apiserver.objects.kinds import catalog as builtin
+from apiserver.objects.kinds.builtin import BUILTIN
+from apiserver.objects.kinds.builtin import catalog as builtin
+from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import HubConversion
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster

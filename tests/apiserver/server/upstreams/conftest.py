@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 import pytest
 from aiohttp import web
 
-from apiserver.nodes.reports import RejectedError
+from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.nodes.streaming import KubeletServer, serve_ports
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from kvcluster.support.security.pki import KeyPair, issue_serving, make_ca

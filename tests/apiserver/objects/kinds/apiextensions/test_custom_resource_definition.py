@@ -7,10 +7,11 @@ from typing import Any
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds import catalog, decode_object
 from apiserver.objects.kinds.apiextensions.crd_status import Names, accept_names
 from apiserver.objects.kinds.apiextensions.custom_resource_definition import RESOURCE as CRDS
+from apiserver.objects.kinds.builtin import catalog
 from apiserver.objects.kinds.custom.resources import declare_custom
+from apiserver.objects.kinds.decoding import decode_object
 from apiserver.objects.meta import deep_copy, is_condition_true
 from tests.apiserver.objects.kinds.cases import defaults, error_messages
 from tests.apiserver.server.customresources.conftest import make_crd, version

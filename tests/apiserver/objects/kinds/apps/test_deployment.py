@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from apiserver.objects.kinds import apply_scale, decode_object, scale_of, validate_scale
+from apiserver.objects.kinds.decoding import decode_object
+from apiserver.objects.kinds.scaling import apply_scale, scale_of, validate_scale
 from apiserver.objects.meta import deep_copy, set_field, strategic_merge
 from tests.apiserver.objects.kinds.cases import accepted, cells, create, find, validation
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from apiserver.objects.kinds import decode_body
+from apiserver.objects.kinds.decoding import decode_body
 from apiserver.objects.meta import deep_copy, encode, strategic_merge
 from tests.apiserver.objects.kinds.cases import accepted, cells, create, defaulted, find, update, validation, warnings
 

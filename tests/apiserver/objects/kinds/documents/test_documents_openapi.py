@@ -9,9 +9,12 @@ from typing import Any
 
 import pytest
 
-from apiserver.objects.kinds import Catalog, Resource, catalog, openapi_document, openapi_index, openapi_v2_document
+from apiserver.objects.kinds.builtin import catalog
+from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.documents.openapi import openapi_document, openapi_index, openapi_v2_document
 from apiserver.objects.kinds.documents.openapi_custom import published_schema
 from apiserver.objects.kinds.documents.openapi_schemas import V2, V3
+from apiserver.objects.kinds.resource import Resource
 
 SCHEMA = {
     "type": "object",

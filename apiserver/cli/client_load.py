@@ -20,9 +20,9 @@ from apiserver.load.client import ClientLoad, format_client_report, run_client_l
 from apiserver.load.client.claims import judge_condition
 from apiserver.load.client.report import describe_method
 from kvcluster.bench import Curve, LoadError, PlanError, Step, Sweep
+from kvcluster.bench.measurements import STOPPED_BY_USER
 from kvcluster.bench.plan import CLIENT_WORKLOAD
 from kvcluster.bench.report import FailCondition, SweepReport, format_step, format_step_header, parse_condition
-from kvcluster.bench.result import STOPPED_BY_USER
 from kvcluster.cli import bench, bench_sweep
 from kvcluster.cli.bench_compare import print_claims
 from kvcluster.cli.running import UsageError, run_command

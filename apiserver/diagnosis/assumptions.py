@@ -8,8 +8,6 @@ from apiserver.nodes.simulated.assumptions import Assumption, Assumptions, Outco
 from kvcluster.support.terminal import sanitize_line
 from kvcluster.support.timing.timeouts import response_timeout
 
-__all__ = ["Assumption", "Assumptions", "describe_assumptions", "fetch_assumptions"]
-
 MAX_LINES = 20
 """The assumptions that a report lists by default. Further ones are counted, so that the report stays short."""
 TIMEOUT_S = 5.0

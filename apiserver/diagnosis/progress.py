@@ -71,9 +71,9 @@ class ReadinessExplainer:
                 problems.append(problem)
         return Diagnosis(problems)
 
-    def find_unready(self, uids: Collection[str] | None = None) -> list[Problem]:
+    def find_unready(self) -> list[Problem]:
         """Returns the objects of `diagnose` that are not ready."""
-        return self.diagnose(uids).select(Severity.PROBLEM)
+        return self.diagnose().select(Severity.PROBLEM)
 
     def examine(self, kind: str, obj: Object) -> list[Problem]:
         """Returns an object's obstacle, if it has one, and then its warnings."""

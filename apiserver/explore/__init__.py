@@ -14,8 +14,6 @@ cluster_copy      a copy of the cluster, which reports the calls of the scenario
 steps             reads the YAML scenario of `apiserver explore`
 differences       what a comparison returns: differences, and what was not compared
 paths             the typed path of a field
-tolerances        the table of all that is ignored, or is only a warning
-kopf              what is specific to the framework kopf
 list_files        reads the steps, and the file of accepted alarms
 rbac              the minimal RBAC roles that allow the requests of all runs
 

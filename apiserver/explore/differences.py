@@ -161,9 +161,6 @@ class Disagreement(StrEnum):
     WRITES = "the number of creates and deletes differs between the references"
 
 
-VALUE_VARIES = Disagreement.VALUE
-
-
 def overlaps(difference: Difference, others: Iterable[Difference]) -> bool:
     """Returns whether another difference is in the same field, or in one above or below it."""
     for other in others:

@@ -26,21 +26,3 @@ from apiserver.features.feature_set import (
 from apiserver.features.gates import GATES
 from apiserver.features.lifetimes import find_prereleases, has_plugin
 from apiserver.features.removed_apis import find_removal
-
-__all__ = [
-    "CURRENT_FEATURES",
-    "DEFAULT_VERSION",
-    "GATES",
-    "RELEASES",
-    "FeatureSet",
-    "KubernetesVersion",
-    "current_features",
-    "find_features",
-    "find_prereleases",
-    "find_removal",
-    "has_plugin",
-    "is_enabled",
-    "nearest_version",
-    "parse_gates",
-    "using_features",
-]

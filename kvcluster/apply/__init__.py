@@ -12,7 +12,7 @@ state       the replicated state
 """
 
 from kvcluster.apply import ops, txn_plan
-from kvcluster.apply.alarm import NOSPACE, alarms_body, has_puts
+from kvcluster.apply.alarm import NOSPACE, alarms_body
 from kvcluster.apply.applied import Applied
 from kvcluster.apply.applier import Applier, check_forwarded, find_revoked_lease
 from kvcluster.apply.auth import check_access, check_keys, check_lease_keys, check_txn_access, encode_identity
@@ -23,5 +23,5 @@ from kvcluster.apply.put_if import encode_put_if, plan_put_if
 from kvcluster.apply.ranges import has_filters, scan_limit, select_range
 from kvcluster.apply.requests import KeyRead, PutFields, parse_put, parse_range
 from kvcluster.apply.state import State
-from kvcluster.apply.txn_plan import Op, TxnPlan, parse_txn, plan_txn
+from kvcluster.apply.txn_plan import TxnPlan, parse_txn, plan_txn
 from kvcluster.apply.wire import encode_field, range_totals

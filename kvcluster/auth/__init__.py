@@ -4,5 +4,4 @@ store     users, roles, permissions and tokens, and the checks
 ranges    the set of keys that several permissions cover together
 """
 
-from kvcluster.auth.ranges import KeyRanges
 from kvcluster.auth.store import ANONYMOUS, READ, READWRITE, ROOT, SYSTEM, WRITE, AuthInfo, AuthStore, KeyPermission

@@ -20,31 +20,6 @@ from kvcluster.bench.engine.lists import Listed
 from kvcluster.bench.model import Model, Readers, Watchers, Writers
 from kvcluster.bench.plan import Plan
 
-__all__ = [
-    "CREATE",
-    "DAMAGED",
-    "DELETE",
-    "FOREIGN",
-    "PUT",
-    "UPDATE",
-    "Batch",
-    "Deliveries",
-    "Driver",
-    "DriverContext",
-    "Event",
-    "Failure",
-    "Listed",
-    "Put",
-    "PutsDone",
-    "PuttingDriver",
-    "Read",
-    "ReadDone",
-    "WatchGroup",
-    "Watcher",
-    "Write",
-    "WriteDone",
-]
-
 
 class Failure(NamedTuple):
     """Why a write has failed.

@@ -13,7 +13,6 @@ from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import (
     READS,
-    STOPPED_BY_USER,
     WRITES,
     GeneratorUsage,
     Host,
@@ -29,8 +28,6 @@ from kvcluster.bench.recorder import Recording, merge, merge_histograms, merge_s
 from kvcluster.bench.records import Record, RecordError, to_json
 from kvcluster.bench.workloads import import_workload
 from kvcluster.support.claims import Claim, Outcome, derive_outcome
-
-__all__ = ["SATURATED", "STOPPED_BY_USER", "Result", "WorkerResult", "build_result"]
 
 VERSION = 2
 """The version of the JSON. A file with another version is rejected."""

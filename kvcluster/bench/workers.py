@@ -28,8 +28,9 @@ from kvcluster.bench.connections import LoadError
 from kvcluster.bench.engine.preparation import DRIVERS, prepared
 from kvcluster.bench.environment import describe_host, find_server_version, metrics_sources
 from kvcluster.bench.leader import target_leader
+from kvcluster.bench.measurements import STOPPED_BY_USER
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
-from kvcluster.bench.result import STOPPED_BY_USER, Result, WorkerResult, build_result
+from kvcluster.bench.result import Result, WorkerResult, build_result
 from kvcluster.bench.server_metrics import MetricsScraper
 from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker

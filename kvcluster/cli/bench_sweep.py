@@ -135,8 +135,8 @@ def _parse_group(group: str) -> tuple[str, str]:
 
 
 async def _run(plans: list[tuple[str, Any]], settings: Any, report: SweepReport, output: Mapping[str, Any]) -> int:
+    from kvcluster.bench.measurements import STOPPED_BY_USER
     from kvcluster.bench.permissions import check_permissions
-    from kvcluster.bench.result import STOPPED_BY_USER
 
     if not output["dask"]:  # detects a wrong address before the first sweep starts
         for _, plan in plans[1:]:
@@ -161,8 +161,8 @@ async def _run_curve(
 ) -> Any:
     """Runs the sweep of one bench.Plan, prints its steps, and returns its Curve."""
     from kvcluster.bench import Curve, LoadError, PlanError, run_on_dask, run_plan, run_sweep
+    from kvcluster.bench.measurements import STOPPED_BY_USER
     from kvcluster.bench.report import format_step, format_step_header
-    from kvcluster.bench.result import STOPPED_BY_USER
 
     heading = [f"{_address(plan)}\n{format_step_header(report)}"]
 

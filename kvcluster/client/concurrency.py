@@ -427,6 +427,3 @@ async def run_stm(client: Client, transaction: Callable[[Stm], Awaitable[T]]) ->
         result = await transaction(stm)
         if await stm._commit():
             return result
-
-
-__all__ = ["Election", "Lock", "NoLeader", "NotLeader", "Session", "SessionExpired", "Stm", "run_stm"]

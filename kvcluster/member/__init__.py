@@ -9,7 +9,6 @@ from kvcluster.apply import (
     Applied,
     KeyRead,
     MembershipChange,
-    Op,
     PutFields,
     TxnPlan,
     alarms_body,
@@ -25,14 +24,12 @@ from kvcluster.apply import (
     encode_put,
     encode_put_if,
     has_filters,
-    has_puts,
     is_serializable,
     ops,
     parse_put,
     parse_range,
     parse_txn,
     plan_put_if,
-    plan_txn,
     range_totals,
     scan_limit,
     select_range,
@@ -52,5 +49,4 @@ from kvcluster.member.peer_messages import (
     encode_peer_message,
     encode_peer_message_chunks,
 )
-from kvcluster.member.proposals import ENTRY_HEADER_BYTES
 from kvcluster.member.snapshot import estimate_snapshot_bytes, estimate_snapshot_cost

@@ -21,7 +21,8 @@ from collections.abc import Callable, Mapping
 from enum import IntEnum
 
 from kvcluster import pb
-from kvcluster.member import ENTRY_HEADER_BYTES, ops
+from kvcluster.member import ops
+from kvcluster.member.proposals import ENTRY_HEADER_BYTES
 from kvcluster.raft import Entry, LogStorage
 from tests.simulation.history import ChangeHistory, Violation
 

@@ -24,7 +24,8 @@ from hashlib import sha256
 from random import Random
 
 from kvcluster import pb
-from kvcluster.member import ENTRY_HEADER_BYTES, Member, MemberConfig, MemberRecord, PeerMessage, ops
+from kvcluster.member import Member, MemberConfig, MemberRecord, PeerMessage, ops
+from kvcluster.member.proposals import ENTRY_HEADER_BYTES
 from kvcluster.mvcc import TierLimits
 from kvcluster.raft import Entry, Message, Role
 from kvcluster.steps import STEP_RECORDS, TURN_COST

@@ -12,9 +12,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from apiserver.explore.comparing.end_state import SECRET
 from apiserver.explore.comparing.fields import Branch, Value, walk_values
-from apiserver.explore.differences import ObjectName
+from apiserver.explore.differences import SECRET, ObjectName
 from apiserver.explore.paths import Path
 
 MIN_RANDOM_CHARS = 8

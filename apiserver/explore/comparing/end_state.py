@@ -26,7 +26,7 @@ import orjson
 from apiserver.client import Object, is_deleting
 from apiserver.explore.comparing.pod_inputs import ContainerStart, update_starts
 from apiserver.explore.comparing.times import Period
-from apiserver.explore.differences import NODE, POD, SECRET, SERVICE, ObjectName
+from apiserver.explore.differences import POD, SECRET, ObjectName
 from apiserver.explore.tolerances import EVENTS_AND_LEASES, Tolerances
 from apiserver.objects.kinds.resource import Resource
 from apiserver.testing.operator.redaction import REDACTED, choose_hidden_values, list_secret_values, redact
@@ -35,8 +35,6 @@ from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
     from apiserver.testing.access import LocalBackend
-
-__all__ = ["NODE", "POD", "SECRET", "SERVICE", "Change", "EndState", "StateRecorder"]
 
 
 @dataclass(repr=False, eq=False)

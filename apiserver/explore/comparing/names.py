@@ -12,9 +12,9 @@ from itertools import permutations
 from typing import NamedTuple
 
 from apiserver.client import Object
-from apiserver.explore.comparing.end_state import POD, EndState
+from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.times import TIME, is_near, parse_time
-from apiserver.explore.differences import ObjectName
+from apiserver.explore.differences import POD, ObjectName
 from apiserver.objects.meta import NAME_ALPHABET
 from apiserver.objects.meta.names import MAX_GENERATED_BASE, RANDOM_CHARS
 

@@ -13,11 +13,11 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from apiserver.client import Object
-from apiserver.explore.comparing.end_state import NODE, POD, SERVICE, EndState
+from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.names import DIGIT, UID, StableNames, find_occurrences
 from apiserver.explore.comparing.predicates import is_terminating_pod
 from apiserver.explore.comparing.times import TIME, is_near, parse_time
-from apiserver.explore.differences import ObjectName
+from apiserver.explore.differences import NODE, POD, SERVICE, ObjectName
 
 GENERATED = "it has a generated name or a hash"
 OWN_STATE = "it belongs to this copy of the cluster"

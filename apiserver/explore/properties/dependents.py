@@ -8,10 +8,10 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from apiserver.client import Object, is_deleting
-from apiserver.explore.comparing.end_state import SECRET, EndState
+from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.names import StableNames, learn_patterns
 from apiserver.explore.comparing.predicates import TOPOLOGY_LABELS
-from apiserver.explore.differences import ObjectName
+from apiserver.explore.differences import SECRET, ObjectName
 from apiserver.explore.paths import Path, Role, Segment, fields, format_path
 from apiserver.explore.properties.samples import name_in_step
 

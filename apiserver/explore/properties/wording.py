@@ -6,9 +6,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from apiserver.client import Object
-from apiserver.explore.comparing.end_state import SECRET, EndState
+from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.comparing.fields import find_label_key
-from apiserver.explore.differences import Difference, overlaps
+from apiserver.explore.differences import SECRET, Difference, overlaps
 from apiserver.explore.paths import STATUS, Path, is_within
 from apiserver.explore.properties.goals import SampleStates
 from apiserver.explore.properties.samples import Sample, hide_secret_values, name_in_step

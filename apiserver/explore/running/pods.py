@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from apiserver.client import Object, is_deleting
-from apiserver.explore.comparing.end_state import POD, EndState
-from apiserver.explore.differences import ObjectName
+from apiserver.explore.comparing.end_state import EndState
+from apiserver.explore.differences import POD, ObjectName
 from apiserver.explore.tolerances import PENDING_POD
 
 

@@ -16,5 +16,3 @@ from apiserver.load.client.report import format_client_report
 from apiserver.load.client.results import assert_sustained
 from apiserver.load.client.runner import run_client_load, sweep_client_load
 from apiserver.load.client.settings import ClientLoad
-
-__all__ = ["ClientLoad", "assert_sustained", "format_client_report", "run_client_load", "sweep_client_load"]

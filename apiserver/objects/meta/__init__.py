@@ -49,7 +49,6 @@ from apiserver.objects.meta.causes import (
 )
 from apiserver.objects.meta.codec import (
     MAX_BODY_BYTES,
-    MAX_OBJECTS,
     Decoded,
     check_object_count,
     decode_json,
@@ -185,8 +184,6 @@ from apiserver.objects.meta.table import (
 )
 from apiserver.objects.meta.times import (
     age,
-    canonical_micro_time,
-    canonical_time,
     format_local_time,
     format_micro_time,
     format_time,

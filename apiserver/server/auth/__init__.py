@@ -17,13 +17,7 @@ from apiserver.server.auth.authorization import (
     is_superuser,
     rejection,
 )
-from apiserver.server.auth.credentials import (
-    BootstrapTokens,
-    TokenFileError,
-    find_certificate_user,
-    load_token_file,
-    parse_tokens,
-)
+from apiserver.server.auth.credentials import BootstrapTokens, load_token_file
 from apiserver.server.auth.front_proxy import FrontProxies, ProxyHeaders
 from apiserver.server.auth.impersonation import IMPERSONATION, impersonate
 from apiserver.server.auth.service_account_tokens import (
@@ -48,7 +42,6 @@ from apiserver.server.auth.user import (
     find_service_account,
     kubelet_node_name,
     service_account_user,
-    with_authenticated,
 )
 from kvcluster.support.lazy import lazy_getattr
 

@@ -29,7 +29,6 @@ from apiserver.server.storage.object_store import (
 )
 from apiserver.server.storage.pagination import (
     MAX_SHARED_BYTES,
-    ListPosition,
     Page,
     SharedChunks,
     decode_continue,
@@ -49,6 +48,5 @@ from apiserver.server.storage.watches import (
     SharedMetadataRender,
     SharedRender,
     Subscriber,
-    WatchCacheLimits,
     join_lines,
 )

@@ -15,5 +15,3 @@ docs/real-cluster.md has the rules.
 
 from apiserver.testing.real.hooks import RunHooks
 from apiserver.testing.real.session import RealSession
-
-__all__ = ["RealSession", "RunHooks"]

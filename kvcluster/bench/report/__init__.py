@@ -10,14 +10,7 @@ from kvcluster.bench.report.compare_page import compare_html
 from kvcluster.bench.report.gate import find_gate_claims, parse_gate_condition
 from kvcluster.bench.report.html import build_html
 from kvcluster.bench.report.knee_plot import draw_knee_png, draw_knee_svg
-from kvcluster.bench.report.metrics import (
-    FailCondition,
-    FailConditionError,
-    build_csv,
-    encode_json,
-    parse_condition,
-    read_runs,
-)
+from kvcluster.bench.report.metrics import FailCondition, build_csv, encode_json, parse_condition, read_runs
 from kvcluster.bench.report.plots import draw_png, require_matplotlib
 from kvcluster.bench.report.sweep import (
     SweepReport,

@@ -9,8 +9,9 @@ from typing import Any
 
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.doubts import collect_doubts
+from kvcluster.bench.measurements import STOPPED_BY_USER
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.result import STOPPED_BY_USER, Result
+from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import History, find_bracket
 from kvcluster.bench.sweep.settings import Sweep, build_search, build_step_plan, parse_slo
 from kvcluster.bench.sweep.steps import Step, evaluate_step

@@ -20,7 +20,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
 from apiserver.cli.app import app
-from apiserver.server.auth import find_certificate_user
+from apiserver.server.auth.credentials import find_certificate_user
 from kvcluster.support.process.inspection import is_alive
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
 from tests.apiserver.cli.processes import ROOT, start

@@ -30,7 +30,7 @@ from apiserver import (
 )
 from apiserver.cli.explore.formats import FORMATS
 from apiserver.explore.comparing.end_state import EndState
-from apiserver.explore.differences import VALUE_VARIES, Difference, NotCompared, ObjectName
+from apiserver.explore.differences import Difference, Disagreement, NotCompared, ObjectName
 from apiserver.explore.reporting.accepted import Acceptance, read_accepted
 from apiserver.explore.reporting.artifacts import Artifacts
 from apiserver.explore.reporting.conclusion import conclude, conclude_plan
@@ -110,7 +110,7 @@ def exploration(requests: list[LoggedRequest]) -> Exploration:
         Run(PlannedFault("down", step), "scenario failed", [missing("o"), missing("p")], error="AssertionError: no"),
     ]
     left_out = [LeftOut(fault("409", "f"), "over budget"), LeftOut(fault("kill", "g"), "other shard")]
-    not_compared = [NotCompared(site, "status.tries", VALUE_VARIES), NotCompared(site, "metadata.uid", "a UID")]
+    not_compared = [NotCompared(site, "status.tries", Disagreement.VALUE), NotCompared(site, "metadata.uid", "a UID")]
     accepted = [Acceptance("entry 1", ["429:*"], ["configmap/y *"], "A bug of the framework.")]
     return conclude(Exploration([], runs, 12.3, ["A note."], left_out, not_compared), accepted=accepted)
 
@@ -129,7 +129,9 @@ def test_json_and_junit_have_every_run(exploration: Exploration):
     ]
     assert document["runs"][3]["log"] == ["a race"]
     assert [fault["reason"] for fault in document["left_out"]] == ["over budget", "other shard"]
-    assert document["not_compared"][:1] == [{"object": "site/blog", "path": "status.tries", "reason": VALUE_VARIES}]
+    assert document["not_compared"][:1] == [
+        {"object": "site/blog", "path": "status.tries", "reason": Disagreement.VALUE}
+    ]
     assert junit_results(exploration) == ["failure", "passed", "passed", *["skipped"] * 3, "failure", "skipped"]
 
 

@@ -9,18 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster import errors
-from kvcluster.auth import (
-    ANONYMOUS,
-    READ,
-    READWRITE,
-    ROOT,
-    SYSTEM,
-    WRITE,
-    AuthInfo,
-    AuthStore,
-    KeyPermission,
-    KeyRanges,
-)
+from kvcluster.auth import ANONYMOUS, READ, READWRITE, ROOT, SYSTEM, WRITE, AuthInfo, AuthStore, KeyPermission
+from kvcluster.auth.ranges import KeyRanges
 
 
 @pytest.fixture

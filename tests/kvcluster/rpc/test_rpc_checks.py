@@ -6,8 +6,9 @@ from random import Random
 from typing import Any
 
 from kvcluster import pb
+from kvcluster.apply import plan_txn
 from kvcluster.errors import DuplicateKeyError
-from kvcluster.member import check_txn, plan_txn
+from kvcluster.member import check_txn
 from tests.call_counter import calls_of
 
 MAX_OPS = 128

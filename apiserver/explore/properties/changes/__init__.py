@@ -18,13 +18,3 @@ from apiserver.explore.properties.changes.derivation import (
     list_unchanged,
 )
 from apiserver.explore.properties.changes.dry_run import find_rejection
-
-__all__ = [
-    "Change",
-    "build_schema",
-    "derive_broken",
-    "derive_changes",
-    "derive_toggles",
-    "find_rejection",
-    "list_unchanged",
-]

@@ -129,7 +129,7 @@ def _max_count(declared: int | None, element_bytes: int) -> int:
     return _MAX_CONTENT // element_bytes if declared is None else max(int(declared), 0)
 
 
-def min_json_bytes(schema: Schema, *, is_resource: bool = False) -> int:
+def min_json_bytes(schema: Schema) -> int:
     """Returns the minimum size of a value as JSON, in bytes."""
     if schema.int_or_string:
         return 1
@@ -141,6 +141,6 @@ def min_json_bytes(schema: Schema, *, is_resource: bool = False) -> int:
         return 2
     return 2 + sum(
         len(key.encode(errors="replace")) + 4 + min_json_bytes(inner)
-        for key, inner in typed_properties(schema, is_resource=is_resource).items()
+        for key, inner in typed_properties(schema).items()
         if key in schema.required and not inner.has_default and has_type(inner)
     )

@@ -28,16 +28,7 @@ from apiserver.objects.meta.cel.functions.times import (
 )
 from apiserver.objects.meta.cel.nodes import find_names
 from apiserver.objects.meta.cel.parser import BIND
-from apiserver.objects.meta.cel.program import (
-    MAX_CALL_COST,
-    MAX_TOTAL_COST,
-    Budget,
-    Program,
-    all_true,
-    build_program,
-    check_types,
-    compile_expression,
-)
+from apiserver.objects.meta.cel.program import Budget, Program, all_true, build_program, check_types, compile_expression
 from apiserver.objects.meta.cel.types import (
     ANY,
     DYN,

@@ -11,15 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.errors import StatusError
-from apiserver.objects.meta import (
-    MAX_OBJECTS,
-    decode_json,
-    decode_patch,
-    decode_yaml,
-    encode,
-    encode_yaml,
-    load_documents,
-)
+from apiserver.objects.meta import decode_json, decode_patch, decode_yaml, encode, encode_yaml, load_documents
+from apiserver.objects.meta.codec import MAX_OBJECTS
 
 
 def test_duplicate_fields_are_reported_with_their_path():

@@ -6,16 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from apiserver.objects.meta import (
-    age,
-    canonical_micro_time,
-    canonical_time,
-    format_micro_time,
-    format_time,
-    human_duration,
-    parse_duration,
-    parse_time,
-)
+from apiserver.objects.meta import age, format_micro_time, format_time, human_duration, parse_duration, parse_time
+from apiserver.objects.meta.times import canonical_micro_time, canonical_time
 
 
 def test_formats():

@@ -20,13 +20,11 @@ from apiserver.server.auth import (
     Authenticator,
     ServiceAccountTokens,
     SigningKeys,
-    TokenFileError,
     User,
-    find_certificate_user,
     issue_for_secret,
-    parse_tokens,
 )
 from apiserver.server.auth.authentication import UNSECURED_USER
+from apiserver.server.auth.credentials import TokenFileError, find_certificate_user, parse_tokens
 from kvcluster.support.security.pki import make_key_file
 
 ISSUER = "https://kubernetes.default.svc"

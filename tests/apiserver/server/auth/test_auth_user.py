@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.server.auth import ANONYMOUS_USER, User, find_service_account, service_account_user, with_authenticated
+from apiserver.server.auth import ANONYMOUS_USER, User, find_service_account, service_account_user
+from apiserver.server.auth.user import with_authenticated
 
 
 def test_authenticated_users_are_in_system_authenticated():

@@ -12,7 +12,6 @@ from apiserver.objects.kinds.custom.cel_types import type_of
 from apiserver.objects.kinds.custom.cel_values import to_cel
 from apiserver.objects.meta.cel import (
     DYN,
-    MAX_TOTAL_COST,
     Budget,
     CompileError,
     EvaluationError,
@@ -21,6 +20,7 @@ from apiserver.objects.meta.cel import (
     nodes,
 )
 from apiserver.objects.meta.cel.functions import functions
+from apiserver.objects.meta.cel.program import MAX_TOTAL_COST
 from apiserver.objects.meta.structural import Schema
 from tests.apiserver.server.cel_cases import cases
 

@@ -23,11 +23,11 @@ from apiserver.server.storage import (
     PageRequest,
     Stored,
     WatchCache,
-    WatchCacheLimits,
     decode_continue,
     encode_value,
     indexes,
 )
+from apiserver.server.storage.watches import WatchCacheLimits
 from tests.apiserver.server.storage.conftest import Recorder, lose_watch
 from tests.call_counter import CountedCalls
 from tests.repetitions import divide_seeds

@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from apiserver.errors import StatusError
-from apiserver.server.storage import ListPosition, Stored, decode_continue, encode_value
-from apiserver.server.storage.pagination import encode_continue
+from apiserver.server.storage import Stored, decode_continue, encode_value
+from apiserver.server.storage.pagination import ListPosition, encode_continue
 from tests.apiserver.server.storage.conftest import thing, value
 
 

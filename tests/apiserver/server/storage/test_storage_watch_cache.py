@@ -10,7 +10,8 @@ import orjson
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.server.storage import Indexer, JsonRender, Stored, Term, WatchCache, WatchCacheLimits, indexes
+from apiserver.server.storage import Indexer, JsonRender, Stored, Term, WatchCache, indexes
+from apiserver.server.storage.watches import WatchCacheLimits
 from tests.apiserver.server.storage.conftest import Recorder, lose_watch, value
 from tests.repetitions import integration_after
 from tests.waiting import WAIT_S

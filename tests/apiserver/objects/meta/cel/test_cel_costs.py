@@ -9,8 +9,6 @@ import pytest
 from apiserver.objects.meta.cel import (
     BIND,
     DYN,
-    MAX_CALL_COST,
-    MAX_TOTAL_COST,
     Budget,
     CelAuthorizer,
     CheckResult,
@@ -18,6 +16,7 @@ from apiserver.objects.meta.cel import (
     compile_expression,
     parse_type,
 )
+from apiserver.objects.meta.cel.program import MAX_CALL_COST, MAX_TOTAL_COST
 
 # With a = [l, l, l], the list e contains the items of l 30,000 times. It takes little memory, because the lists are shared.
 NESTED = "cel.bind(a, %s, cel.bind(b, [a, a, a, a, a, a, a, a, a, a], cel.bind(c, [b, b, b, b, b, b, b, b, b, b], %s)))"

@@ -65,8 +65,12 @@ def test_a_controller_runs_beside_the_built_in_ones():
 @pytest.mark.parametrize(
     ("options", "error", "message"),
     [
-        ({"scheduler": {"plugins": []}}, TypeError, "needs a SchedulerConfig"),
-        ({"scheduler": SchedulerConfig(profiles=[{"plugins": {}}])}, TypeError, "with ProfileConfigs"),
+        ({"scheduler": {"plugins": []}}, TypeError, "expected SchedulerConfig"),
+        (
+            {"scheduler": SchedulerConfig(profiles=[{"plugins": {}}])},
+            TypeError,
+            r"profiles\[0\] .*: expected ProfileConfig",
+        ),
         (
             {"scheduler": SchedulerConfig(plugins=[{"name": "a"}])},
             ValueError,

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar, cast
 
+from apiserver.config import ApiServerConfig
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.testing.access import (
     ROLE_AGGREGATION,
@@ -80,11 +81,13 @@ class ClusterCopy:
 
     def __init__(self, original: LocalCluster, snapshot: ClusterSnapshot, *, enforces_rbac: bool) -> None:
         arguments = arguments_of(original)
+        server = arguments.get("server", ApiServerConfig())
         changes: dict[str, Any] = {
-            "seed": arguments.get("seed") or 0,
+            "seed": arguments.get("seed") or server.seed or 0,
             "tls": True,  # clients send no credentials otherwise
             # The original holds its ports and sockets, and the snapshot has the objects of `apply` and `install`.
             "port": 0,
+            "server": server._replace(port=0),
             "store_port": None,
             "socket_dir": None,
             "apply": (),

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 
 import pytest
 
-from apiserver import LocalCluster
+from apiserver import ApiServerConfig, LocalCluster
 from apiserver.explore.cluster_copy import ClusterCopy
 from kvcluster.support.errors import UnusedFaultError
 from tests.builders import deployment
@@ -122,3 +123,11 @@ def test_env_without_a_block_lasts_until_the_scenario_returns(kube: LocalCluster
     with start_copy(kube) as copy:
         copy.play(scenario, intercept)
         assert os.environ["KUBECONFIG"] == "mine"
+
+
+def test_a_copy_has_a_port_of_its_own_if_port_and_seed_are_fields_of_server():
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    with LocalCluster(nodes=0, server=ApiServerConfig(port=port, seed=7)) as kube, start_copy(kube) as copy:
+        assert kube.url.endswith(f":{port}")
+        assert not copy.backend.url.endswith(f":{port}")

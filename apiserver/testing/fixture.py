@@ -46,7 +46,7 @@ class KubeFixtures:
     """
 
     def __init__(self, arguments: dict[str, Any], version: str | None, real: RealSession | None) -> None:
-        self._defaults = {"seed": SEED, **arguments}
+        self._defaults = dict(arguments)
         if version:
             self._defaults["version"] = version
         self._real = real
@@ -58,14 +58,14 @@ class KubeFixtures:
             self._real.apply(self._real.cluster, self._defaults)
             yield self._real.cluster, None
         else:
-            with LocalCluster(**self._defaults) as cluster:
+            with LocalCluster(**_add_seed(self._defaults)) as cluster:
                 yield cluster, SessionScopes(cluster)
 
     @contextmanager
     def open_test(self, request: pytest.FixtureRequest) -> Iterator[KubeCluster]:
         """Yields the cluster of `kube`."""
         marked = read_markers(request.node, "kube")
-        arguments = self._defaults | marked
+        arguments = _add_seed(self._defaults | marked)
         if self._real:
             self._real.check_marker(marked)
             with self._real.open_test(arguments) as namespace:
@@ -88,6 +88,12 @@ class KubeFixtures:
                     f"add {FIXTURE} to the arguments of the test",
                     pytrace=False,
                 )
+
+
+def _add_seed(arguments: dict[str, Any]) -> dict[str, Any]:
+    """Returns the arguments with a `seed`: their own, or else that of their `server`, or else the default of tests."""
+    seed = getattr(arguments.get("server"), "seed", None)
+    return {"seed": SEED if seed is None else seed, **arguments}
 
 
 @contextmanager

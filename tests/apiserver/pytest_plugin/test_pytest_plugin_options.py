@@ -25,6 +25,19 @@ def test_version(kube, minor):
     assert "2 passed" in report, report
 
 
+def test_the_seed_of_server_replaces_the_default_seed(tmp_path: Path):
+    suite = """
+from apiserver import ApiServerConfig, LocalCluster
+
+@pytest.mark.kube(nodes=0, server=ApiServerConfig(seed=7))
+def test_seed(kube):
+    with LocalCluster(nodes=0, seed=7) as expected:
+        assert kube.get("namespace/default")["metadata"]["uid"] == expected.get("namespace/default")["metadata"]["uid"]
+"""
+    report = run_pytest(tmp_path, suite)
+    assert "1 passed" in report, report
+
+
 @pytest.mark.parametrize(
     ("option", "message"),
     [

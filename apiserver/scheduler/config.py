@@ -27,8 +27,8 @@ class ProfileConfig(NamedTuple):
         enabled: Additional plugins, as (name, weight). A weight of None keeps the plugin's default.
         disabled: The names of default plugins to disable, or "*" for all. A profile needs PrioritySort and DefaultBinder,
             or replacements for them.
-        args: The arguments of plugins, by plugin name: those of kube-scheduler for a built-in plugin, and keyword
-            arguments for a third-party one.
+        args: The arguments of plugins: those of kube-scheduler by the name of a built-in plugin, and keyword arguments by the
+            "package.module:Class" of a third-party one.
         disabled_at: Plugins to disable at individual extension points, as (extension point, plugin name or "*").
         enabled_at: Plugins to enable at individual extension points, as (extension point, plugin name, weight). An extension
             point is the name of a method, such as "pre_filter".

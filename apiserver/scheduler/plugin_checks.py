@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from difflib import get_close_matches
 from typing import Any, get_args
 
+from apiserver.objects.kinds.index import KINDS
 from apiserver.scheduler.extension_points import OptionalExtension, Plugin
 from apiserver.scheduler.plugin_results import ClusterPlugin
 from kvcluster.support.configuration.argument_types import find_mismatch
@@ -35,7 +36,9 @@ NODE_AND_POD_EVENTS = (
     "Node/Add", "Node/Update", "Node/UpdateTaint", "Node/Delete", "Pod/Add", "Pod/Update", "Pod/ScaleDown", "Pod/Delete",
 )  # fmt: skip
 """The events that event_handlers.py sends for nodes and pods."""
-RESOURCE_EVENT = re.compile(r"[a-z0-9./-]+/(Add|Update|Delete)")
+RESOURCE_EVENT = re.compile(
+    r"(((?P<group>[a-z0-9.-]+)/)?(?P<version>[a-z0-9-]+)/)?(?P<plural>[a-z0-9-]+)/(Add|Update|Delete)"
+)
 """An event of any other resource, such as "storage.k8s.io/v1/storageclasses/Update"."""
 
 MIN_SIMILARITY = 0.81
@@ -78,12 +81,23 @@ def _find_attribute_problems(plugin: object) -> Iterator[str]:
         elif mismatch := find_mismatch(name, getattr(plugin, name), hint):
             yield f"has {mismatch}"
             return
-    for event in getattr(plugin, "events", ()):
-        if event != "*" and event not in NODE_AND_POD_EVENTS and not RESOURCE_EVENT.fullmatch(event):
+    resource_events = [event for event in getattr(plugin, "events", ()) if event not in ("*", *NODE_AND_POD_EVENTS)]
+    for event in resource_events:
+        if not _is_resource_event(event):
             yield (
                 f"has the event {event!r}, which never happens; expected one of {', '.join(NODE_AND_POD_EVENTS)}, "
-                "or a resource followed by /Add, /Update or /Delete"
+                'or a resource followed by /Add, /Update or /Delete, such as "apps/v1/deployments/Add"'
             )
+    if callable(getattr(plugin, "queueing_hint", None)) and not resource_events:
+        yield "has a method 'queueing_hint', which is never called for the events of nodes and pods"
+
+
+def _is_resource_event(event: str) -> bool:
+    """Returns whether the event names a change of a resource. Any resource with a group may exist, as a custom one."""
+    match = RESOURCE_EVENT.fullmatch(event)
+    if match is None:
+        return False
+    return bool(match["group"]) or f"{match['version'] or 'v1'} {match['plural']}" in KINDS
 
 
 def _find_similar(name: str) -> str | None:

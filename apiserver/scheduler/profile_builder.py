@@ -171,6 +171,12 @@ def _check_names(config: ProfileConfig, registry: _Registry) -> None:
     for name in (*config.disabled, *(name for _, name in config.disabled_at), *config.args):
         if name != "*" and registry.resolve(name) not in registry.plugins:
             raise PluginError(f"plugin {name} is unknown; there are: {', '.join(registry.plugins)}")
+    for name, arguments in config.args.items():
+        if arguments and name not in VALIDATORS and ":" not in name:
+            raise PluginError(
+                f"the args of {name} would be ignored; only these plugins take args: {', '.join(VALIDATORS)}, "
+                'and those that are given as "package.module:Class"'
+            )
 
 
 def _build_profile(

@@ -232,6 +232,8 @@ class LocalBackend:
             access = access._replace(tls=True)
         if authorization:
             modes = cast(tuple[AuthorizationMode, ...], split_list(authorization))  # the API server validates them
+            if tuple(access.authorization_modes) not in (AccessConfig().authorization_modes, modes):
+                raise ValueError("authorization and access.authorization_modes differ; set only one of them")
             access = access._replace(authorization_modes=modes)
         access = access_control_for(access, runtime)
         server = add_features(server, version, feature_gates, runtime_config)
@@ -242,6 +244,8 @@ class LocalBackend:
         check_choices(access)
 
         # All arguments are validated now, so that a mistake is reported at the line that has made it.
+        if nodes < 0:
+            raise ValueError(f"nodes must be at least 0, not {nodes}")
         self._applied = load_applied(apply)
         reject_bundles(install)
         self._installed = load_applied(render_charts(install, "default", f"v{features.version}.0"))

@@ -38,7 +38,7 @@ class AsyncLocalCluster(DirectCaller, FakeMethods):
 
     It has the arguments of `LocalCluster`, and its methods as coroutines. These are the exceptions:
 
-    - `node`, `pods` and `client` only return an object, so they need no `await`.
+    - `node`, `pods` and `client` only return an object, so they need no `await`. Neither does `end` of a fault or a rule.
     - `client` calls the API server in process, and takes a user.
     - `advance` and `settle` need a VirtualClock as `time`, and the event loop of that clock.
     - `env`, `run_operator` and `explore` are missing, because they need a cluster with a thread of its own.

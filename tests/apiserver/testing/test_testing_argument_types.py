@@ -94,6 +94,17 @@ def test_a_field_of_server_is_not_overwritten_by_the_default_of_an_argument():
         LocalCluster(port=1, server=ApiServerConfig(port=2))
 
 
+def test_authorization_does_not_replace_other_modes():
+    LocalCluster(authorization="RBAC", access=AccessConfig(authorization_modes=("RBAC",)))
+    with pytest.raises(ValueError, match="authorization and access.authorization_modes differ"):
+        LocalCluster(authorization="RBAC", access=AccessConfig(authorization_modes=("AlwaysDeny",)))
+
+
+def test_the_number_of_nodes_is_not_negative():
+    with pytest.raises(ValueError, match="nodes must be at least 0, not -1"):
+        LocalCluster(nodes=-1)
+
+
 @pytest.mark.parametrize(
     "fields",
     [
@@ -122,8 +133,27 @@ def test_no_attribute_of_a_plugin_accepts_a_string_or_a_misspelt_name():
             check_plugin(**{name[:-1]: 1})
 
 
+def test_a_queueing_hint_needs_an_event_for_which_it_is_called():
+    check_plugin(events=["configmaps/Add", "v1/secrets/Add", "example.com/v1/sites/Add"], queueing_hint=lambda *_: True)
+    with pytest.raises(PluginError, match="'queueing_hint', which is never called for the events of nodes and pods"):
+        check_plugin(events=["Node/Add"], queueing_hint=lambda *_: True)
+
+
+def test_a_profile_has_args_only_for_plugins_that_get_them():
+    with pytest.raises(PluginError, match="the args of ImageLocality would be ignored"):
+        check_config(SchedulerConfig((ProfileConfig(args={"ImageLocality": {"weight": 2}}),)))
+
+
 def test_a_plugin_waits_only_for_events_that_can_happen():
-    for event in ("Node/Added", "NodeAdd", "Nodes/Add", "Pod/UpdateTaint", "storageclasses"):
+    for event in (
+        "Node/Added",
+        "NodeAdd",
+        "Nodes/Add",
+        "Pod/UpdateTaint",
+        "storageclasses",
+        "storageclasses/Add",
+        "apps/deployments/Add",
+    ):
         with pytest.raises(PluginError, match=f"the event '{event}', which never happens"):
             check_plugin(events=["Node/Add", event])
     with using_features(find_features("1.37")):

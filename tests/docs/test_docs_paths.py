@@ -76,6 +76,13 @@ def test_documents_name_only_paths_that_exist(repository: Repository):
     assert NOT_OURS - {path for _, path in missing} == set(), "no document names these any more"
 
 
+def test_the_compatibility_page_names_only_tests_that_exist():
+    named = set(re.findall(r"`(test_\w+)`", (ROOT / "docs/compatibility.md").read_text()))
+    definitions = subprocess.check_output(["git", "grep", "-h", "def test_", "--", "tests"], cwd=ROOT, text=True)
+    assert named
+    assert named - set(re.findall(r"def (test_\w+)", definitions)) == set()
+
+
 @pytest.mark.parametrize(
     ("text", "missing"),
     [

@@ -23,6 +23,7 @@ jobs:
         target:
           - slow
           - third-party
+          - repeat
           - test-fast
           - test-core
           - sim

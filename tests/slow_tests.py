@@ -1,7 +1,7 @@
 """The pytest plugin which enforces that `slow` means more seeds or a larger size of a test that CI runs.
 
 A slow test must either have parameters that are not slow, or name its smaller form: `@pytest.mark.slow(of="test_small")`
-for a test in the same file, and `of="tests/other/test_file.py::test_small"` for one in another file. Otherwise its file
+for a test in the same file, and `of="PATH::test_small"` for one in another file. Otherwise its file
 fails to be collected.
 """
 

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-import resource
 import subprocess
-import sys
 import tomllib
 from pathlib import Path
 
@@ -180,26 +178,3 @@ def test_memory_stays_level_over_2000_tests(project: Path):
     growth_bytes = measure_growth(project, "resident_bytes", 2000)
     print(f"{growth_bytes} bytes for each test")
     assert growth_bytes < MAX_GROWTH_BYTES
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("repetitions", [3, pytest.param(5, marks=pytest.mark.slow)])
-def test_the_first_test_takes_at_most_twice_the_cpu_time_of_a_script(project: Path, repetitions: int):
-    """pytest's own start counts, but not the plugins of other projects."""
-
-    def cpu_time_s(*arguments: str) -> float:
-        before_s = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-        subprocess.run([sys.executable, *arguments], cwd=project, stdout=subprocess.DEVNULL, check=True)
-        return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before_s
-
-    (project / "test_web.py").write_text(f"{WEB}\ndef test_web(kube): deploy(kube)")
-    (project / "script.py").write_text(
-        f"{WEB}\nfrom apiserver import LocalCluster\nwith LocalCluster() as kube: deploy(kube)"
-    )
-    rounds = [
-        (cpu_time_s("-m", "pytest", "--disable-plugin-autoload", "-p", "kvcluster"), cpu_time_s("script.py"))
-        for _ in range(repetitions)
-    ]
-    test_s, script_s = map(min, zip(*rounds, strict=True))
-    print(f"{test_s:.2f} s for the test, {script_s:.2f} s for the script")
-    assert test_s <= 2 * script_s

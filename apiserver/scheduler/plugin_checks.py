@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator, Sequence
 from difflib import get_close_matches
 from typing import Any, get_args
 
-from apiserver.objects.kinds.index import KINDS
 from apiserver.scheduler.extension_points import OptionalExtension, Plugin
 from apiserver.scheduler.plugin_results import ClusterPlugin
 from kvcluster.support.configuration.argument_types import find_mismatch
@@ -94,6 +93,8 @@ def _find_attribute_problems(plugin: object) -> Iterator[str]:
 
 def _is_resource_event(event: str) -> bool:
     """Returns whether the event names a change of a resource. Any resource with a group may exist, as a custom one."""
+    from apiserver.objects.kinds.index import KINDS  # noqa: PLC0415 - the scheduler starts faster without the kinds
+
     match = RESOURCE_EVENT.fullmatch(event)
     if match is None:
         return False

@@ -309,6 +309,16 @@ def test_other_entries_keep_their_text_and_a_symlink_stays(tmp_path: Path) -> No
     assert sorted(tmp_path.iterdir()) == [link, target]
 
 
+def test_the_current_context_is_cleared_only_with_its_own_cluster(tmp_path: Path) -> None:
+    path = tmp_path / "config"
+    add([path], "old")
+    add([path], "current")
+    kubeconfigs.remove_cluster([path], "old")
+    assert yaml.safe_load(path.read_text()).get("current-context") == "kind-current"
+    kubeconfigs.remove_cluster([path], "current")
+    assert "current-context" not in yaml.safe_load(path.read_text())
+
+
 def test_the_first_existing_file_gets_the_entries_or_else_the_last(tmp_path: Path) -> None:
     first, second, last = files = [tmp_path / "first", tmp_path / "second", tmp_path / "new" / "last"]
     add(files, "a")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
 from typing import Any
@@ -12,6 +13,7 @@ import pytest
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
+from tests.waiting import WAIT_S
 
 CRDS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 WIDGETS = "/apis/ex.io/v1/namespaces/default/widgets"
@@ -109,8 +111,9 @@ class Api:
 
     async def wait_for_status(self, status: int, path: str) -> None:
         """Polls with GET until it has this status."""
-        while (await self.call("GET", path))[0] != status:
-            pass
+        async with asyncio.timeout(WAIT_S):
+            while (await self.call("GET", path))[0] != status:
+                pass
 
     async def until(self, name: str, holds: Callable[[Any], bool]) -> Any:
         """Waits until a condition holds for the CRD (None if it is deleted), and returns the CRD."""

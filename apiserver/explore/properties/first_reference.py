@@ -108,7 +108,10 @@ class FirstReference:
         # An operator that only a timer keeps busy is idle in between, and the other runs can use that time.
         has_been_idle = len(recording.checkpoints) > create_step + 1
         if recording.has_failed and has_been_idle:
-            has_been_idle = not (await pool.run(creation._replace(inspect=self.changes.find))).has_failed
+            # The other runs will wait for the pauses that this run has shown, and may get to the same failure.
+            profile = Profile(pause_s=recording.profile.pause_s)
+            repetition = await pool.run(creation._replace(profile=profile, inspect=self.changes.find))
+            has_been_idle = not repetition.has_failed
         if not has_been_idle:
             self.obstacle = f"the operator does not become idle after the creation of the sample {sample.label}"
         elif not self._shows_work(requests):

@@ -110,6 +110,21 @@ def test_a_sample_that_the_operator_ignores_is_an_error(kube: LocalCluster):
         kube.explore(samples=SAMPLE, operator=mirror)
 
 
+@pytest.mark.recorded
+def test_an_annotation_of_the_sample_does_not_count_as_work(kube: LocalCluster):
+    """A framework such as kopf annotates each object, even if no handler applies to it."""
+    source = """
+import controller
+def reconcile(api, site):
+    if "annotations" not in site["metadata"]:
+        site["metadata"]["annotations"] = {"seen": "yes"}
+        api.update("sites", site)
+controller.run(reconcile)
+"""
+    with pytest.raises(ExplorationError, match="the operator ignores the sample site/blog"):
+        explore_source(kube, source, only="restart:*")
+
+
 def test_a_webhook_that_times_out_is_an_error(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     shorten_start(monkeypatch, 5.0)
     with socket.create_server(("127.0.0.1", 0)) as silent:
@@ -281,6 +296,16 @@ def reconcile(api, site):
     api.create("configmaps", {"metadata": {"name": "Invalid"}})
 controller.run(reconcile)
 """
+# The operator looks idle after the creation. The failures only begin while the run waits for the operator's timers.
+LATE_INVALID_WRITE = """
+import controller, manifests, time
+delays_s = [5, 0.2, 0.4, 60]
+def reconcile(api, site):
+    api.ensure("secrets", manifests.build_secret("blog", "password"))
+    time.sleep(delays_s.pop(0))
+    api.create("configmaps", {"metadata": {"name": "Invalid"}})
+controller.run(reconcile)
+"""
 
 
 @pytest.mark.recorded
@@ -289,8 +314,9 @@ controller.run(reconcile)
     [
         (FAILING_HANDLER, "create keeps failing for site/blog: no license"),
         (INVALID_WRITE, "the server rejects: create configmaps (status 422)"),
+        (LATE_INVALID_WRITE, "the server rejects: create configmaps (status 422)"),
     ],
-    ids=["kopf's handler", "invalid write"],
+    ids=["kopf's handler", "invalid write", "late invalid write"],
 )
 def test_an_operator_that_retries_for_ever_does_not_converge(kube: LocalCluster, source: str, complaint: str):
     options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "properties": ["convergence"], "faults": [], "check": False}

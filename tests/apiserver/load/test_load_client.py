@@ -252,6 +252,16 @@ async def test_the_metrics_of_a_work_queue_are_read_again_after_a_restart() -> N
 
 
 @pytest.mark.integration
+async def test_a_restart_that_fails_is_an_error(tmp_path: Path) -> None:
+    launcher = tmp_path / "launcher"
+    launcher.write_text('#!/bin/sh\nrm "$0"\nexec "$@"\n')  # it can only be started once
+    launcher.chmod(0o700)
+    load = build_load("reads", incidents=["restart@0"])
+    with pytest.raises(LoadError, match="the restart has failed: .*there is no executable .*launcher"):
+        await run_client_load(replace(load, command=[launcher, *load.command]))
+
+
+@pytest.mark.integration
 async def test_a_change_outside_the_selector_of_the_client_is_not_missed() -> None:
     result = await run_client_load(SUBJECTS["marks"])
     assert (result.operations, result.errors, result.metrics["unselected"]) == (0, 0, result.metrics["changes"])

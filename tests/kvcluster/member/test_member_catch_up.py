@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from kvcluster.lease import Lessor
-from kvcluster.member import IncomingSnapshot, PeerMessage
+from kvcluster.member import IncomingSnapshot, PeerMessage, decode_peer_message, encode_peer_message
 from kvcluster.member.lease_revoker import LeaseRevoker
 from kvcluster.member.snapshot_receiver import MAX_STALLED_TICKS
 from kvcluster.raft import Message, MessageType, chunks_of
@@ -19,7 +19,7 @@ CATCH_UP_ENTRIES = 10
 class SlowLink:
     """A cluster whose follower needs a snapshot. The snapshot blocks the link to it, like a large one on a socket."""
 
-    def __init__(self, **fields: Any) -> None:
+    def __init__(self, missed_writes: int = 30, **fields: Any) -> None:
         self.network = network = Network(3, catch_up_entries=CATCH_UP_ENTRIES, **fields)
         self.leader, self.follower = network.settle(), network.follower()
         self.host = network.hosts[self.follower.id]
@@ -27,7 +27,7 @@ class SlowLink:
         self.snapshots = 0
         self.queue: list[PeerMessage] = []
         self.host.is_cut = True
-        self.write(ticks=30)
+        self.write(ticks=missed_writes)
         self.host.is_cut = False
         network.drop = self._hold
 
@@ -128,6 +128,23 @@ def test_a_snapshot_arrives_although_its_transfer_costs_the_leader_its_quorum() 
     link.host.background_steps = None
     link.network.tick(5)
     assert link.follower.store.revision == revision
+
+
+def test_a_snapshot_that_a_new_leader_sends_again_is_acknowledged_to_that_leader() -> None:
+    # Python shares the objects of integers up to 256, so a small index could hide a wrong comparison.
+    link = SlowLink(missed_writes=300)
+    link.write(ticks=5)
+    first = link.queue[0]
+    assert isinstance(first, Message) and first.snapshot is not None
+    (new_leader,) = set(link.network.hosts) - {link.leader.id, link.follower.id}
+    second = first._replace(sender=new_leader, term=first.term + 1)
+
+    # Both messages arrive before the follower has decoded the snapshot.
+    for message in (first, second):
+        link.follower.receive(decode_peer_message(encode_peer_message(message)))
+    sent = [*link.host.turn(), *link.host.turn()]
+    acknowledged = [(message.to, message.index) for message in sent if message.type is MessageType.APP_RESP]
+    assert acknowledged == [(new_leader, first.snapshot.index)]
 
 
 def test_the_log_is_dropped_when_the_follower_is_gone() -> None:

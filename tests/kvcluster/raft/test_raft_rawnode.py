@@ -92,6 +92,16 @@ def test_the_applied_index_must_be_within_the_log():
             RawNode(Config(id=1, storage=storage, applied=applied))
 
 
+def test_committed_after_returns_neither_the_given_entry_nor_uncommitted_ones():
+    entries = [Entry(1, index, 0, b"a") for index in range(1, 5)]
+    storage = MemoryStorage(voters=[1, 2, 3])
+    storage.append(entries)
+    storage.set_hard_state(HardState(1, 1, 3))
+    node = RawNode(Config(id=1, storage=storage))
+    assert node.committed_after(1) == entries[1:3]
+    assert node.committed_after(3) == []
+
+
 @pytest.mark.parametrize(
     ("message", "text"),
     [

@@ -60,20 +60,23 @@ def spread_pod(application: int, **spec: Any) -> Object:
     )
 
 
-def count_calls_of_five_applications(nodes: int, bound: int) -> int:
+def count_calls_of_five_applications(nodes: int, bound: int, **spec: Any) -> int:
     """Returns the calls for the pods of five new applications. All `bound` pods of other applications are on one node."""
     counts = []
     others = [spread_pod(100 + number, nodeName="n0") for number in range(bound)]
     for applications in (1, 6):
-        simulation = Simulation(make_nodes(nodes), [*others, *map(spread_pod, range(applications))])
+        pending = [spread_pod(number, **spec) for number in range(applications)]
+        simulation = Simulation(make_nodes(nodes), [*others, *pending])
         with CountedCalls("apiserver") as calls:
             assert all(placement.node for placement in simulation.run())
         counts.append(len(calls.names))
     return counts[1] - counts[0]
 
 
-def test_a_new_application_costs_no_call_for_each_node_or_each_other_pod():
-    assert count_calls_of_five_applications(150, 100) < count_calls_of_five_applications(15, 1) + 100
+@pytest.mark.parametrize("spec", [{}, {"nodeSelector": {ZONE: "z1"}}], ids=["all nodes", "selected nodes"])
+def test_a_new_application_costs_no_call_for_each_node_or_each_other_pod(spec: Object):
+    in_small_cluster = count_calls_of_five_applications(15, 1, **spec)
+    assert count_calls_of_five_applications(150, 100, **spec) < in_small_cluster + 100
 
 
 class Recording:

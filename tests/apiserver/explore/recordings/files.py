@@ -39,8 +39,14 @@ def name_recording(test_file: Path, test_name: str) -> str:
 
 
 def digest_command(operator: Sequence[object]) -> str:
-    """Returns a digest that is the same in each checkout and for each temporary directory."""
-    text = " ".join(map(str, operator)).replace(sys.executable, "python").replace(str(ROOT), "")
+    """Returns a digest that is the same in each checkout and for each temporary directory.
+
+    It covers the scripts that the command names, so an example that has changed must be recorded again. It does not cover the
+    modules that these scripts import.
+    """
+    words = [str(word) for word in operator]
+    scripts = [Path(word).read_text() for word in words if word.endswith(".py") and os.path.isfile(word)]
+    text = " ".join([*words, *scripts]).replace(sys.executable, "python").replace(str(ROOT), "")
     text = re.sub(r"[^\s\"=]*/pytest-of-[^\s\"]*", "temporary", text)
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 

@@ -203,6 +203,15 @@ def test_a_difference_in_the_structure(play: Play, right: Object, wrong: Object,
     assert differences(ExpectedState([play(right), play(right)]), play(wrong))[0].startswith(difference)
 
 
+def test_a_map_that_only_some_references_have_may_have_only_their_keys(play: Play):
+    with_map, without_map = play(site(spec={"port": 80, "labels": {"a": "1"}})), play(site(spec={"port": 80}))
+    expected = ExpectedState([with_map, without_map])
+    assert differences(expected, with_map) == differences(expected, without_map) == []
+    assert differences(expected, play(site(spec={"port": 80, "labels": {"b": "1"}}))) == [
+        'site/blog: spec.labels.b is "1", but should not be set'
+    ]
+
+
 def test_order_counts_in_atomic_lists_and_in_a_status_only_if_the_schema_says_so(play: Play):
     def run(*items: str) -> EndState:
         lists = dict.fromkeys(["plain", "atomic", "set", "unknown"], list(items))

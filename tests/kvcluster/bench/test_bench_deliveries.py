@@ -123,6 +123,15 @@ def test_values_tell_our_writes_from_damaged_and_foreign_ones():
     assert [event[3] for event in events] == [12, DAMAGED, FOREIGN, FOREIGN]
 
 
+def test_an_empty_prev_kv_is_not_taken_for_an_absent_one():
+    """Otherwise the checker would accept it in the event that creates a key, which must have no prev_kv."""
+    put = pb.PutRequest.FromString(CODEC.puts([3], [12])[0])
+    created = pb.KeyValue(key=put.key, value=put.value, create_revision=5, mod_revision=5, version=1)
+    events = CODEC.convert([pb.Event(kv=created), pb.Event(kv=created, prev_kv=pb.KeyValue())])
+    has_prev_kv = [previous_revision != 0 for _, _, _, _, previous_revision, *_ in events]
+    assert has_prev_kv == [False, True]
+
+
 def test_lag_is_the_distance_to_the_newest_revision_of_any_watcher():
     receiver = Receiver()
     receiver.turn(1, response(1, 2), response(2, 2), response(1, 3, 4, 5))

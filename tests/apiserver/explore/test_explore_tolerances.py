@@ -10,12 +10,13 @@ import pytest
 from apiserver.client import Object
 from apiserver.explore.comparing.assessment import Assessment, assess_step
 from apiserver.explore.comparing.comparison import ExpectedState
+from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.properties.goals import SampleStates, Start
 from apiserver.explore.properties.samples import Sample
 from apiserver.explore.properties.scripts import Goal
 from apiserver.explore.tolerances import TOLERANCES, Effect, Tolerances, ToleranceWithCondition
 from tests.apiserver.explore.recorded_states import Action, Play, manifest, player, secret, site
-from tests.builders import config_map, deployment, pvc
+from tests.builders import config_map, deployment, pod, pvc
 
 pytestmark = pytest.mark.integration
 
@@ -161,6 +162,25 @@ def test_a_hash_is_a_violation_in_a_pod_template_or_beside_another_difference(pl
     for actions in ([web("0a1b2c3d", "4e5f6a7b")], [web("4e5f6a7b"), config_map()], [web("production")]):
         assessment = known.assess(Goal.SAMPLE, play(*actions), start)
         assert assessment.violations and not assessment.warnings
+
+
+@pytest.mark.parametrize(("annotation", "is_violation"), [("config", True), ("input", False)])
+def test_a_hash_in_a_pod_is_a_violation_if_a_template_has_that_annotation(
+    play: Play, annotation: str, is_violation: bool
+):
+    """Such a pod has missed a rollout, even if the operator itself writes pods."""
+    workload = deployment("web", replicas=0)
+    workload["spec"]["template"]["metadata"]["annotations"] = {"config": "0a1b2c3d"}
+
+    def run(digest: str) -> EndState:
+        annotated_pod = pod()
+        annotated_pod["metadata"]["annotations"] = {annotation: digest}
+        return play(workload, annotated_pod)
+
+    empty = play()
+    known = SampleStates(SAMPLE, [empty], [run("0a1b2c3d")], {"deployments", "pods"}, Tolerances())
+    assessment = known.assess(Goal.SAMPLE, run("4e5f6a7b"), Start(empty, empty))
+    assert (bool(assessment.violations), bool(assessment.warnings)) == (is_violation, not is_violation)
 
 
 def test_the_mask_of_a_difference_silences_it(play: Play):

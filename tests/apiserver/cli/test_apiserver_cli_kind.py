@@ -193,6 +193,7 @@ def test_a_cluster_that_has_died_is_replaced(kind: Kind) -> None:
         ("", "featureGates: {Teleport: true}", "", "Teleport"),
         ("", "nodes: [{labels: {a: 'no spaces'}}]", "", "Invalid value"),
         ("", "nodes: [{extraMounts: [{hostPath: /, containerPath: /host}]}]", "", "--ignore-field extraMounts"),
+        ("", "networking: {disableDefaultCNI: true}", "--runtime process", "--ignore-field disableDefaultCNI"),
     ],
 )
 def test_a_failed_start_leaves_nothing(kind: Kind, arguments: str, config: str, options: str, message: str) -> None:

@@ -146,6 +146,7 @@ def test_a_script_exits_as_if_its_unknown_programs_succeed_and_says_when_that_ma
         ("./migrate --all", "`./migrate --all` succeeds"),
         ("./test -z ''", "`./test -z` succeeds"),
         ("if grep -q error log; then exit 1; fi", "`grep -q error log` fails"),
+        ("echo READY | grep -i ready", "`grep -i ready` succeeds"),
         ("echo hi > /data/file", "the redirection `>/data/file` succeeds"),
         ("while pgrep job; do sleep 1; done", "a loop with an unknown condition ends"),
         ('[ "$(cat /ready)" = yes ]', "`[ … = yes ]` succeeds"),

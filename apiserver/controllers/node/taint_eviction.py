@@ -23,6 +23,13 @@ PODS = "pods"
 NODES = "nodes"
 NO_EXECUTE = "NoExecute"
 CANCELLING = "Cancelling deletion"
+ARRIVAL_DELAY_S = 0.5
+"""How long a pod stays on a node whose taint was there before the pod, and which the pod does not tolerate.
+
+The pod's replacement often gets the same node, because of `nodeName` or a scheduler with a stale cache. Kubernetes repeats that
+as fast as its requests allow. But requests take no time on a manual clock, so without a delay, that clock would never advance
+again. The delay is shorter than the waits that a manual clock skips by itself.
+"""
 
 
 class PodEviction(Controller):
@@ -107,7 +114,10 @@ class TaintEvictionController(PodEviction):
 
     def _on_pod_event(self, pod: Object) -> None:
         node = self._nodes.get(node_name_of(pod))
-        if node is not None and no_execute_taints(node):
+        taints = [] if node is None else no_execute_taints(node)
+        if _min_toleration_s(pod, taints) == 0:
+            self.queue.add_after(key_of(pod), ARRIVAL_DELAY_S)
+        elif taints:
             self.enqueue(pod)
 
     def _pod_updated(self, old: Object, pod: Object) -> None:

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from apiserver import AsyncLocalCluster
 from apiserver.controllers.node.lifecycle import BATCH_PERIOD_S, GRACE_S, STARTUP_GRACE_S
 from apiserver.controllers.node.zones import NORMAL_INTERVAL_S, Zones
+from kvcluster.support.timing.virtual_clock import VirtualClock
+from tests.waiting import WAIT_S
 
 LEASES = "coordination.k8s.io/v1/leases"
 NODE_READY = {"type": "Ready", "status": "True", "lastTransitionTime": "2023-11-14T22:13:20Z"}
@@ -216,6 +221,25 @@ async def test_a_manually_created_node_gets_the_deprecated_beta_labels(world):
 
 
 # ---- eviction by taints
+
+
+def test_a_manual_clock_advances_although_each_replacement_of_a_pod_is_evicted():
+    pod = {
+        "metadata": {"labels": {"app": "web"}},
+        "spec": {"nodeName": "node-0", "containers": [{"name": "c", "image": "i"}]},
+    }
+    spec = {"selector": {"matchLabels": {"app": "web"}}, "template": pod}
+    clock = VirtualClock("manual")
+
+    async def count_evictions() -> int:
+        async with AsyncLocalCluster(nodes=1, time=clock) as kube, asyncio.timeout(WAIT_S):
+            await kube.patch("node/node-0", {"spec": {"taints": [{"key": "broken", "effect": "NoExecute"}]}})
+            await kube.apply({"apiVersion": "apps/v1", "kind": "ReplicaSet", "metadata": {"name": "web"}, "spec": spec})
+            await clock.advance(3)
+            return sum(event["reason"] == "TaintManagerEviction" for event in await kube.list("events"))
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        assert runner.run(count_evictions()) > 1
 
 
 async def test_pods_are_evicted_after_their_toleration_seconds(world):

@@ -42,6 +42,15 @@ REDISCOVER_SOON_S = 0.3
 
 The server needs a moment to serve it, and CRDs that are applied together share one discovery.
 """
+REPLACEMENT_DELAY_S = 0.5
+"""How long a dependent stays that has appeared after the collection of its owner's dependents had begun.
+
+A controller whose cache still has the owner replaces each deleted dependent. Kubernetes repeats that as fast as its requests
+allow, until that cache is up to date. But requests take no time on a manual clock, so without a delay, the controller's watch
+would never leave its backoff. The delay is shorter than the waits that a manual clock skips by itself.
+"""
+MAX_REMEMBERED_OWNERS = 500
+"""The size of upstream's cache of absent owners. The oldest owner is forgotten beyond it."""
 
 
 class _InvalidOwnerNamespaceError(Exception):
@@ -55,6 +64,8 @@ class GarbageCollector(Controller):
         super().__init__(context)
         self._graph = DependencyGraph(self._client, context.informers, self.queue.add, self._crd_changed)
         self._recorder = context.recorder("garbage-collector-controller")
+        # For each owner whose dependents are being deleted: the time from which each of them may be deleted, by UID.
+        self._deletable_from_s: dict[str, dict[str, float]] = {}
         self.queue.add(REDISCOVER)
 
     def _crd_changed(self, crd: Object) -> None:
@@ -101,17 +112,34 @@ class GarbageCollector(Controller):
             if dangling or waiting:
                 await self._set_owner_references(location, obj, solid)
             return
+        if not waiting and not dangling:
+            return
+        delay_s = self._find_delay_s(obj, (waiting or dangling)[0]["uid"])
+        if delay_s > 0:
+            self.queue.add_after(_uid(obj), delay_s)
+            return
         dependents = self._graph.dependents(_uid(obj)) if waiting else []
         if dependents:
             if any(waits_for_dependents(dependent) for _, dependent in dependents):
                 await self._clear_block_owner_deletion(location, obj)  # a cycle: each would wait for the other
             await self._delete(location, obj, "Foreground")
-        elif waiting or dangling:
+        else:
             finalizers = obj["metadata"].get("finalizers") or ()
             policy: PropagationPolicy = (
                 "Orphan" if ORPHAN in finalizers else "Foreground" if FOREGROUND in finalizers else "Background"
             )
             await self._delete(location, obj, policy)
+
+    def _find_delay_s(self, obj: Object, owner_uid: str) -> float:
+        """Returns how long the deletion of a dependent must still wait. Only a replacement waits."""
+        now_s = self._clock.monotonic_s()
+        times_s = self._deletable_from_s.get(owner_uid)
+        if times_s is None:
+            times_s = {_uid(dependent): now_s for _, dependent in self._graph.dependents(owner_uid)}
+            self._deletable_from_s[owner_uid] = times_s
+            if len(self._deletable_from_s) > MAX_REMEMBERED_OWNERS:
+                del self._deletable_from_s[next(iter(self._deletable_from_s))]
+        return times_s.setdefault(_uid(obj), now_s + REPLACEMENT_DELAY_S) - now_s
 
     async def _clear_block_owner_deletion(self, location: ObjectLocation, obj: Object) -> None:
         references = [

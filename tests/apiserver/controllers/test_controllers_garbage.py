@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.controllers.garbage_collector.controller import REDISCOVER_S
+from apiserver.controllers.garbage_collector.controller import REDISCOVER_S, REPLACEMENT_DELAY_S
 from apiserver.errors import ServerUnreachableError, StatusError
 from tests.apiserver.controllers.conftest import owned_by
 from tests.apiserver.transports import PassingTransport, WithoutAccept
@@ -31,6 +31,22 @@ async def test_dependents_are_deleted_after_their_owner(garbage):
     await garbage.client.delete("configmaps", "owner", "default")
     await garbage.settle()
     assert await garbage.names("configmaps") == ["other"]
+
+
+async def test_time_passes_before_the_replacement_of_a_collected_dependent_is_deleted(garbage):
+    """Otherwise the collector and a controller with a stale cache would keep a manual clock from ever advancing."""
+    owner = await garbage.client.create("configmaps", named("owner"))
+    await garbage.client.create("configmaps", named("child", **owned_by(owner)))
+    await garbage.client.delete("configmaps", "owner", "default")
+    await garbage.settle()
+    assert not await garbage.names("configmaps")
+
+    await garbage.client.create("configmaps", named("child", **owned_by(owner)))
+    await garbage.settle()
+    assert await garbage.names("configmaps") == ["child"]
+    garbage.clock.advance(REPLACEMENT_DELAY_S)
+    await garbage.settle()
+    assert not await garbage.names("configmaps")
 
 
 async def test_an_object_whose_owner_never_existed_is_deleted(garbage):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Mapping, Sequence
 from itertools import zip_longest
 from typing import Any, TypeVar
 
@@ -198,7 +198,7 @@ class NodeBatch:
             return [group.bit_length() - 1 for group in self._groups]
         return slots_of(self._set)
 
-    def partition(self, values: list[Any], *, are_scores: bool) -> dict[Any, NodeSet]:
+    def partition(self, values: Sequence[Any], *, are_scores: bool) -> dict[Any, NodeSet]:
         """Returns all nodes of the set by their value. `values` has the order of `nodes()`, and scores are from 0 to 127."""
         if values.count(values[0]) == len(values):  # for example, all nodes pass a filter
             return {values[0]: self._set}

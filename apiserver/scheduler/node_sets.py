@@ -63,7 +63,7 @@ def split(nodes: NodeSet, size: int) -> list[NodeSet]:
     return [nodes & (window << start) for start in range(0, nodes.bit_length(), size)]
 
 
-def partition_by_score(nodes: NodeSet, scores: list[int]) -> dict[int, NodeSet]:
+def partition_by_score(nodes: NodeSet, scores: Sequence[int]) -> dict[int, NodeSet]:
     """Returns the nodes by their score, from 0 to 127. `scores` has the order of `slots_of(nodes)`.
 
     Adding one node to a set copies the set. It is cheaper to convert each of the seven bits of all scores at once to a set.

@@ -24,42 +24,46 @@ from apiserver.scheduler.pod_info import PodInfo
 NO_ROOM = MAX_NODE_SCORE + 1
 """Takes the place of both scores for a node that the pass leaves to the plugins."""
 
+_HALVES = bytes(number // 2 for number in range(256))
+"""The table with which `translate` halves the numbers of all nodes at once, which is faster than a division for each."""
+
 
 def score_usage(
     nodes: list[NodeUsage], pod: PodInfo, *, prefers_empty_nodes: bool, scores_change: bool
-) -> tuple[list[int], list[int]]:
+) -> tuple[bytearray, bytearray]:
     """Returns the scores of NodeResourcesFit and of NodeResourcesBalancedAllocation for each node, or NO_ROOM."""
     scored = scored_requests(pod)
     cpu, memory = float(pod.requests.get("cpu", 0)), float(pod.requests.get("memory", 0))
     cpu_100, memory_100 = 100.0 * scored.get("cpu", 0), 100.0 * scored.get("memory", 0)
     needed_cpu, needed_memory = max(cpu, float(scored.get("cpu", 0))), max(memory, float(scored.get("memory", 0)))
 
-    fit_scores = []
-    balance_scores = []
+    # Both scores end with a division by two, so the loop collects twice their values.
+    doubled_fit = []
+    doubled_balance = []
     for (
         cpu_room, memory_room, cpu_capacity, memory_capacity, cpu_requested, memory_requested,
         cpu_left_100, memory_left_100, old_balance,
     ) in nodes:  # fmt: skip
         if needed_cpu > cpu_room or needed_memory > memory_room:
-            fit_scores.append(NO_ROOM)
-            balance_scores.append(NO_ROOM)
+            doubled_fit.append(2 * NO_ROOM)
+            doubled_balance.append(2 * NO_ROOM)
             continue
 
         free_cpu_percent = (cpu_left_100 - cpu_100) / cpu_capacity
         free_memory_percent = (memory_left_100 - memory_100) / memory_capacity
         if prefers_empty_nodes:
-            fit_scores.append((floor(free_cpu_percent) + floor(free_memory_percent)) // 2)
+            doubled_fit.append(floor(free_cpu_percent) + floor(free_memory_percent))
         else:
-            fit_scores.append((2 * MAX_NODE_SCORE - ceil(free_cpu_percent) - ceil(free_memory_percent)) // 2)
+            doubled_fit.append(2 * MAX_NODE_SCORE - ceil(free_cpu_percent) - ceil(free_memory_percent))
 
         # This is `balance`. Arithmetic on two floats, and `floor`, are faster than mixed arithmetic and `int`.
         gap = (cpu_requested + cpu) / cpu_capacity - (memory_requested + memory) / memory_capacity
-        new_balance = floor((1.0 - abs(gap) * 0.5) * 100.0)
+        new_balance = floor((2.0 - abs(gap)) * 50.0)
         if scores_change:
-            balance_scores.append((UNCHANGED_TWICE + new_balance - old_balance) // 2)
+            doubled_balance.append(UNCHANGED_TWICE + new_balance - old_balance)
         else:
-            balance_scores.append(new_balance)
-    return fit_scores, balance_scores
+            doubled_balance.append(2 * new_balance)
+    return bytearray(doubled_fit).translate(_HALVES), bytearray(doubled_balance).translate(_HALVES)
 
 
 class _Results(NamedTuple):

@@ -404,7 +404,9 @@ Switches = Mapping[str, bool] | str
 def add_features(
     server: ApiServerConfig, version: KubernetesVersion | None, feature_gates: Switches, runtime_config: Switches
 ) -> ApiServerConfig:
-    """Returns the configuration with these arguments of a cluster, which override its own values."""
+    """Returns the configuration with these arguments of a cluster. Raises ValueError if it has another version."""
+    if version and server.version not in (DEFAULT_VERSION, version):
+        raise ValueError("version and server.version differ; set only one of them")
     return server._replace(
         version=version or server.version,
         feature_gates=(*server.feature_gates, *_split_switches(feature_gates)),

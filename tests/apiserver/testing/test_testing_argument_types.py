@@ -96,6 +96,8 @@ def test_a_field_of_server_is_not_overwritten_by_the_default_of_an_argument():
 
 def test_authorization_does_not_replace_other_modes():
     LocalCluster(authorization="RBAC", access=AccessConfig(authorization_modes=("RBAC",)))
+    with pytest.raises(ValueError, match="version and server.version differ"):
+        LocalCluster(version="1.37", server=ApiServerConfig(version="1.34"))
     with pytest.raises(ValueError, match="authorization and access.authorization_modes differ"):
         LocalCluster(authorization="RBAC", access=AccessConfig(authorization_modes=("AlwaysDeny",)))
 

@@ -114,7 +114,8 @@ class GarbageCollector(Controller):
             return
         if not waiting and not dangling:
             return
-        delay_s = self._find_delay_s(obj, (waiting or dangling)[0]["uid"])
+        owner_uid = (waiting or dangling)[0]["uid"]
+        delay_s = self._find_delay_s(obj, owner_uid)
         if delay_s > 0:
             self.queue.add_after(_uid(obj), delay_s)
             return
@@ -129,6 +130,7 @@ class GarbageCollector(Controller):
                 "Orphan" if ORPHAN in finalizers else "Foreground" if FOREGROUND in finalizers else "Background"
             )
             await self._delete(location, obj, policy)
+        self._deletable_from_s.get(owner_uid, {}).pop(_uid(obj), None)
 
     def _find_delay_s(self, obj: Object, owner_uid: str) -> float:
         """Returns how long the deletion of a dependent must still wait. Only a replacement waits."""

@@ -184,6 +184,10 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1, help="the same seed and code give the same sample (%(default)s)")
     parser.add_argument("--test-files", type=int, default=6, help="the number of nearest test files (%(default)s)")
     arguments = parser.parse_intermixed_args()
+    try:
+        git("rev-parse", "--verify", "--quiet", f"{arguments.since}^{{commit}}")
+    except subprocess.CalledProcessError:
+        parser.error(f"--since: this checkout has no commit {arguments.since}")
 
     test_files = git("ls-files", "tests/*/test_*.py").splitlines()
     words_of_tests = {path: find_words((ROOT / path).read_text()) for path in test_files}

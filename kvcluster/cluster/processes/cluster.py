@@ -68,6 +68,7 @@ class ProcessCluster(DirectCaller, ClusterMethods):
 
     It has the methods of `Cluster` as coroutines, except for those that need the members in this process: the faults and
     the log of requests, `snapshot`, `restore`, `reset` and `advance`. In place of `leader`, use `wait_leader`.
+    Where `Cluster` returns the number of a member, this class returns its name, because restored members can have any name.
 
     Args:
         members: The number of members, from 1 to 5. A new cluster has 3 by default.

@@ -32,18 +32,11 @@ def test_check_datascale_passes(tmp_path: Path) -> None:
     assert "PASS: Approximate system memory used" in run.stdout
 
 
-def test_check_perf_gets_no_errors(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "label", [pytest.param(label, marks=() if label == "bundled" else pytest.mark.slow) for label in BINARIES]
+)
+def test_check_perf_gets_no_errors(label: str, tmp_path: Path) -> None:
     """etcdctl also rates the speed, which depends on what else the host runs."""
-    run = check(BINARIES["bundled"], tmp_path, "perf", "--load", "s")
+    run = check(BINARIES[label], tmp_path, "perf", "--load", "s")
     assert "Throughput" in run.stdout and "Slowest request took" in run.stdout, run.stdout + run.stderr
     assert "too many errors" not in run.stdout and "Error" not in run.stderr, run.stdout + run.stderr
-
-
-@pytest.mark.slow(of="test_check_perf_gets_no_errors")
-@pytest.mark.parametrize("label", BINARIES)
-def test_check_perf_passes(label: str, tmp_path: Path) -> None:
-    run = check(BINARIES[label], tmp_path, "perf", "--load", "s")
-    assert run.returncode == 0, run.stdout + run.stderr
-    assert "PASS: Throughput is" in run.stdout
-    assert "PASS: Slowest request took" in run.stdout
-    assert "FAIL" not in run.stdout

@@ -177,6 +177,8 @@ def _check_names(config: ProfileConfig, registry: _Registry) -> None:
                 f"the args of {name} would be ignored; only these plugins take args: {', '.join(VALIDATORS)}, "
                 'and those that are given as "package.module:Class"'
             )
+        if arguments and name in VALIDATORS and not _is_enabled(name, config):
+            raise PluginError(f"the args of {name} would be ignored, because the plugin is disabled")
 
 
 def _build_profile(

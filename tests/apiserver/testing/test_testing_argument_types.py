@@ -144,6 +144,9 @@ def test_a_queueing_hint_needs_an_event_for_which_it_is_called():
 def test_a_profile_has_args_only_for_plugins_that_get_them():
     with pytest.raises(PluginError, match="the args of ImageLocality would be ignored"):
         check_config(SchedulerConfig((ProfileConfig(args={"ImageLocality": {"weight": 2}}),)))
+    disabled = ProfileConfig(disabled=("NodeResourcesFit",), args={"NodeResourcesFit": {"ignored_resources": ["a/b"]}})
+    with pytest.raises(PluginError, match="the args of NodeResourcesFit would be ignored"):
+        check_config(SchedulerConfig((disabled,)))
 
 
 def test_a_plugin_waits_only_for_events_that_can_happen():

@@ -19,6 +19,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from apiserver.config import ApiServerConfig
+from apiserver.features import DEFAULT_VERSION
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.session import FIXTURE, SessionScopes, check_arguments
@@ -46,9 +48,7 @@ class KubeFixtures:
     """
 
     def __init__(self, arguments: dict[str, Any], version: str | None, real: RealSession | None) -> None:
-        self._defaults = dict(arguments)
-        if version:
-            self._defaults["version"] = version
+        self._defaults = _override(arguments, {"version": version} if version else {})
         self._real = real
 
     @contextmanager
@@ -65,7 +65,7 @@ class KubeFixtures:
     def open_test(self, request: pytest.FixtureRequest) -> Iterator[KubeCluster]:
         """Yields the cluster of `kube`."""
         marked = read_markers(request.node, "kube")
-        arguments = _add_seed(self._defaults | marked)
+        arguments = _add_seed(_override(self._defaults, marked))
         if self._real:
             self._real.check_marker(marked)
             with self._real.open_test(arguments) as namespace:
@@ -88,6 +88,16 @@ class KubeFixtures:
                     f"add {FIXTURE} to the arguments of the test",
                     pytrace=False,
                 )
+
+
+def _override(arguments: dict[str, Any], overrides: dict[str, Any]) -> dict[str, Any]:
+    """Merges two sets of a cluster's arguments. The version of `overrides` wins, be it an argument or a field of `server`."""
+    kept = dict(arguments)
+    if overrides.get("version") and isinstance(kept.get("server"), ApiServerConfig):
+        kept["server"] = kept["server"]._replace(version=DEFAULT_VERSION)
+    if getattr(overrides.get("server"), "version", DEFAULT_VERSION) != DEFAULT_VERSION:
+        kept.pop("version", None)
+    return kept | overrides
 
 
 def _add_seed(arguments: dict[str, Any]) -> dict[str, Any]:

@@ -13,16 +13,25 @@ OWN_OPTION = 'def pytest_addoption(parser): parser.addoption("--kubeconfig")'
 
 def test_the_version_option_wins_over_kube_arguments_but_not_over_a_marker(tmp_path: Path):
     suite = """
+from apiserver import ApiServerConfig
+
 @pytest.fixture(scope="session")
 def kube_arguments():
-    return {"version": "1.36", "nodes": 0}
+    return {"version": "1.36", "nodes": 0, "server": ApiServerConfig(version="1.36")}
 
-@pytest.mark.parametrize("minor", ["34", pytest.param("35", marks=pytest.mark.kube(version="1.35"))])
+@pytest.mark.parametrize(
+    "minor",
+    [
+        "34",
+        pytest.param("35", marks=pytest.mark.kube(version="1.35")),
+        pytest.param("35", marks=pytest.mark.kube(server=ApiServerConfig(version="1.35"))),
+    ],
+)
 def test_version(kube, minor):
     assert json.load(urlopen(kube.url + "/version"))["minor"] == minor
 """
     report = run_pytest(tmp_path, suite, "--kvcluster-version", "1.34")
-    assert "2 passed" in report, report
+    assert "3 passed" in report, report
 
 
 def test_the_seed_of_server_replaces_the_default_seed(tmp_path: Path):

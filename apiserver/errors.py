@@ -227,3 +227,7 @@ def too_large_resource_version(requested: int, current: int) -> StatusError:
 
 def internal_error(message: str) -> StatusError:
     return StatusError(500, "InternalError", f"Internal error occurred: {message}", {"causes": [{"message": message}]})
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -431,3 +431,7 @@ class ConnectionLostError(KvClusterError, ConnectionError):
     def __init__(self, message: str | None = None, *, maybe_sent: bool = False) -> None:
         super().__init__(message)
         self.maybe_sent = maybe_sent
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -104,3 +104,7 @@ __all__ = [
     "run_plan",
     "run_sweep",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -171,3 +171,7 @@ def _blocking_form(function: Callable[P, Coroutine[Any, Any, RemoteClient]]) -> 
 
 connect = _blocking_form(connect_async)
 """The blocking form of kvcluster.client.connect, with the same arguments and errors."""
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -106,3 +106,7 @@ __all__ = [
     "limit_size",
     "payload_size",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -67,4 +67,7 @@ def test_no_submodule_hides_a_lazy_export(path: Path):
 )
 def test_dir_and_help_show_the_names_of_a_public_module(name: str):
     module = importlib.import_module(name)
-    assert set(module.__all__) <= set(dir(module))
+    if name.endswith(".pytest_plugin"):  # pytest finds the hooks with `dir`
+        assert set(module.__all__) <= set(dir(module))
+    else:
+        assert set(module.__all__) == set(dir(module))

@@ -39,3 +39,7 @@ def cloud_controllers(cloud: Cloud) -> dict[str, Callable[[ControllerContext], C
         "service-lb-controller": partial(LoadBalancerController, cloud=cloud),
         "node-route-controller": partial(RouteController, cloud=cloud),
     }
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.doubts import collect_doubts, find_doubts
 from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Host, ServerMetrics, WatchResult
+from kvcluster.bench.plan import WATCH_WORKLOADS
 from kvcluster.bench.records import to_json
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
@@ -180,8 +181,11 @@ def is_latency(metric: str) -> bool:
 
 
 def describe_environment(result: Result) -> list[str]:
-    """Returns report lines for the server's version, the host and its load."""
+    """Returns report lines for the server's version, its unused endpoints, the host and its load."""
     lines = [f"Server version: {result.server_version}"] if result.server_version else []
+    plan = result.plan
+    if plan.workload not in WATCH_WORKLOADS and max(plan.conns, plan.workers) < len(plan.endpoints):
+        lines.append(f"Not all of the {len(plan.endpoints)} endpoints got load: that needs as many --conns.")
     if result.watch is not None and result.watch.transport:
         lines.append(f"Transport: {result.watch.transport}")
     if result.watch is not None and result.watch.flow_control:

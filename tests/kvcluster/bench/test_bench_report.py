@@ -213,3 +213,10 @@ def test_the_reports_name_a_claim_without_evidence():
     result = replace(make_result(), plan=Plan(workload="watch"), watch=WatchResult(watchers=1), timeline=[])
     for report in (build_text(result), build_html(result)):
         assert "inconclusive: each watcher gets each of its events" in report
+
+
+@pytest.mark.parametrize(("conns", "is_reported"), [(2, True), (3, False)])
+def test_endpoints_without_a_connection_are_reported(conns: int, is_reported: bool):
+    plan = Plan(workload="put", endpoints=["a:1", "b:1", "c:1"], conns=conns, clients=3)
+    report = build_text(replace(make_result(), plan=plan))
+    assert ("Not all of the 3 endpoints got load" in report) == is_reported

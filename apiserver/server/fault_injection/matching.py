@@ -194,6 +194,7 @@ def _find_plural(name: str, catalog: Catalog) -> str:
         known[resource.plural] = resource.plural
     if name.lower() in known:
         return known[name.lower()]
-    suggestions = dict.fromkeys(known[similar] for similar in get_close_matches(name.lower(), known, n=3))
+    similar_names = get_close_matches(name.lower(), known, n=3)
+    suggestions = dict.fromkeys(known[similar].removesuffix(".") for similar in similar_names)  # the core group is ""
     hint = f"Did you mean {' or '.join(suggestions)}?" if suggestions else "`kubectl api-resources` lists them."
     raise ValueError(f"no resource {name!r} is served. {hint} Write {name + '*'!r} for one that will be served later")

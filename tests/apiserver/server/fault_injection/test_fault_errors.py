@@ -201,6 +201,7 @@ async def test_discovery_fails_only_by_a_rule_without_selection(client: Client, 
     [
         ({"verb": "post"}, "unknown verb 'post'; expected one of get, list, watch, create"),
         ({"resource": "deplyments"}, "no resource 'deplyments' is served. Did you mean deployments"),
+        ({"resource": "pdos"}, "Did you mean pods\\?"),
         ({"resource": "widgets"}, "Write 'widgets\\*' for one that will be served later"),
         ({"resource": "pods/log", "subresource": "log"}, "already names a subresource"),
         ({"status": 999}, "status 999: it must be one of 400, 401"),

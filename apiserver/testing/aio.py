@@ -177,7 +177,7 @@ class LocalBackend:
             feature_gates: The feature gates to set, such as {"HPAScaleToZero": True} (docs/versions.md).
             runtime_config: The API versions and resources to disable, such as {"batch/v1/cronjobs": False}.
             time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
-                waiting times. `AsyncLocalCluster` accepts only "real" or the `VirtualClock` of its event loop.
+                waiting times. `AsyncLocalCluster` has only the real time of its caller's event loop.
             delays: With "realistic", effects take as long as in Kubernetes, such as 5 s for deleting a namespace, so that a
                 missing wait fails (docs/limits.md). A shorthand for `server`.
             seed: A random seed that gives the same UIDs, names, addresses and placements in every run. None means
@@ -768,7 +768,10 @@ class LocalBackend:
             RuntimeError: The cluster uses the real clock.
         """
         if self._virtual_clock is None:
-            raise RuntimeError("the clock cannot be advanced; use LocalCluster, or time=VirtualClock(…)")
+            raise RuntimeError(
+                "advance and settle need a cluster with an event loop of its own: "
+                "use `async with LocalCluster() as kube` and `await kube.aio.settle()`"
+            )
         return self._virtual_clock
 
     def now_s(self) -> float:

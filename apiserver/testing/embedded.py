@@ -40,7 +40,7 @@ class AsyncLocalCluster(DirectCaller, FakeMethods):
 
     - `node`, `pods` and `client` only return an object, so they need no `await`. Neither does `end` of a fault or a rule.
     - `client` calls the API server in process, and takes a user.
-    - `advance` and `settle` need a VirtualClock as `time`, and the event loop of that clock.
+    - `advance` and `settle` need a cluster that controls its event loop. Use `LocalCluster`, and await its `aio`.
     - `env`, `run_operator` and `explore` are missing, because they need a cluster with a thread of its own.
 
     Example:

@@ -77,7 +77,7 @@ class AsyncCluster(DirectCaller, InProcessMethods):
     "leader" or "follower". A role that no member has at the moment raises ValueError; `wait_leader` waits for an election.
 
     It has the methods of `Cluster` as coroutines, except that `leader` needs no `await`. `url` needs `port=0`, the faults
-    and the log of requests need `intercept_requests=True`, and `advance` needs a VirtualClock as `time`.
+    and the log of requests need `intercept_requests=True`, and `advance` needs a `Cluster`.
 
     Example:
 
@@ -106,8 +106,8 @@ class AsyncCluster(DirectCaller, InProcessMethods):
 
         Args:
             members: The number of members, from 1 to 9.
-            time: "real", or "manual" so that leases expire only through `advance` and `expire`. AsyncCluster accepts
-                only "real" or the VirtualClock of its event loop.
+            time: "real", or "manual" so that leases expire only through `advance` and `expire`. AsyncCluster has only the
+                real time of its caller's event loop.
             seed: The seed for member IDs and elections. None means random.
             port: The client port of the first member; 0 means any free port. The rest get free ports. With None,
                 AsyncCluster opens no ports until `listen`, and Cluster opens free ones.
@@ -348,7 +348,9 @@ class AsyncCluster(DirectCaller, InProcessMethods):
     @property
     def _virtual_clock(self) -> VirtualClock:
         if self.clock is None:
-            raise RuntimeError("the clock cannot be advanced; use Cluster, or time=VirtualClock(…)")
+            raise RuntimeError(
+                "the clock cannot be advanced in the caller's event loop; use Cluster, and await its `aio`"
+            )
         return self.clock
 
     def is_running(self, member: MemberRef) -> bool:

@@ -434,7 +434,7 @@ def find_clock(time: Time) -> VirtualClock | None:
         return time
     if VirtualClock(time).mode != "real":
         raise ValueError(
-            f"time {time!r} needs an event loop of its own: use LocalCluster or Cluster, or pass a VirtualClock"
+            f"time {time!r} needs an event loop of its own: use LocalCluster or Cluster, and await its `aio`"
         )
     return None
 

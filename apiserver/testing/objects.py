@@ -507,10 +507,11 @@ class ObjectCommands:
         """
         if inspect.iscoroutinefunction(until):
             raise TypeError("until must not be a coroutine function: its result would always be true")
-        if count < 1:
-            raise ValueError(f"count {count}: expected at least 1")
-        if count > 1 and (label_selector is None or until == "deleted"):
-            raise ValueError(f'count {count} needs label_selector, and a state other than "deleted"')
+        if count < 1 or (count > 1 and (label_selector is None or until == "deleted")):
+            raise ValueError(
+                f"count {count}: it must be at least 1, and a count above 1 needs label_selector "
+                'and a state other than "deleted"'
+            )
         _reject_wildcard("namespace", namespace)
         async with outage_timeout(self._client, reference, timeout_s):
             if label_selector is None:

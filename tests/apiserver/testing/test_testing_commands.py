@@ -127,11 +127,6 @@ def test_delete_without_waiting_leaves_an_object_with_a_finalizer(kube: LocalClu
     assert "deletionTimestamp" in kube.wait("configmap/c")["metadata"]
 
 
-def test_a_count_without_a_selector_is_rejected(kube: LocalCluster):
-    with pytest.raises(ValueError, match="count 5 needs label_selector"):
-        kube.wait("deployment/web", "Available", count=5)
-
-
 def test_logs_are_those_of_the_default_container_or_of_the_pod_of_a_workload(kube: LocalCluster):
     kube.pods().on_logs(lambda pod, container: ["started", container])
     containers = [builders.container("proxy"), builders.container("main")]

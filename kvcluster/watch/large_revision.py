@@ -160,7 +160,7 @@ class LargeRevision:
                 chunk = _build_chunk(view, block.select(start, stop, group), with_prev, group.as_records)
                 self._chunks[key] = chunk
                 self._size_bytes += chunk.size_bytes
-                yield len(block.records) + RECORD_COST * chunk.count + len(chunk.wire) // BYTES_PER_COST
+                yield len(block.records) + RECORD_COST * (stop - start) + len(chunk.wire) // BYTES_PER_COST
             self._chunks.move_to_end(key)
             chunks.append(chunk)
         self.evict(max(max_kept_bytes, sum([chunk.size_bytes for chunk in chunks])))

@@ -248,6 +248,12 @@ def test_the_work_of_a_turn_does_not_grow_with_the_store(path: str, combinations
     assert find_growth(path, generate_requests(path, combinations), seen_keys) == []
 
 
+def test_events_that_a_filter_drops_count_as_work(seen_keys: set[bytes]) -> None:
+    """The newest revision is a large delete. Ten random combinations of options do not include this one."""
+    options = {"key": b"k/", "range_end": b"k0", "start_revision": NEWEST, "filters": [pb.WatchCreateRequest.NODELETE]}
+    assert find_growth("/etcdserverpb.Watch/Watch", [{"create_request": options}], seen_keys) == []
+
+
 def test_every_rpc_of_the_store_is_measured(bench: Bench) -> None:
     assert {path.decode() for path in bench.services.methods if not path.startswith(b"/grpc.")} == set(METHODS)
 

@@ -60,8 +60,8 @@ class Unary(BenchWorkload):
     async def prepare(self) -> None:
         plan, index = self._context.plan, self._context.index
         # Each worker opens its share of the connections, at least one; together they are spread over all endpoints.
-        first = sum(plan.worker_share(plan.conns, earlier) for earlier in range(index))
-        self._channels = await open_channels(plan, max(plan.worker_share(plan.conns, index), 1), offset=first)
+        counts = [max(plan.worker_share(plan.conns, worker), 1) for worker in range(plan.workers)]
+        self._channels = await open_channels(plan, counts[index], offset=sum(counts[:index]))
         if index == 0:  # the other workers write nothing until all are ready
             await check_overwrites(plan)
             await fill(self._channels[0].connection, self._fill)

@@ -173,7 +173,7 @@ class LocalBackend:
             install: The manifests of an operator, such as `["config/default"]`. They are adapted to the cluster as by
                 `KubeCluster.install`, precede the objects of `apply`, and are part of the baseline too.
             version: The Kubernetes version to serve, from "1.34" to "1.37", which is the default. A shorthand for
-                `server`.
+                `server`, whose version it replaces if that is the default.
             feature_gates: The feature gates to set, such as {"HPAScaleToZero": True} (docs/versions.md).
             runtime_config: The API versions and resources to disable, such as {"batch/v1/cronjobs": False}.
             time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips

@@ -93,8 +93,9 @@ class KubeFixtures:
 def _override(arguments: dict[str, Any], overrides: dict[str, Any]) -> dict[str, Any]:
     """Merges two sets of a cluster's arguments. The version of `overrides` wins, be it an argument or a field of `server`."""
     kept = dict(arguments)
-    if overrides.get("version") and isinstance(kept.get("server"), ApiServerConfig):
-        kept["server"] = kept["server"]._replace(version=DEFAULT_VERSION)
+    version, server = overrides.get("version"), kept.get("server")
+    if version and isinstance(server, ApiServerConfig) and server.version != version:
+        kept["server"] = server._replace(version=DEFAULT_VERSION)
     if getattr(overrides.get("server"), "version", DEFAULT_VERSION) != DEFAULT_VERSION:
         kept.pop("version", None)
     return kept | overrides

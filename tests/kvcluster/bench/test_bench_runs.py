@@ -239,7 +239,8 @@ async def test_connecting_to_a_silent_server_times_out(monkeypatch: pytest.Monke
             await open_channels(replace(SMALL, endpoints=[f"127.0.0.1:{silent.getsockname()[1]}"]), 1)
 
 
-async def test_more_workers_than_connections_are_spread_over_all_endpoints(url: str):
-    plan = replace(SMALL, endpoints=[url, url, "127.0.0.1:1"], conns=1, workers=3)
-    with pytest.raises(LoadError, match="127.0.0.1:1"):
-        await run_plan(plan)
+async def test_more_workers_than_connections_are_spread_over_all_endpoints():
+    async with AsyncCluster(members=1) as cluster:
+        endpoints = [await cluster.listen(), await cluster.listen(), "127.0.0.1:1"]
+        with pytest.raises(LoadError, match="127.0.0.1:1"):
+            await run_plan(replace(SMALL, endpoints=endpoints, conns=1, workers=3))

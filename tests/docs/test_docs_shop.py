@@ -9,6 +9,7 @@ import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
@@ -19,12 +20,18 @@ pytestmark = pytest.mark.integration
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def count_processes() -> int:
-    """Counts the processes on the host that have the directory examples/shop/services mounted."""
+@pytest.fixture
+def shop(tmp_path: Path) -> Path:
+    """A copy of examples/shop with a unique name, which tells its processes from those of tests that run at the same time."""
+    return shutil.copytree(ROOT / "examples/shop", tmp_path / f"shop-{uuid4()}")
+
+
+def count_processes(shop: Path) -> int:
+    """Counts the processes on the host that have the directory `services` of this shop mounted."""
     count = 0
     for mounts in Path("/proc").glob("[0-9]*/mountinfo"):
         with suppress(OSError):  # the process has exited
-            count += f"{ROOT.name}/examples/shop/services /shop " in mounts.read_text()
+            count += f"{shop.name}/services /shop " in mounts.read_text()
     return count
 
 
@@ -43,9 +50,9 @@ def settings(tmp_path: Path) -> dict[str, str]:
     }
 
 
-def run_demo(runtime: str, settings: dict[str, str], *, has_image: bool = False) -> str:
+def run_demo(shop: Path, runtime: str, settings: dict[str, str], *, has_image: bool = False) -> str:
     """Runs the demo and returns its output. has_image: the shop's services are in an image, not in a mounted directory."""
-    command, output, running = [sys.executable, "-u", str(ROOT / "examples/shop/demo.py"), runtime], "", 0
+    command, output, running = [sys.executable, "-u", str(shop / "demo.py"), runtime], "", 0
     with subprocess.Popen(
         command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         env={**os.environ, **settings},
@@ -53,14 +60,14 @@ def run_demo(runtime: str, settings: dict[str, str], *, has_image: bool = False)
         assert demo.stdout is not None
         for line in demo.stdout:
             output += line
-            running = running or count_processes()
+            running = running or count_processes(shop)
     if "The demo cannot run here" in output:
         pytest.skip(output)
     assert demo.returncode == 0, output
     assert re.search("^Visits: [0-9]+ × version 1, [0-9]+ × version 2$", output, re.M), output
     assert "Orders that the shop still has: 1\n" in output
     assert (running > 0) == (not has_image), output
-    assert count_processes() == 0, f"processes of the shop still run after the demo\n{output}"
+    assert count_processes(shop) == 0, f"processes of the shop still run after the demo\n{output}"
     return output
 
 
@@ -70,8 +77,8 @@ needs_containerd = pytest.mark.skipif(
 
 
 @pytest.mark.parametrize("runtime", ["process", pytest.param("cri", marks=needs_containerd)])
-def test_the_demo(runtime: str, settings: dict[str, str]):
-    run_demo(runtime, settings)
+def test_the_demo(shop: Path, runtime: str, settings: dict[str, str]):
+    run_demo(shop, runtime, settings)
 
 
 PACKAGES = """python3 python3-minimal python3.11 python3.11-minimal libpython3.11-minimal libpython3.11-stdlib
@@ -93,7 +100,7 @@ buildah build --isolation chroot --tag docker.io/library/python:3.13-slim .
 @pytest.mark.skipif(
     not (shutil.which("buildah") and Path("/usr/bin/python3.11").exists()), reason="needs Debian 12 with buildah"
 )
-def test_the_demo_with_its_own_image(settings: dict[str, str], tmp_path: Path):
+def test_the_demo_with_its_own_image(shop: Path, settings: dict[str, str], tmp_path: Path):
     (tmp_path / "root").mkdir()
     subprocess.run(["sh", "-ec", BUILD_PYTHON], cwd=tmp_path / "root", env={**os.environ, **settings}, check=True)
-    assert "Successfully tagged localhost/shop:1" in run_demo("cri", settings, has_image=True)
+    assert "Successfully tagged localhost/shop:1" in run_demo(shop, "cri", settings, has_image=True)

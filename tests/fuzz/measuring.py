@@ -71,8 +71,8 @@ def memory_mb(pid: int) -> float:
     return int(status.partition("VmRSS:")[2].split()[0]) / 1024
 
 
-async def measure(target: Target, attack: Attack, pause_s: float = PAUSE_S) -> Outcome:
-    """Runs an attack once. Raises the errors of the attack and those of the other client."""
+async def measure(target: Target, attack: Attack, pause_s: float = PAUSE_S, growth_mb: int = MAX_GROWTH_MB) -> Outcome:
+    """Runs an attack once, and waits until the memory has grown by at most `growth_mb`. Raises the errors of both clients."""
     loop = asyncio.get_running_loop()
     for _ in range(20):
         await target.request()
@@ -91,7 +91,7 @@ async def measure(target: Target, attack: Attack, pause_s: float = PAUSE_S) -> O
     await running
     deadline_s = loop.time() + SETTLE_S
     after_mb = memory_mb(target.pid)
-    while after_mb > before_mb + MAX_GROWTH_MB and loop.time() < deadline_s:
+    while after_mb > before_mb + growth_mb and loop.time() < deadline_s:
         await target.request()
         after_mb = memory_mb(target.pid)
     return Outcome(requests, longest_wait_s, before_mb, peak_mb, after_mb)
@@ -104,7 +104,7 @@ async def withstand(target: Target, attack: Attack) -> None:
         async with asyncio.timeout(TEST_TIMEOUT_S):
             await target.request()
 
-    outcome = await measure(target._replace(request=request), attack, TEST_PAUSE_S)
+    outcome = await measure(target._replace(request=request), attack, TEST_PAUSE_S, 2 * MAX_GROWTH_MB)
     assert outcome.requests > 1, "the other client could not send requests during the attack"
     growth_mb = outcome.after_mb - outcome.before_mb
     assert growth_mb <= 2 * MAX_GROWTH_MB, f"the server uses {growth_mb:.0f} MB more after the attack"

@@ -1,12 +1,19 @@
-"""Starts the commands of this project as processes, as a user does."""
+"""Runs the commands of this project: as processes, as a user does, or in the process of the test."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import re
+import subprocess
 import sys
+from contextlib import AbstractContextManager, chdir
 from pathlib import Path
+
+from click.testing import CliRunner, Result
+
+from apiserver.cli.app import app
+from tests.processes import run_process
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -16,12 +23,36 @@ def strip_waiting_notice(output: str) -> str:
     return re.sub(r"\Aapiserver: the API server does not respond; waiting .*\n", "", output)
 
 
+def build_environment(home: Path) -> dict[str, str]:
+    return {"PATH": os.environ["PATH"], "HOME": str(home), "PYTHONPATH": str(ROOT), "COLUMNS": "160"}
+
+
 async def start(
     directory: Path, *arguments: str, module: str = "apiserver", **variables: str
 ) -> asyncio.subprocess.Process:
     """Starts `python -m module arguments…` in `directory`, which is also the user's home, with these environment variables."""
-    environment = {"PATH": os.environ["PATH"], "HOME": str(directory), "PYTHONPATH": str(ROOT), "COLUMNS": "160"}
     return await asyncio.create_subprocess_exec(
-        sys.executable, "-m", module, *arguments, cwd=directory, env=environment | variables,
+        sys.executable, "-m", module, *arguments, cwd=directory, env=build_environment(directory) | variables,
         stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
     )  # fmt: skip
+
+
+def spawn(directory: Path, *arguments: str) -> AbstractContextManager[subprocess.Popen[str]]:
+    """Like `start`, for a synchronous test. The process is killed at the end of the block."""
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    command = [sys.executable, "-m", "apiserver", *arguments]
+    return run_process(command, cwd=directory, env=build_environment(directory), text=True, **pipes)
+
+
+def run(directory: Path, *arguments: str) -> tuple[int, str, str]:
+    """Runs `apiserver arguments…` as a process, and returns its exit code, output and errors."""
+    with spawn(directory, *arguments) as process:
+        out, err = process.communicate()
+    return process.returncode, out, err
+
+
+def invoke(directory: Path, *arguments: str) -> Result:
+    """Like `run`, but in this process, which saves up to a second. The test must be synchronous."""
+    variables = {**dict.fromkeys(os.environ), **build_environment(directory)}
+    with chdir(directory):
+        return CliRunner(env=variables).invoke(app, arguments, catch_exceptions=False)

@@ -5,12 +5,16 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+import sys
+from contextlib import chdir
 from pathlib import Path
 from typing import Any
 
-from click.testing import CliRunner
+import click
+from click.testing import CliRunner, Result
 
 from apiserver.cli.app import app
+from apiserver.cli.kind.commands import main
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
@@ -21,6 +25,7 @@ class Kind:
     def __init__(self, home: Path) -> None:
         self.home = home
         self.kubeconfig = home / ".kube" / "config"
+        self._state_dir = home / "kvcluster" / "kind"
         written = CliRunner(env={"XDG_STATE_HOME": str(home)}).invoke(app, ["kind", f"--bin-dir={home}/it's a cache"])
         assert written.exit_code == 0, written.output
         self._environment = {"PATH": f"{written.stdout.strip()}:{os.environ['PATH']}", "HOME": str(home)}
@@ -34,6 +39,13 @@ class Kind:
     def __call__(self, arguments: str, stdin: str = "", **variables: str) -> subprocess.CompletedProcess[str]:
         return self.run(["kind", *arguments.split()], stdin, **variables)
 
+    def invoke(self, arguments: str, stdin: str = "", **variables: str) -> Result:
+        """Runs a command in this process, without the script. Not for a cluster that must outlive its command."""
+        command = click.Command("kind", callback=lambda: sys.exit(main(self._state_dir, arguments.split())))
+        environment = {**dict.fromkeys(os.environ), **self._environment, **variables}
+        with chdir(self.home):
+            return CliRunner(env=environment).invoke(command, input=stdin, catch_exceptions=False)
+
     def kubectl(self, arguments: str, stdin: str = "") -> str:
         result = self.run([*kubectl_command(self.kubeconfig), *arguments.split()], stdin)
         assert result.returncode == 0, result.stderr
@@ -44,4 +56,4 @@ class Kind:
         return {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in objects}
 
     def list_state(self) -> list[Path]:
-        return list(self.home.glob("kvcluster/kind/*"))
+        return list(self._state_dir.glob("*"))

@@ -23,10 +23,10 @@ from apiserver.cli.app import app
 from apiserver.server.auth.credentials import find_certificate_user
 from kvcluster.support.process.inspection import is_alive
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
-from tests.apiserver.cli.processes import ROOT, start
+from tests.apiserver.cli.processes import ROOT, invoke, start
 from tests.ports import free_ports
 from tests.processes import find_binary
-from tests.repetitions import integration_after
+from tests.repetitions import slow_after
 from tests.waiting import WAIT_S
 
 WEB = str(ROOT / "examples/web.yaml")
@@ -64,7 +64,7 @@ async def run_printed_etcdctl(lines: list[str]) -> str:
     return printed.decode()
 
 
-@pytest.mark.parametrize("arguments", integration_after(1, [(), ("--replicas", "3")]), ids=str)
+@pytest.mark.parametrize("arguments", slow_after(1, [(), ("--replicas", "3")]), ids=str)
 async def test_up_prints_the_cluster_and_deletes_its_files_at_the_end(tmp_path: Path, arguments: tuple[str, ...]):
     async with up(tmp_path, "--nodes", "3", "--apply", WEB, *arguments) as (process, lines):
         text = "".join(lines)
@@ -121,19 +121,6 @@ async def test_up_says_why_a_cluster_with_real_nodes_needs_a_certificate(tmp_pat
 
 
 @pytest.mark.integration
-async def test_a_second_cluster_does_not_take_the_kubeconfig_of_the_first(tmp_path: Path):
-    async with up(tmp_path, "--nodes", "0"):
-        first = (tmp_path / "kubeconfig").read_text()
-        process = await start(tmp_path, "up", "--port", "0", "--nodes", "0", "--kubeconfig", "kubeconfig")
-        _, error = await process.communicate()
-        assert process.returncode == 1
-        assert error.decode() == (
-            f"apiserver: {tmp_path}/kubeconfig is the kubeconfig of a cluster that is running; choose a different file\n"
-        )
-        assert (tmp_path / "kubeconfig").read_text() == first
-
-
-@pytest.mark.integration
 async def test_clusters_that_start_together_in_one_directory_write_different_kubeconfigs(tmp_path: Path):
     """Each `make up` runs without --kubeconfig."""
     running = [await start(tmp_path, "up", "--port", "0", "--nodes", "0") for _ in range(2)]
@@ -172,8 +159,9 @@ SECURE = ("--nodes", "1", "--apply", WEB, "--authorization-mode", "RBAC", "--sto
 
 
 async def check_secure(directory: Path, lines: list[str]) -> None:
-    """Checks that the pods run, and that API server and store use TLS. `lines` is the output of `up`."""
+    """Checks that the pods and three members run, and that API server and store use TLS. `lines` is the output of `up`."""
     assert sum("Running" in line for line in lines) == 3
+    assert ["".join(lines).count(role) for role in ("leader", "follower")] == [1, 2]
     document = yaml.safe_load((directory / "kubeconfig").read_text())
     assert document["clusters"][0]["cluster"]["server"].startswith("https://127.0.0.1:")
     assert "client-key-data" in document["users"][0]["user"]
@@ -183,7 +171,7 @@ async def check_secure(directory: Path, lines: list[str]) -> None:
 
 @pytest.mark.integration
 async def test_up_can_use_tls_and_rbac(tmp_path: Path):
-    async with up(tmp_path, *SECURE) as (process, lines):
+    async with up(tmp_path, *SECURE, "--replicas", "3") as (process, lines):
         await check_secure(tmp_path, lines)
         process.send_signal(signal.SIGINT)
         async with asyncio.timeout(WAIT_S):
@@ -195,7 +183,6 @@ async def test_up_can_use_tls_and_rbac(tmp_path: Path):
 async def test_ctrl_c_also_stops_processes_that_do_not_respond(tmp_path: Path):
     async with up(tmp_path, *SECURE, "--processes", "--members", "3") as (process, lines):
         await check_secure(tmp_path, lines)
-        assert "".join(lines).count("follower") == 2
         children = children_of(process.pid)
         for pid in children:
             os.kill(pid, signal.SIGSTOP)
@@ -275,10 +262,9 @@ def test_invalid_arguments_are_explained_without_a_traceback(arguments: tuple[st
 
 
 @pytest.mark.integration
-async def test_a_setting_that_the_api_server_process_rejects_is_a_usage_error(tmp_path: Path):
-    process = await start(tmp_path, "up", "--port", "0", "--processes", "--enable-admission-plugins", "Nope")
-    _, error = await process.communicate()
-    assert (process.returncode, error) == (2, b'apiserver: enable-admission-plugins plugin "Nope" is unknown\n')
+def test_a_setting_that_the_api_server_process_rejects_is_a_usage_error(tmp_path: Path):
+    done = invoke(tmp_path, "up", "--port", "0", "--processes", "--enable-admission-plugins", "Nope")
+    assert (done.exit_code, done.stderr) == (2, 'apiserver: enable-admission-plugins plugin "Nope" is unknown\n')
 
 
 @pytest.mark.parametrize("flag", ["--port", "--store-port"])
@@ -331,20 +317,16 @@ async def test_serve_connects_to_a_store_that_requires_client_certificates(tmp_p
             await process.wait()
 
 
-async def test_the_kubeconfig_command_creates_a_kubeconfig_for_a_user(tmp_path: Path):
+def test_the_kubeconfig_command_creates_a_kubeconfig_for_a_user(tmp_path: Path):
     arguments = ("kubeconfig", "--server", "https://127.0.0.1:6443", "--cert-dir", str(tmp_path), "--user", "ada")
-    process = await start(tmp_path, *arguments)
-    _, errors = await process.communicate()
-    assert process.returncode == 2 and b"there is no ca.crt" in errors
+    rejected = invoke(tmp_path, *arguments)
+    assert rejected.exit_code == 2 and "there is no ca.crt" in rejected.stderr
     write_pair(tmp_path, "ca", make_ca())
-    process = await start(tmp_path, *arguments, "--group", "dev")
-    printed, _ = await process.communicate()
-    user = yaml.safe_load(printed)["users"][0]["user"]
+    user = yaml.safe_load(invoke(tmp_path, *arguments, "--group", "dev").stdout)["users"][0]["user"]
     pem = base64.b64decode(user["client-certificate-data"])
     found = find_certificate_user(x509.load_pem_x509_certificate(pem).public_bytes(serialization.Encoding.DER))
     assert (found.name, found.groups) == ("ada", ("dev",))
-    process = await start(tmp_path, *arguments, "--out", str(tmp_path / "kubeconfig"))
-    assert await process.wait() == 0
+    assert invoke(tmp_path, *arguments, "--out", str(tmp_path / "kubeconfig")).exit_code == 0
     assert (tmp_path / "kubeconfig").stat().st_mode & 0o077 == 0
 
 

@@ -40,7 +40,7 @@ def test_the_fixture():
     ("flags", "condition", "outcome"),
     [
         (["--processes"], "Failed", "has an unknown outcome"),
-        (["--processes", "--assume-success"], "Complete", "succeeds"),
+        pytest.param(["--processes", "--assume-success"], "Complete", "succeeds", marks=pytest.mark.slow),
         ([], "Failed", "has an unknown outcome"),
     ],
 )
@@ -67,8 +67,8 @@ def test_the_stand_in_for_kind(kind: Kind, options: str, condition: str, outcome
     kind.kubectl(f"wait job/check --for=condition={condition} --timeout={WAIT_S}s")
     kind.kubectl("delete job/check --cascade=foreground")
 
-    assert kind("export logs logs").returncode == 0
+    assert kind.invoke("export logs logs").exit_code == 0
     check_report("".join(file.read_text() for file in (kind.home / "logs").iterdir()), outcome)
-    message = kind("delete cluster").stderr
+    message = kind.invoke("delete cluster").stderr
     check_report(message, outcome)
     assert "kube-system" not in message

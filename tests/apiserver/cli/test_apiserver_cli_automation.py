@@ -6,8 +6,9 @@ import asyncio
 import json
 import re
 import signal
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
@@ -16,35 +17,22 @@ import pytest
 import yaml
 
 import kvcluster
-from apiserver import ObjectCommands
+from apiserver import LocalCluster, ObjectCommands
 from apiserver.cli.addresses import Addresses
 from apiserver.client import Client, HttpTransport, load_kubeconfig
 from apiserver.objects.kinds.core.pod_row import pod_status
 from kvcluster.client import TlsConfig
-from tests.apiserver.cli.processes import ROOT, start
+from tests.apiserver.cli.processes import ROOT, invoke, run, spawn, start
 from tests.waiting import WAIT_S
 
 
-async def run(directory: Path, *arguments: str) -> tuple[int | None, str, str]:
-    """Runs a command and returns its exit code, output and errors."""
-    process = await start(directory, *arguments)
-    out, err = await process.communicate()
-    return process.returncode, out.decode(), err.decode()
-
-
-@asynccontextmanager
-async def up(directory: Path, *arguments: str) -> AsyncIterator[tuple[asyncio.subprocess.Process, dict[str, Any]]]:
+@contextmanager
+def up(directory: Path, *arguments: str) -> Iterator[tuple[subprocess.Popen[str], dict[str, Any]]]:
     """Runs `apiserver up --json` and yields the process and its decoded output."""
-    process = await start(directory, "up", "--json", *arguments)
-    assert process.stdout is not None and process.stderr is not None
-    try:
-        line = await process.stdout.readline()
-        assert line, (await process.stderr.read()).decode()
+    with spawn(directory, "up", "--json", *arguments) as process:
+        line = process.stdout.readline()
+        assert line, process.stderr.read()
         yield process, json.loads(line)
-    finally:
-        if process.returncode is None:
-            process.kill()
-        await process.wait()
 
 
 def has_files(found: dict[str, Any]) -> bool:
@@ -66,22 +54,34 @@ def ready_nodes(kubeconfig: str) -> list[str]:
 
 
 @pytest.mark.integration
-async def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
+def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
     ready_file = tmp_path / "ready.json"
     ready_file.write_text(Addresses("http://killed", [], TlsConfig(), "", 1, "", "").to_json())
     flags = ("--nodes", "2", "--time", "manual", "--seed", "7", "--ready-file", str(ready_file))
-    async with up(tmp_path, *flags) as (process, found):
+    with up(tmp_path, *flags) as (process, found):
         assert found["pid"] == process.pid
         assert [url.partition(":")[0] for url in found["store_urls"]] == ["unix"]
-        _, _, err = await run(tmp_path, "up", "--json", "--nodes", "0", "--ready-file", str(ready_file))
-        assert "a cluster that is running uses it" in err
+        second = invoke(tmp_path, "up", "--json", "--nodes", "0", "--ready-file", str(ready_file))
+        assert "a cluster that is running uses it" in second.stderr
         assert json.loads(ready_file.read_text()) == found
-        assert await asyncio.to_thread(ready_nodes, found["kubeconfig"]) == ["node-0", "node-1"]
+        assert ready_nodes(found["kubeconfig"]) == ["node-0", "node-1"]
         process.send_signal(signal.SIGTERM)
-        out, err = await process.communicate()
-        assert (process.returncode, out, err) == (0, b"", b"")
+        out, err = process.communicate()
+        assert (process.returncode, out, err) == (0, "", "")
     assert not has_files(found)
     assert not ready_file.exists()
+
+
+@pytest.mark.integration
+def test_a_second_cluster_does_not_take_the_kubeconfig_of_the_first(tmp_path: Path):
+    with up(tmp_path, "--nodes", "0", "--kubeconfig", "kubeconfig"):
+        first = (tmp_path / "kubeconfig").read_text()
+        second = invoke(tmp_path, "up", "--port", "0", "--nodes", "0", "--kubeconfig", "kubeconfig")
+        assert second.exit_code == 1
+        assert second.stderr == (
+            f"apiserver: {tmp_path}/kubeconfig is the kubeconfig of a cluster that is running; choose a different file\n"
+        )
+        assert (tmp_path / "kubeconfig").read_text() == first
 
 
 MERGED = "{current-context: kvcluster, clusters: [{name: kvcluster}, {name: production}], users: [{}], contexts: [{}]}"
@@ -89,61 +89,56 @@ MERGED = "{current-context: kvcluster, clusters: [{name: kvcluster}, {name: prod
 
 @pytest.mark.integration
 @pytest.mark.parametrize(("flag", "content"), [("--ready-file", "kind: Deployment"), ("--kubeconfig", MERGED)])
-async def test_up_does_not_replace_a_file_of_the_user(tmp_path: Path, flag: str, content: str):
+def test_up_does_not_replace_a_file_of_the_user(tmp_path: Path, flag: str, content: str):
     (tmp_path / "mine").write_text(content)
-    code, _, err = await run(tmp_path, "up", "--json", "--nodes", "0", flag, str(tmp_path / "mine"))
-    assert code != 0 and "choose a different file" in err
+    done = invoke(tmp_path, "up", "--json", "--nodes", "0", flag, str(tmp_path / "mine"))
+    assert done.exit_code != 0 and "choose a different file" in done.stderr
     assert (tmp_path / "mine").read_text() == content
 
 
 @pytest.mark.integration
-async def test_a_reset_restores_the_objects_that_up_has_applied(tmp_path: Path):
-    async with up(tmp_path, "--nodes", "1", "--test-api", "--apply", str(ROOT / "examples/web.yaml")) as (_, found):
+def test_a_reset_restores_the_objects_that_up_has_applied(tmp_path: Path):
+    with up(tmp_path, "--nodes", "1", "--test-api", "--apply", str(ROOT / "examples/web.yaml")) as (_, found):
         for method, body in (("delete", b'{"reference": "deployment/web"}'), ("reset", b"{}")):
-            await asyncio.to_thread(call, f"{found['test_url']}/{method}", body)
-        deployments = await asyncio.to_thread(call, f"{found['url']}/apis/apps/v1/deployments")
+            call(f"{found['test_url']}/{method}", body)
+        deployments = call(f"{found['url']}/apis/apps/v1/deployments")
         assert [each["metadata"]["name"] for each in deployments["items"]] == ["web"]
 
 
 @pytest.mark.integration
-async def test_the_cluster_exits_when_its_standard_input_is_closed(tmp_path: Path):
-    async with up(tmp_path, "--nodes", "0", "--exit-with-stdin") as (process, found):
-        assert process.stdin is not None
+def test_the_cluster_exits_when_its_standard_input_is_closed(tmp_path: Path):
+    with up(tmp_path, "--nodes", "0", "--exit-with-stdin") as (process, found):
         assert has_files(found)
         process.stdin.close()
-        assert await process.wait() == 0
+        assert process.wait() == 0
     assert not has_files(found)
 
 
-async def run_nodes(directory: Path, kubeconfig: str, *flags: str) -> str:
+def run_nodes(directory: Path, kube: LocalCluster, *flags: str) -> str:
     """Runs `apiserver nodes` until there are three ready nodes, and returns what it has printed."""
-    process = await start(directory, "nodes", "--kubeconfig", kubeconfig, *flags)
-    assert process.stdout is not None
-    line = await process.stdout.readline()
-    while len(await asyncio.to_thread(ready_nodes, kubeconfig)) < 3:
-        pass
-    process.terminate()
-    assert await process.wait() == 0
-    return line.decode()
+    with spawn(directory, "nodes", "--kubeconfig", str(kube.kubeconfig_path), *flags) as process:
+        line = process.stdout.readline()
+        for number in range(3):
+            kube.wait(f"node/node-{number}", "Ready", timeout_s=WAIT_S)
+        process.terminate()
+        assert process.wait() == 0
+    return line
 
 
 @pytest.mark.integration
-async def test_further_nodes_join_a_running_cluster(tmp_path: Path):
-    async with up(tmp_path, "--nodes", "1") as (_, found):
+def test_further_nodes_join_a_running_cluster(tmp_path: Path):
+    with LocalCluster(nodes=1) as kube:
         for _ in range(2):  # a second run continues with the nodes of the first
-            assert await run_nodes(tmp_path, found["kubeconfig"], "--count", "2") == "running node-1 to node-2\n"
-            assert len(await asyncio.to_thread(ready_nodes, found["kubeconfig"])) == 3
+            assert run_nodes(tmp_path, kube, "--count", "2") == "running node-1 to node-2\n"
+            assert len(ready_nodes(str(kube.kubeconfig_path))) == 3
         # As `up --data-dir` does on a new host, where it cannot see that the kubelets have exited.
-        assert await run_nodes(tmp_path, found["kubeconfig"], "--first", "0", "--count", "1") == "running node-0\n"
+        assert run_nodes(tmp_path, kube, "--first", "0", "--count", "1") == "running node-0\n"
 
 
 @pytest.mark.integration
 async def test_nodes_that_join_have_metrics_or_say_why_not(tmp_path: Path):
-    async with (
-        up(tmp_path, "--nodes", "0") as (_, found),
-        Client(HttpTransport.from_kubeconfig(load_kubeconfig(found["kubeconfig"]))) as client,
-    ):
-        assert (await client.raw("/apis/metrics.k8s.io"))["preferredVersion"]
+    with up(tmp_path, "--nodes", "0") as (_, found):
+        assert call(f"{found['url']}/apis/metrics.k8s.io")["preferredVersion"]
     async with kvcluster.AsyncCluster() as store:
         flags = ("--port=0", "--etcd-servers", await store.listen(), "--admin-kubeconfig=admin")
         server = await start(tmp_path, "serve", *flags)
@@ -159,15 +154,15 @@ async def test_nodes_that_join_have_metrics_or_say_why_not(tmp_path: Path):
 
 
 @pytest.mark.integration
-async def test_processes_that_start_together_run_different_nodes(tmp_path: Path):
-    async with up(tmp_path, "--nodes", "1") as (_, found):
-        flags = ("nodes", "--kubeconfig", found["kubeconfig"], "--count", "2")
-        processes = [await start(tmp_path, *flags) for _ in range(2)]
-        lines = [await process.stdout.readline() for process in processes if process.stdout is not None]
-        for process in processes:
-            process.terminate()
-            assert await process.wait() == 0
-    assert sorted(lines) == [f"running node-{first} to node-{first + 1}\n".encode() for first in (1, 3)]
+def test_processes_that_start_together_run_different_nodes(tmp_path: Path):
+    with LocalCluster(nodes=1) as kube:
+        flags = ("nodes", "--kubeconfig", str(kube.kubeconfig_path), "--count", "2")
+        with spawn(tmp_path, *flags) as one, spawn(tmp_path, *flags) as other:
+            lines = [process.stdout.readline() for process in (one, other)]
+            for process in (one, other):
+                process.terminate()
+                assert process.wait() == 0
+    assert sorted(lines) == [f"running node-{first} to node-{first + 1}\n" for first in (1, 3)]
 
 
 def modes_of_files_with(text: str, directory: Path) -> dict[str, int]:
@@ -183,43 +178,49 @@ spec: {containers: [{name: main, image: "web:1", command: [sh, -c, exit 1]}]}
 """
 
 
-async def test_a_cluster_can_run_in_the_background(tmp_path: Path):
-    code, out, err = await run(tmp_path, "up", "--detach", "--json", "--nodes", "1", "--test-api")
+async def run_crashing_pod(kubeconfig: str) -> None:
+    async with Client(HttpTransport.from_kubeconfig(load_kubeconfig(kubeconfig))) as client:
+        objects = ObjectCommands(client)
+        await objects.apply(CRASHING)
+        await objects.wait("pod/crashing", lambda pod: pod_status(pod) == "CrashLoopBackOff")
+
+
+def test_a_cluster_can_run_in_the_background(tmp_path: Path):
+    code, out, err = run(tmp_path, "up", "--detach", "--json", "--nodes", "1", "--test-api")
     assert code == 0, err
     try:
         found = json.loads(out)
         secret = found["test_url"].rpartition("/")[2]  # the URL grants control of the cluster
         assert modes_of_files_with(secret, tmp_path) == {"ready.json": 0o600}
-        assert json.loads((await run(tmp_path, "status", "--json"))[1]) == {"ready": True, **found}
-        async with Client(HttpTransport.from_kubeconfig(load_kubeconfig(found["kubeconfig"]))) as client:
-            objects = ObjectCommands(client)
-            await objects.apply(CRASHING)
-            await objects.wait("pod/crashing", lambda pod: pod_status(pod) == "CrashLoopBackOff")
-        code, out, _ = await run(tmp_path, "status")
-        assert code == 0 and "node-0" in out and f"export KUBECONFIG={found['kubeconfig']}" in out
-        assert re.search(r"default +crashing +CrashLoopBackOff ", out), (
+        assert json.loads(invoke(tmp_path, "status", "--json").stdout) == {"ready": True, **found}
+        asyncio.run(run_crashing_pod(found["kubeconfig"]))
+        status = invoke(tmp_path, "status")
+        assert status.exit_code == 0
+        assert "node-0" in status.stdout and f"export KUBECONFIG={found['kubeconfig']}" in status.stdout
+        assert re.search(r"default +crashing +CrashLoopBackOff ", status.stdout), (
             "kubectl shows this, although the phase is Running"
         )
-        code, _, err = await run(tmp_path, "up", "--detach")
-        assert code == 1 and "stop it with: apiserver down" in err
+        second = invoke(tmp_path, "up", "--detach")
+        assert second.exit_code == 1 and "stop it with: apiserver down" in second.stderr
     finally:
-        assert (await run(tmp_path, "down"))[0] == 0
-    code, _, err = await run(tmp_path, "status")
-    assert code == 1 and "no cluster is running" in err and "apiserver up --detach" in err
+        assert invoke(tmp_path, "down").exit_code == 0
+    status = invoke(tmp_path, "status")
+    assert status.exit_code == 1
+    assert "no cluster is running" in status.stderr and "apiserver up --detach" in status.stderr
 
 
 @pytest.mark.integration
-async def test_up_shows_what_does_not_work_in_a_cluster_in_the_background(tmp_path: Path, monkeypatch):
+def test_up_shows_what_does_not_work_in_a_cluster_in_the_background(tmp_path: Path, monkeypatch):
     """Here, the `unshare` binary is missing."""
     monkeypatch.setenv("PATH", str(tmp_path))
-    code, out, err = await run(tmp_path, "up", "--detach", "--json", "--nodes", "1", "--runtime", "process")
-    assert (await run(tmp_path, "down"))[0] == 0
+    code, out, err = run(tmp_path, "up", "--detach", "--json", "--nodes", "1", "--runtime", "process")
+    assert invoke(tmp_path, "down").exit_code == 0
     assert code == 0 and "kubeconfig" in json.loads(out)
     assert "Pods run as plain processes" in err
 
 
 @pytest.mark.integration
-async def test_up_reports_why_a_cluster_in_the_background_did_not_start(tmp_path: Path):
-    code, out, err = await run(tmp_path, "up", "--detach", "--members", "2")
+def test_up_reports_why_a_cluster_in_the_background_did_not_start(tmp_path: Path):
+    code, out, err = run(tmp_path, "up", "--detach", "--members", "2")
     assert (code, out) == (2, "")
     assert "--members 2: the store must have 1 or 3 members" in err

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
 
 import kvcluster
 from apiserver.client import Client, HttpTransport, load_kubeconfig
-from tests.apiserver.cli.processes import start, strip_waiting_notice
+from tests.apiserver.cli.processes import invoke, run, start, strip_waiting_notice
 
 pytestmark = pytest.mark.integration
 
@@ -43,20 +44,14 @@ started m0
 """
 
 
-async def run(directory: Path, *arguments: str) -> str:
-    """Runs a command and returns its output."""
-    out, error = await (await start(directory, *arguments)).communicate()
-    return out.decode() + strip_waiting_notice(error.decode())
-
-
-async def test_components_of_the_local_cluster_are_stopped_and_recovered(tmp_path: Path):
-    assert "no cluster is running here; start one with `apiserver up`" in await run(tmp_path, "kill", "scheduler")
-    await run(tmp_path, "up", "--detach", "--nodes", "1", "--devices", "h100")
+def test_components_of_the_local_cluster_are_stopped_and_recovered(tmp_path: Path):
+    assert "no cluster is running here; start one with `apiserver up`" in invoke(tmp_path, "kill", "scheduler").stderr
+    run(tmp_path, "up", "--detach", "--nodes", "1", "--devices", "h100")
     try:
-        printed = [f"$ {line}\n{await run(tmp_path, *line.split())}" for line in commands(DIALOGUE)]
-        assert "".join(printed) == DIALOGUE.lstrip()
+        outputs = [(line, invoke(tmp_path, *line.split()).output) for line in commands(DIALOGUE)]
+        assert "".join(f"$ {line}\n{strip_waiting_notice(output)}" for line, output in outputs) == DIALOGUE.lstrip()
     finally:
-        await run(tmp_path, "down")
+        invoke(tmp_path, "down")
 
 
 async def test_components_of_an_external_cluster_cannot_be_stopped(tmp_path: Path):
@@ -72,7 +67,8 @@ async def test_components_of_an_external_cluster_cannot_be_stopped(tmp_path: Pat
                     pass  # the store runs in this process, and does not respond during a garbage collection
             assert [(member["name"], member["role"]) for member in shown["members"]] == [("m0", "leader")]
             assert not shown["canChange"]
-            assert await run(tmp_path, "kill", "m0", "--kubeconfig=admin") == (
+            _, _, err = await asyncio.to_thread(run, tmp_path, "kill", "m0", "--kubeconfig=admin")
+            assert strip_waiting_notice(err) == (
                 "apiserver: m0: `apiserver kill` needs a cluster that `apiserver up` has started\n"
             )
         finally:

@@ -70,7 +70,7 @@ def kind(tmp_path: Path) -> Iterator[Kind]:
     kind = Kind(tmp_path)
     yield kind
     if kind.list_state():
-        kind("delete clusters --all")
+        kind.invoke("delete clusters --all")
 
 
 def add(files: list[Path], name: str, url: str = "https://127.0.0.1:1") -> None:
@@ -108,7 +108,9 @@ def test_a_cluster_looks_like_one_of_kind(kind: Kind) -> None:
     assert "Kubernetes 1.34.3" in created.stderr
     assert "No image is run" in created.stderr
     assert yaml.safe_load(kind.kubeconfig.read_text())["current-context"] == "kind-shop"
-    assert kind("get nodes", KIND_CLUSTER_NAME="shop").stdout == "shop-control-plane\nshop-worker\nshop-worker2\n"
+    assert (
+        kind.invoke("get nodes", KIND_CLUSTER_NAME="shop").stdout == "shop-control-plane\nshop-worker\nshop-worker2\n"
+    )
 
     objects = kind.list_objects("nodes,storageclasses,deployments,daemonsets,pods,apiservices --all-namespaces")
     control_plane, worker = objects["Node/shop-control-plane"], objects["Node/shop-worker"]
@@ -121,6 +123,9 @@ def test_a_cluster_looks_like_one_of_kind(kind: Kind) -> None:
     assert objects["Deployment/coredns"]["status"]["readyReplicas"] == 2
     assert objects["DaemonSet/kube-proxy"]["status"]["numberReady"] == 3
     assert objects["Pod/etcd-shop-control-plane"]["spec"]["nodeName"] == "shop-control-plane"
+    proxy = next(obj for name, obj in objects.items() if name.startswith("Pod/kube-proxy"))
+    started_at = proxy["status"]["containerStatuses"][0]["state"]["running"]["startedAt"]
+    assert started_at > proxy["metadata"]["creationTimestamp"], "the delays are not realistic"  # in whole seconds
     assert "APIService/v1.apps" in objects
     assert not [name for name in objects if "metrics" in name]
 
@@ -131,17 +136,17 @@ def test_a_cluster_looks_like_one_of_kind(kind: Kind) -> None:
 
     kind.kubectl("run local --image=shop:dev --image-pull-policy=Never")
     kind.kubectl("wait pod/local --for=jsonpath={.status.containerStatuses[0].state.waiting.reason}=ErrImageNeverPull")
-    loaded = kind("load docker-image shop:dev --name shop")
-    assert (loaded.returncode, "No image is run" in loaded.stderr) == (0, True)
+    loaded = kind.invoke("load docker-image shop:dev --name shop")
+    assert (loaded.exit_code, "No image is run" in loaded.stderr) == (0, True)
     kind.kubectl("wait pod/local --for=condition=Ready")
 
     (kind.home / "manifest.json").write_text(json.dumps([{"RepoTags": ["example.com/tool:1"]}]))
     with tarfile.open(kind.home / "tool.tar", "w") as archive:
         archive.add(kind.home / "manifest.json", "manifest.json")
-    assert kind("load image-archive tool.tar --name shop --nodes shop-worker").returncode == 0
+    assert kind.invoke("load image-archive tool.tar --name shop --nodes shop-worker").exit_code == 0
     nodes = kind.list_objects("nodes")
     assert [name for name, node in nodes.items() if "example.com/tool:1" in str(node)] == ["Node/shop-worker"]
-    assert "is not an image archive" in kind("load image-archive manifest.json --name shop").stderr
+    assert "is not an image archive" in kind.invoke("load image-archive manifest.json --name shop").stderr
 
     assert kind("delete cluster --name shop").returncode == 0
     assert list_contexts(kind.kubeconfig) == []
@@ -156,16 +161,8 @@ def test_concurrent_commands_create_each_name_once(kind: Kind) -> None:
     assert len(failures) == 1
     assert 'node(s) already exist for a cluster with the name "a"' in failures[0]
     assert sorted(list_contexts(kind.kubeconfig)) == ["kind-a", "kind-b"]
-    assert kind("get clusters").stdout == "a\nb\n"
+    assert kind.invoke("get clusters").stdout == "a\nb\n"
     kind.kubectl("get node a-control-plane --context kind-a")
-
-
-@pytest.mark.integration
-def test_the_delays_are_realistic(kind: Kind) -> None:
-    assert kind("create cluster --wait 1m").returncode == 0
-    (pod,) = kind.list_objects("pods --namespace=kube-system --selector=k8s-app=kube-proxy").values()
-    (container,) = pod["status"]["containerStatuses"]
-    assert container["state"]["running"]["startedAt"] > pod["metadata"]["creationTimestamp"]  # in whole seconds
 
 
 @pytest.mark.integration
@@ -173,14 +170,14 @@ def test_a_cluster_that_has_died_is_replaced(kind: Kind) -> None:
     assert kind("create cluster").returncode == 0
     (directory,) = kind.list_state()
     os.kill(json.loads((directory / "cluster.json").read_text())["members"][0]["pid"], signal.SIGKILL)
-    assert kind("get clusters").stdout == ""
-    assert kind("export logs logs").stdout == "logs\n"
+    assert kind.invoke("get clusters").stdout == ""
+    assert kind.invoke("export logs logs").stdout == "logs\n"
     assert kind("create cluster", KVCLUSTER_KIND_OPTIONS="--kubernetes-version 1.35").returncode == 0
     node = kind.list_objects("nodes")["Node/kind-control-plane"]
     assert node["status"]["nodeInfo"]["kubeletVersion"].startswith("v1.35.")
     assert "taints" not in node["spec"]
-    assert kind("export kubeconfig --kubeconfig other").returncode == 0
-    assert (kind.home / "other").read_text() == kind("get kubeconfig").stdout
+    assert kind.invoke("export kubeconfig --kubeconfig other").exit_code == 0
+    assert (kind.home / "other").read_text() == kind.invoke("get kubeconfig").stdout
 
 
 @pytest.mark.integration
@@ -197,8 +194,8 @@ def test_a_cluster_that_has_died_is_replaced(kind: Kind) -> None:
     ],
 )
 def test_a_failed_start_leaves_nothing(kind: Kind, arguments: str, config: str, options: str, message: str) -> None:
-    result = kind(f"create cluster --config - {arguments}", HEADER + config, KVCLUSTER_KIND_OPTIONS=options)
-    assert result.returncode == 1
+    result = kind.invoke(f"create cluster --config - {arguments}", HEADER + config, KVCLUSTER_KIND_OPTIONS=options)
+    assert result.exit_code == 1
     assert result.stderr.splitlines()[-1].startswith("ERROR: failed to create cluster: ")
     assert message in result.stderr
     assert not kind.list_state()

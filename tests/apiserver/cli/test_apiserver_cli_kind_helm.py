@@ -16,12 +16,12 @@ pytestmark = [pytest.mark.integration, charts.needs_helm]
 def run_on_new_cluster(home: Path, options: str, variants: Sequence[str]) -> dict[str, charts.Outcome]:
     kind = Kind(home)
     try:
-        for arguments in ("create cluster", f"load docker-image {charts.IMAGE}"):
-            result = kind(arguments, KVCLUSTER_KIND_OPTIONS=options)
-            assert result.returncode == 0, result.stderr
+        created = kind("create cluster", KVCLUSTER_KIND_OPTIONS=options)
+        assert created.returncode == 0, created.stderr
+        assert kind.invoke(f"load docker-image {charts.IMAGE}").exit_code == 0
         return charts.run_variants(kind, variants)
     finally:
-        kind("delete clusters --all")
+        kind.invoke("delete clusters --all")
 
 
 def test_by_default_even_the_correct_chart_fails_and_names_the_ways_out(tmp_path: Path) -> None:

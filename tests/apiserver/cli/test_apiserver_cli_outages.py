@@ -25,7 +25,7 @@ from kvcluster import AsyncCluster
 from kvcluster.client import MemberInfo
 from kvcluster.client.remote import RemoteClient
 from kvcluster.cluster.status.endpoints import endpoint_status
-from tests.apiserver.cli.processes import start
+from tests.apiserver.cli import processes
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
@@ -120,23 +120,24 @@ def test_commands_fail_if_the_api_server_is_unresponsive_or_unreachable(
 @pytest.mark.integration
 @pytest.mark.skipif(not Path("/proc/self").exists(), reason="needs /proc")
 @pytest.mark.parametrize("flags", [[], ["--processes"]])
-async def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path: Path, flags: list[str]):
-    async def output_of(*arguments: str) -> str:
-        return b"".join(await (await start(tmp_path, *arguments)).communicate()).decode()
+def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path: Path, flags: list[str]):
+    def output_of(*arguments: str) -> str:
+        done = processes.invoke(tmp_path, *arguments)
+        return done.stdout + done.stderr
 
-    pid = json.loads(await output_of("up", "--detach", "--json", "--nodes=1", "--members=3", *flags))["pid"]
+    pid = json.loads(processes.run(tmp_path, "up", "--detach", "--json", "--nodes=1", "--members=3", *flags)[1])["pid"]
     try:
-        await output_of("kill", "m2")
-        assert "store member m2 has exited" in await output_of("status")
-        await output_of("pause", "m1")
-        status = json.loads(await output_of("status", "--json"))
+        output_of("kill", "m2")
+        assert "store member m2 has exited" in output_of("status")
+        output_of("pause", "m1")
+        status = json.loads(output_of("status", "--json"))
         assert (status["ready"], status["problems"]) == (False, [NO_QUORUM])
-        await output_of("start", "m1")
+        output_of("start", "m1")
         pid = find_api_server(pid) if flags else pid
         os.kill(pid, signal.SIGSTOP)
-        printed = await output_of("status")
+        printed = output_of("status")
         os.kill(pid, signal.SIGKILL)
         assert printed == f"the API server is paused; `kill -CONT {pid}` resumes it\n"
-        assert re.search("is unreachable|has exited unexpectedly", await output_of("why"))
+        assert re.search("is unreachable|has exited unexpectedly", output_of("why"))
     finally:
-        await output_of("down")
+        output_of("down")

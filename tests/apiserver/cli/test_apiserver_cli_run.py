@@ -16,6 +16,7 @@ from click.testing import CliRunner
 
 from apiserver.cli.app import app
 from kvcluster.cli.app import app as store_app
+from tests.apiserver.cli.processes import invoke, run
 from tests.processes import find_binary, run_process
 from tests.waiting import WAIT_S
 
@@ -123,11 +124,10 @@ def test_the_command_gets_each_signal_once(home: Path) -> None:
     assert not list(home.iterdir())
 
 
-@pytest.mark.parametrize(
-    "run", [pytest.param(STORE, marks=pytest.mark.integration), pytest.param(KUBERNETES, marks=pytest.mark.integration)]
-)
-def test_a_killed_wrapper_leaves_no_process_and_no_file(home: Path, run: tuple[str, ...]) -> None:
-    with wrap(home, *run, "--", "sh", "-c", "(setsid sleep 600 &); echo ready; sleep 600") as wrapper:
+@pytest.mark.integration
+@pytest.mark.parametrize("command", [STORE, KUBERNETES])
+def test_a_killed_wrapper_leaves_no_process_and_no_file(home: Path, command: tuple[str, ...]) -> None:
+    with wrap(home, *command, "--", "sh", "-c", "(setsid sleep 600 &); echo ready; sleep 600") as wrapper:
         assert read_line(wrapper) == "ready"
         wrapper.kill()
         wrapper.communicate(timeout=WAIT_S)  # the pipes close when the guard and both sleeps have exited
@@ -168,11 +168,6 @@ def test_a_command_that_cannot_start_gets_the_exit_code_of_a_shell(tmp_path: Pat
 
 @pytest.mark.integration
 def test_our_commands_target_the_cluster_of_the_run_and_not_a_background_cluster(home: Path) -> None:
-    def run_to_end(*arguments: str) -> tuple[int, str]:
-        with wrap(home, *arguments) as process:
-            out, _ = process.communicate(timeout=WAIT_S)
-        return process.returncode, out
-
     script = """
         kubectl run web --image=nginx --overrides='{"spec": {"nodeSelector": {"disk": "ssd"}}}'
         kubectl wait pod/web --for=condition=PodScheduled=false
@@ -180,9 +175,9 @@ def test_our_commands_target_the_cluster_of_the_run_and_not_a_background_cluster
         apiserver down
     """
     try:
-        assert run_to_end("apiserver", "up", "--detach", "--nodes", "1", "--port", "0")[0] == 0
-        _, out = run_to_end(*KUBERNETES, "--", "sh", "-c", script)
-        assert "node affinity/selector" in out
-        assert run_to_end("apiserver", "status")[0] == 0
+        assert run(home, "up", "--detach", "--json", "--nodes", "1")[0] == 0
+        with wrap(home, *KUBERNETES, "--", "sh", "-c", script) as wrapper:
+            assert "node affinity/selector" in wrapper.communicate(timeout=WAIT_S)[0]
+        assert invoke(home, "status").exit_code == 0
     finally:
-        run_to_end("apiserver", "down")
+        invoke(home, "down")

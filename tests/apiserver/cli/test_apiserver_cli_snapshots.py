@@ -16,7 +16,7 @@ import pytest
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.protobuf import encode_object
 from kvcluster.client.sync import connect
-from tests.apiserver.cli.processes import start
+from tests.apiserver.cli.processes import invoke
 from tests.apiserver.cli.test_apiserver_cli import up
 from tests.processes import find_binary, kubectl_command, run_etcd
 from tests.repetitions import integration_after
@@ -169,11 +169,8 @@ def corrupt(request: pytest.FixtureRequest, backup: Path, tmp_path: Path) -> Pat
 
 
 @pytest.mark.integration
-async def test_a_corrupt_backup_is_rejected(tmp_path: Path, corrupt: Path):
-    process = await start(tmp_path, "up", "--from-snapshot", str(corrupt), "--data-dir", "data")
-    _, error_output = await process.communicate()
-    assert process.returncode == 1
-    assert re.match("apiserver: the (file has no hash: it is truncated|snapshot is corrupt)", error_output.decode()), (
-        error_output.decode()
-    )
-    assert not {file.name for file in (tmp_path / "data").iterdir()}  # noqa: ASYNC240
+def test_a_corrupt_backup_is_rejected(tmp_path: Path, corrupt: Path):
+    done = invoke(tmp_path, "up", "--from-snapshot", str(corrupt), "--data-dir", "data")
+    assert done.exit_code == 1
+    assert re.match("apiserver: the (file has no hash: it is truncated|snapshot is corrupt)", done.stderr), done.stderr
+    assert not list((tmp_path / "data").iterdir())

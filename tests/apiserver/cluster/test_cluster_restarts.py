@@ -182,53 +182,44 @@ def warnings() -> Iterator[Warnings]:
     log.removeHandler(warnings)
 
 
+def without_components(directory: Path, members: int = 1, data_dir: Path | None = None) -> SupervisedCluster:
+    """A cluster that has only the processes of the store and of the API server."""
+    return SupervisedCluster(
+        nodes=0, members=members, port=0, socket_dir=directory, controllers=(), scheduler_args=None, data_dir=data_dir
+    )
+
+
 @pytest.mark.integration
 async def test_a_killed_member_of_the_store_is_replaced(tmp_path: Path, warnings: Warnings):
-    async with SupervisedCluster(nodes=0, members=3, port=0, socket_dir=tmp_path, controllers=()) as cluster:
+    async with without_components(tmp_path, members=3) as cluster:
         os.kill(cluster.pid_of("m1"), signal.SIGKILL)
         assert (await warnings.next()).startswith("member m1 of the store had exited, and was replaced by a new member")
 
 
 @pytest.mark.integration
 async def test_a_store_with_a_data_directory_keeps_its_objects(tmp_path: Path, warnings: Warnings):
-    options = {
-        "nodes": 0,
-        "members": 1,
-        "port": 0,
-        "socket_dir": tmp_path,
-        "controllers": (),
-        "data_dir": tmp_path / "data",
-    }
-    async with SupervisedCluster(**options) as cluster:
+    async with without_components(tmp_path, data_dir=tmp_path / "data") as cluster:
         await cluster.client().create("namespaces", {"metadata": {"name": "kept"}})
         os.kill(cluster.pid_of("m0"), signal.SIGKILL)
         assert await warnings.next() == "member m0 of the store had exited, and was started again"
-    async with SupervisedCluster(**options) as cluster:
+    async with without_components(tmp_path, data_dir=tmp_path / "data") as cluster:
         assert (await cluster.client().get("namespaces", "kept"))["metadata"]["name"] == "kept"
 
 
 @pytest.mark.integration
 async def test_an_alarm_is_logged_and_does_not_prevent_the_next_start(tmp_path: Path, warnings: Warnings, monkeypatch):
     monkeypatch.setattr(processes, "ALARMS_S", 0.1)
-    options = {
-        "nodes": 0,
-        "members": 1,
-        "port": 0,
-        "socket_dir": tmp_path,
-        "controllers": (),
-        "scheduler_args": None,
-    }
-    async with SupervisedCluster(**options, data_dir=tmp_path / "data") as cluster:
+    async with without_components(tmp_path, data_dir=tmp_path / "data") as cluster:
         await cluster.store.faults.fill_quota()
         assert (await warnings.next()).startswith("alarm NOSPACE: the store rejects writes")
-    async with SupervisedCluster(**options, data_dir=tmp_path / "data") as cluster:
+    async with without_components(tmp_path, data_dir=tmp_path / "data") as cluster:
         assert "NOSPACE was disarmed" in await warnings.next()
         await cluster.client().create("namespaces", {"metadata": {"name": "new"}})
 
 
 @pytest.mark.integration
 async def test_the_cluster_fails_if_its_store_loses_all_data(tmp_path: Path):
-    async with SupervisedCluster(nodes=0, members=1, port=0, socket_dir=tmp_path, controllers=()) as cluster:
+    async with without_components(tmp_path) as cluster:
         os.kill(cluster.pid_of("m0"), signal.SIGKILL)
         async with asyncio.timeout(WAIT_S):
             assert "the only member of the store has exited, and its data was in memory" in await cluster.wait_failed()

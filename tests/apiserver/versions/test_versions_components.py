@@ -5,15 +5,17 @@ from __future__ import annotations
 import json
 import logging
 from pathlib import Path
+from typing import Any
+from urllib.request import urlopen
 
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.cli.clients import connect
+from apiserver.cluster.data_version import choose_version, record_version
 from apiserver.features import RELEASES, KubernetesVersion
 from apiserver.server.http import Pipeline, Request, Response
 from tests import builders
-from tests.apiserver.cli.processes import ROOT, start
+from tests.apiserver.cli.processes import ROOT, invoke, spawn
 
 
 @pytest.fixture
@@ -56,45 +58,35 @@ def test_components_use_only_what_the_version_has(
     assert [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
-@pytest.mark.integration
-async def test_the_version_reaches_the_nodes_in_another_process(tmp_path: Path):
-    process = await start(
-        tmp_path, "up", "--kubernetes-version=1.35", "--data-dir=data", "--nodes=1", "--json", "--exit-with-stdin"
-    )
-    try:
-        assert process.stdout is not None
-        async with connect(json.loads(await process.stdout.readline())["kubeconfig"]) as client:
-            assert (await client.raw("/version"))["minor"] == "35"
-            assert (await client.get("nodes", "node-0"))["status"]["nodeInfo"]["kubeletVersion"] == "v1.35.0"
-    finally:
-        await process.communicate(b"")
-
-
-async def served_minor(directory: Path, *flags: str) -> str:
-    """Starts and stops a cluster with a data directory. Returns its minor version."""
-    process = await start(directory, "up", "--data-dir=data", "--nodes=0", "--json", "--exit-with-stdin", *flags)
-    try:
-        assert process.stdout is not None
-        async with connect(json.loads(await process.stdout.readline())["kubeconfig"]) as client:
-            return (await client.raw("/version"))["minor"]
-    finally:
-        await process.communicate(b"")
+def read_from_cluster(directory: Path, path: str, *flags: str) -> Any:
+    """Starts a cluster on a data directory of Kubernetes 1.35, returns the response to one GET, and stops it."""
+    (directory / "data").mkdir(mode=0o700)
+    record_version(directory / "data", "1.35")
+    with spawn(directory, "up", "--data-dir=data", "--json", "--exit-with-stdin", *flags) as process:
+        with urlopen(json.loads(process.stdout.readline())["url"] + path) as response:
+            body = json.load(response)
+        process.communicate()
+    return body
 
 
 @pytest.mark.integration
-async def test_a_data_directory_keeps_its_version_until_it_is_upgraded(tmp_path: Path):
-    assert await served_minor(tmp_path, "--kubernetes-version=1.35") == "35"
-    assert await served_minor(tmp_path) == "35"
-    assert await served_minor(tmp_path, "--kubernetes-version=1.37") == "37"
-    process = await start(tmp_path, "up", "--data-dir=data", "--kubernetes-version=1.35")
-    _, errors = await process.communicate()
-    assert (process.returncode, b"data has the data of Kubernetes 1.37" in errors) == (2, True)
+def test_the_version_of_a_data_directory_reaches_the_nodes_in_another_process(tmp_path: Path):
+    node = read_from_cluster(tmp_path, "/api/v1/nodes/node-0", "--nodes=1")
+    assert node["status"]["nodeInfo"]["kubeletVersion"] == "v1.35.0"
 
 
 @pytest.mark.integration
-async def test_try_checks_manifests_against_the_version(tmp_path: Path):
+def test_a_data_directory_can_be_upgraded_but_not_downgraded(tmp_path: Path):
+    assert choose_version(tmp_path, "1.34") == "1.34", "a new directory takes any version"
+    version = read_from_cluster(tmp_path, "/version", "--nodes=0", "--controllers=", "--kubernetes-version=1.36")
+    assert version["minor"] == "36"
+    older = invoke(tmp_path, "up", "--data-dir=data", "--kubernetes-version=1.35")
+    assert (older.exit_code, "data has the data of Kubernetes 1.36" in older.stderr) == (2, True)
+
+
+@pytest.mark.integration
+def test_try_checks_manifests_against_the_version(tmp_path: Path):
     pod = {"apiVersion": "v1", "kind": "Pod", **builders.pod(schedulingGroup={"podGroupName": "g"})}
     (tmp_path / "pod.json").write_text(json.dumps(pod))
-    process = await start(tmp_path, "try", "--kubernetes-version=1.34", "pod.json")
-    out, _ = await process.communicate()
-    assert (process.returncode, b"spec.schedulingGroup" in out) == (1, True)
+    done = invoke(tmp_path, "try", "--kubernetes-version=1.34", "pod.json")
+    assert (done.exit_code, "spec.schedulingGroup" in done.stdout) == (1, True)

@@ -13,7 +13,7 @@ from apiserver import LocalCluster
 from apiserver.cluster.readiness import wait_devices
 from apiserver.nodes.simulated import DeviceSource
 from apiserver.testing.aio import LocalBackend
-from tests.repetitions import integration_after
+from tests.repetitions import slow_after
 
 TEMPLATE = """
 apiVersion: resource.k8s.io/v1
@@ -54,7 +54,7 @@ spec: {hard: {gpu.nvidia.com.deviceclass.resource.k8s.io/devices: "8"}}
 """
 
 
-@pytest.fixture(scope="module", params=integration_after(1, [0, 1]), ids="seed {}".format)
+@pytest.fixture(scope="module", params=slow_after(1, [0, 1]), ids="seed {}".format)
 def running(request: pytest.FixtureRequest) -> Iterator[LocalCluster]:
     with LocalCluster(nodes=2, devices="h100", time="manual", seed=request.param) as cluster:
         yield cluster

@@ -8,7 +8,7 @@ import pytest
 
 from apiserver.objects.meta import format_time, parse_time
 from tests.apiserver.controllers.claims import add_claim, allocate
-from tests.repetitions import integration_after
+from tests.repetitions import divide_seeds
 
 CONTROLLER = "device-taint-eviction-controller"
 RULES = "resource.k8s.io/v1/devicetaintrules"
@@ -179,7 +179,7 @@ async def must_be_evicted(world, device: str, tolerations: list[dict]) -> bool:
     return False
 
 
-@pytest.mark.parametrize("seed", integration_after(1, range(4)))
+@pytest.mark.parametrize("seed", divide_seeds(test=1, ci=2, total=4))
 async def test_random_taints_evict_the_pods_that_do_not_tolerate_them(world, seed):
     random, generation, pods = Random(seed), 1, {}
     await world.run(CONTROLLER)

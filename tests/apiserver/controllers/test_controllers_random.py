@@ -12,7 +12,7 @@ import pytest
 
 from apiserver.errors import StatusError, ignoring
 from tests.apiserver.controllers.claims import CLAIMS, add_claim, add_template, allocate
-from tests.repetitions import integration_after
+from tests.repetitions import divide_seeds
 
 JOBS = "batch/v1/jobs"
 SETS = "apps/v1/statefulsets"
@@ -39,7 +39,7 @@ async def active(world) -> list[str]:
     return [name for name, pod in pods if pod["status"]["phase"] in ("Pending", "Running")]
 
 
-@pytest.mark.parametrize("seed", integration_after(1, range(3)))
+@pytest.mark.parametrize("seed", divide_seeds(test=1, ci=2, total=3))
 @pytest.mark.parametrize("mode", ["NonIndexed", "Indexed"])
 async def test_a_job_completes_and_counts_every_pod_once(world, seed, mode):
     random, finished = Random(seed), 0
@@ -84,7 +84,7 @@ async def test_a_job_completes_and_counts_every_pod_once(world, seed, mode):
     assert not any(pod["metadata"].get("finalizers") for pod in (await world.pods()).values())
 
 
-@pytest.mark.parametrize("seed", integration_after(1, range(3)))
+@pytest.mark.parametrize("seed", divide_seeds(test=1, ci=2, total=3))
 @pytest.mark.parametrize("policy", ["OrderedReady", "Parallel"])
 async def test_a_stateful_set_reaches_its_latest_spec(world, seed, policy):
     random, image, replicas = Random(seed), 0, 3
@@ -139,7 +139,7 @@ async def test_a_stateful_set_reaches_its_latest_spec(world, seed, policy):
     assert counts == [replicas] * 4 and status["currentRevision"] == status["updateRevision"]
 
 
-@pytest.mark.parametrize("seed", integration_after(1, range(4)))
+@pytest.mark.parametrize("seed", divide_seeds(test=1, ci=2, total=4))
 async def test_only_pods_that_may_run_keep_devices(world, seed):
     """Pods are created and deleted, a scheduler allocates claims, users delete claims, and controllers restart."""
     random = Random(seed)

@@ -12,7 +12,7 @@ from apiserver.client import Client, Object, key_of
 from apiserver.errors import StatusError
 from tests.apiserver.scheduler.conftest import node_of
 from tests.apiserver.scheduler.test_scheduler_devices import CLAIMS, add_claim, add_class, add_gpus, devices_of, user
-from tests.repetitions import integration_after
+from tests.repetitions import divide_seeds
 
 NODES, GPUS = ("a", "b", "c"), ("gpu-0", "gpu-1", "gpu-2")
 FAILURES = (StatusError(500, "InternalError", "broken"), StatusError(409, "Conflict", "changed"))
@@ -33,7 +33,7 @@ async def delete_pod(client: Client, pod: Object, claim: str, *, is_last: bool) 
     await client.patch_status(CLAIMS, claim, rest, "default", patch_type="merge" if is_last else "strategic")
 
 
-@pytest.mark.parametrize("seed", integration_after(1, range(4)))
+@pytest.mark.parametrize("seed", divide_seeds(test=1, ci=2, total=4))
 async def test_no_device_is_allocated_twice_or_leaked(api, client, run, clock, settle, seed):
     rng, claims = Random(seed), {}  # the claim of each pod
     await add_class(client)

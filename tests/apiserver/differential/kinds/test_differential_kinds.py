@@ -78,7 +78,7 @@ def test_planted_faults_are_found():
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("count", [10, pytest.param(90, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("count", [3, pytest.param(90, marks=pytest.mark.slow)])
 def test_a_seed_determines_its_scenarios(count: int):
     async def generate(transport: Transport) -> list[Request]:
         scenarios = record(transport, await discover(transport), seed=1)

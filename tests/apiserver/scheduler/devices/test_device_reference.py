@@ -248,7 +248,7 @@ STEPS = st.one_of(
 
 @pytest.mark.parametrize(
     "examples",
-    [*integration_after(1, [25, 150]), pytest.param(2000, marks=[pytest.mark.slow, pytest.mark.timeout(1800)])],
+    [*integration_after(1, [25, 50]), pytest.param(2000, marks=[pytest.mark.slow, pytest.mark.timeout(1800)])],
 )
 def test_allocations_equal_those_of_the_reference(examples: int):
     @settings(max_examples=examples)

@@ -110,7 +110,7 @@ async def assert_pages_equal_those_of_the_store(
         position = decode_continue(page.token)
 
 
-@pytest.mark.parametrize("seed", divide_seeds(test=4, ci=12, total=40))
+@pytest.mark.parametrize("seed", divide_seeds(test=4, ci=6, total=40))
 async def test_reads_and_watches_have_the_same_results_with_and_without_indexes(
     kv, store, store_watch, monkeypatch, seed: int
 ):

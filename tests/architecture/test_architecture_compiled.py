@@ -59,9 +59,27 @@ def test_setup_py_names_modules_that_exist(table: str):
             assert path.is_dir() or path.with_suffix(".py").exists(), path
 
 
+def choose_compiler(directory: Path) -> dict[str, str]:
+    """Returns the variables that select tcc if it can read the headers of this Python, and otherwise none.
+
+    mypyc writes a million lines of C. Even without optimization, gcc needs 100 s for them, and tcc needs 3 s.
+    `make test-fast`, which runs every night, always uses the system's compiler.
+    """
+    if shutil.which("tcc") is None:
+        return {}
+    header = Path(sysconfig.get_path("include"), "Python.h")
+    if subprocess.run(["tcc", "-c", "-xc", header, "-o", directory / "header.o"], capture_output=True).returncode != 0:
+        return {}
+    # tcc does not know that abort() never returns, and mypyc turns warnings into errors. Only the last flag overrides that.
+    wrapper = directory / "compiler"
+    wrapper.write_text('#!/bin/sh\nexec tcc "$@" -w\n')
+    wrapper.chmod(0o755)
+    return {"CC": str(wrapper)}
+
+
 @pytest.mark.integration
 @pytest.mark.skipif(not CAN_COMPILE, reason="needs a C compiler and the headers of Python")
-@pytest.mark.timeout(1800)  # three minutes of CPU time, beside all other workers
+@pytest.mark.timeout(1800)  # up to three minutes of CPU time, beside all other workers
 def test_the_compiled_build_passes_a_sample_of_the_tests(tmp_path: Path):
     """It is compiled without optimization, which takes the C compiler less time."""
     source, installed = tmp_path / "source", tmp_path / "installed"
@@ -76,7 +94,12 @@ def test_the_compiled_build_passes_a_sample_of_the_tests(tmp_path: Path):
         return done.stdout
 
     offline = ["--no-index", "--no-deps", "--no-build-isolation"]
-    compiler = {"PATH": os.environ["PATH"], "KVCLUSTER_COMPILE": "1", "MYPYC_OPT_LEVEL": "0"}
+    compiler = {
+        "PATH": os.environ["PATH"],
+        "KVCLUSTER_COMPILE": "1",
+        "MYPYC_OPT_LEVEL": "0",
+        **choose_compiler(tmp_path),
+    }
     run_python("-m", "pip", "install", *offline, "--no-compile", "--target", installed, source, **compiler)
     shutil.rmtree(source)
 

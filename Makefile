@@ -56,7 +56,7 @@ $(INTEGRATION_STAMP): $(TEST_STAMP)
 	  || echo 'no $(NODE_CLIENT): its tests will be skipped'
 	@touch $@
 
-$(LINT_STAMP): $(PROJECT_STAMP)
+$(LINT_STAMP): pyproject.toml constraints.txt | $(BIN)/pip
 	@echo 'Installing ruff, mypy and mkdocs into $(VENV). This happens once.'
 	@$(INSTALL) --no-compile -e '.[lint]' || $(EXPLAIN)
 	@touch $@

@@ -15,7 +15,9 @@ import signal
 import socket
 import subprocess
 import sys
+import tarfile
 import tempfile
+import zipfile
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -242,6 +244,19 @@ def test_the_installed_package_is_complete(package, directory: Path):
     for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
         if not module.name.endswith("__main__"):
             importlib.import_module(module.name)
+
+
+def test_the_distributions_contain_both_packages_and_their_data_but_no_findings():
+    with tarfile.open(ROOT / f"dist/kvcluster-{kvcluster.__version__}.tar.gz") as sdist:
+        sources = {name.split("/")[1] for name in sdist.getnames() if "/" in name}
+    assert {"kvcluster", "apiserver", "LICENSE"} <= sources and "findings" not in sources
+    (wheel,) = ROOT.glob(f"dist/kvcluster-{apiserver.__version__}-*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        names = archive.namelist()
+    tops = {name.split("/")[0] for name in names if ".dist-info/" not in name}
+    assert tops == {"kvcluster", "apiserver"}
+    assert "kvcluster/pb/descriptors.binpb" in names
+    assert any(name.startswith("apiserver/objects/kinds/") and name.endswith(".json") for name in names)
 
 
 def list_commands(command: click.Command, path: str) -> Iterator[str]:

@@ -8,10 +8,14 @@ from __future__ import annotations
 
 import ast
 import copy
+import gc
 from collections.abc import Iterator
 from typing import Any
 
 import griffe
+
+# Griffe keeps millions of objects. With the default threshold of 700, the collector took a third of the time to load them.
+gc.set_threshold(50_000)
 
 INTERNAL = (
     "apiserver.client.events.EventRecorder.build_first",

@@ -1,4 +1,4 @@
-"""The repository is complete: generated files, exports, distributions and dependencies."""
+"""The repository is complete: generated files, exports and dependencies."""
 
 from __future__ import annotations
 
@@ -7,15 +7,11 @@ import json
 import re
 import subprocess
 import sys
-import tarfile
 import tomllib
-import zipfile
 from pathlib import Path
 
 import pytest
 
-import apiserver
-import kvcluster
 from apiserver.config import KUBERNETES_VERSION
 from apiserver.features import RELEASES
 
@@ -68,21 +64,6 @@ def test_packages_have_a_docstring_and_all_their_exports(name: str):
     assert module.__doc__, f"{name} has no docstring"
     for public in getattr(module, "__all__", []):
         assert hasattr(module, public), f"{name}.__all__ contains {public}, which does not exist"
-
-
-@pytest.mark.integration
-def test_the_distributions_contain_both_packages_and_their_data_but_no_findings(tmp_path: Path):
-    command = [sys.executable, "-m", "build", "--sdist", "--wheel", "--no-isolation", "--outdir", tmp_path, ROOT]
-    subprocess.run(command, check=True, capture_output=True)
-    with tarfile.open(tmp_path / f"kvcluster-{kvcluster.__version__}.tar.gz") as sdist:
-        sources = {name.split("/")[1] for name in sdist.getnames() if "/" in name}
-    assert {"kvcluster", "apiserver", "LICENSE"} <= sources and "findings" not in sources
-    (wheel,) = tmp_path.glob(f"kvcluster-{apiserver.__version__}-*.whl")
-    names = zipfile.ZipFile(wheel).namelist()
-    tops = {name.split("/")[0] for name in names if ".dist-info/" not in name}
-    assert tops == {"kvcluster", "apiserver"}
-    assert "kvcluster/pb/descriptors.binpb" in names
-    assert any(name.startswith("apiserver/objects/kinds/") and name.endswith(".json") for name in names)
 
 
 def test_dependencies_have_upper_bounds_and_tested_versions():

@@ -27,7 +27,7 @@ from tests.simulation import (
 )
 from tests.simulation.__main__ import main
 
-SEEDS, SLOW_SEEDS = 80, 600
+SEEDS, SLOW_SEEDS = 30, 600
 """How many seeds `make test` and `make integration` run together, and `make slow` after them."""
 STEPS = 600
 

@@ -44,7 +44,7 @@ asyncio.run(main())
 
 
 def test_the_server_stores_and_returns_an_object_without_the_code_of_its_clients(tmp_path: Path):
-    shutil.copytree(APISERVER, tmp_path / "apiserver", ignore=shutil.ignore_patterns("__pycache__", *APPLICATIONS))
+    shutil.copytree(APISERVER, tmp_path / "apiserver", ignore=shutil.ignore_patterns(*APPLICATIONS))
     for name in CLIENTS:
         path = tmp_path / "apiserver" / name
         path.unlink() if path.is_file() else shutil.rmtree(path)

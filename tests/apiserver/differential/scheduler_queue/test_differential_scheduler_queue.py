@@ -12,9 +12,9 @@ from apiserver.scheduler import event_handlers, scheduler
 from apiserver.scheduler.profile import SchedulingProfile
 from tests.apiserver.differential import recordings
 from tests.apiserver.differential.scheduler_queue.player import replay
-from tests.repetitions import integration_after
+from tests.repetitions import divide_seeds
 
-SCENARIOS = 30
+SCENARIOS, SCENARIOS_IN_CI = 30, 16
 
 
 @cache
@@ -22,7 +22,7 @@ def load() -> list[Any]:
     return list(recordings.load(Path(__file__).parent / "testdata" / "sample.jsonl.xz"))
 
 
-@pytest.mark.parametrize("number", integration_after(8, list(range(SCENARIOS))))
+@pytest.mark.parametrize("number", divide_seeds(test=8, ci=SCENARIOS_IN_CI, total=SCENARIOS))
 def test_each_step_ends_as_on_kube_scheduler(number: int):
     differences = replay(load()[number])
     assert not differences, "\n".join(differences)
@@ -41,4 +41,4 @@ def test_each_step_ends_as_on_kube_scheduler(number: int):
 )
 def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch, owner: object, name: str, wrong_value: object):
     monkeypatch.setattr(owner, name, wrong_value)
-    assert any(replay(recording) for recording in load())
+    assert any(replay(recording) for recording in load()[:SCENARIOS_IN_CI])

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -19,6 +20,7 @@ from tests.apiserver.differential.webhooks.endpoint import serve_webhooks
 from tests.apiserver.differential.webhooks.player import Player
 from tests.apiserver.differential.webhooks.scenarios import generate
 from tests.apiserver.servers import running
+from tests.repetitions import slow_after
 
 SAMPLE = Path(__file__).parent / "testdata" / "sample.jsonl.xz"
 
@@ -40,9 +42,10 @@ def test_a_seed_determines_its_scenario():
 
 
 @pytest.mark.integration
-async def test_reviews_responses_and_stored_objects_equal_those_of_kube_apiserver(player: Player):
+@pytest.mark.parametrize("scenarios", slow_after(1, [10, 20]))
+async def test_reviews_responses_and_stored_objects_equal_those_of_kube_apiserver(player: Player, scenarios: int):
     report = Report()
-    for scenario in recordings.load(SAMPLE):
+    for scenario in islice(recordings.load(SAMPLE), scenarios):
         report.add(scenario, await player.play(scenario))
     assert not report.differences, str(report)
     assert report.reviews > report.codes.total() > 0

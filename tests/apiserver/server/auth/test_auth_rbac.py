@@ -9,6 +9,7 @@ import pytest
 from apiserver.server.auth import AuthorizationRequest, User, rejection, service_account_user
 from apiserver.server.auth.rbac import CLUSTER_ROLE_BINDINGS, CLUSTER_ROLES, ROLE_BINDINGS, ROLES, RoleIndex
 from tests.call_counter import CountedCalls
+from tests.repetitions import slow_after
 
 ADA = User("ada", groups=("dev", "system:authenticated"))
 
@@ -148,8 +149,9 @@ def search_allows(policy, access):
     return any(map(allows, bindings))
 
 
-def test_decisions_equal_those_of_a_simple_search_through_all_rules():
-    for seed in range(1000):
+@pytest.mark.parametrize("seeds", slow_after(1, [300, 1000]))
+def test_decisions_equal_those_of_a_simple_search_through_all_rules(seeds: int):
+    for seed in range(seeds):
         random = Random(seed)
         policy = random_policy(random)
         roles = index(**policy, max_indexed=random.choice([1, 1000]))

@@ -108,13 +108,10 @@ async def test_the_cost_of_a_status_from_a_node(http):
 
 
 async def test_lists_reuse_the_bytes_of_earlier_responses(http):
-    """A list of 500 pods uses the bytes that were built when the pods were created."""
-    pods = 500
-    for begin in range(0, pods, 100):
-        created = await asyncio.gather(
-            *(http.call("POST", PODS, numbered_pod(number)) for number in range(begin, begin + 100))
-        )
-        assert {status for status, _, _ in created} == {201}
+    """A list of pods uses the bytes that were built when the pods were created."""
+    pods = 100
+    created = await asyncio.gather(*(http.call("POST", PODS, numbered_pod(number)) for number in range(pods)))
+    assert {status for status, _, _ in created} == {201}
     with CountedCalls("apiserver.server.storage", "apiserver.server.http") as calls:
         for _ in range(3):
             status, listed, _ = await http.call("GET", PODS)

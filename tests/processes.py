@@ -14,10 +14,11 @@ from kvcluster.client.sync import connect
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
-_UNUSED_PLUGINS = ("cacheprovider", "randomly", "schemathesis", "anyio", "hypothesispytest", "platformdirs")
-"""Most of these plugins take longer to load than the tests take to run."""
+_UNUSED_PLUGINS = "cacheprovider randomly schemathesis anyio hypothesispytest platformdirs fakefs time_machine xdist"
+WITHOUT_UNUSED_PLUGINS = [f"-pno:{name}" for name in _UNUSED_PLUGINS.split()]
+"""Options of pytest. Most of these plugins take longer to load than the tests take to run."""
 
-RUN_PYTEST = (sys.executable, "-m", "pytest", "-q", *(f"-pno:{name}" for name in _UNUSED_PLUGINS))
+RUN_PYTEST = (sys.executable, "-m", "pytest", "-q", *WITHOUT_UNUSED_PLUGINS)
 """The command that runs pytest in another process, with the same environment."""
 
 

@@ -102,10 +102,10 @@ def follow(url: str, lesson: str) -> None:
         for section in lesson.split("\n## ")[1:]:
             places = find_lines(section, lines, begin)
             begin = min(places, default=begin)
-            seen = "".join(show(page, place + 1) for place in places) or page.inner_text("body")
-            for paragraph in re.findall(r"(?:^|\n\n)([^\n]*\*\*[Tt]he dashboard shows\*\*.*?)\n\n", section, re.S):
-                for text in re.findall("`([^`]+)`", paragraph):
-                    assert text in seen, section
+            paragraphs = re.findall(r"(?:^|\n\n)([^\n]*\*\*[Tt]he dashboard shows\*\*.*?)\n\n", section, re.S)
+            for text in re.findall("`([^`]+)`", "".join(paragraphs)):
+                views = (show(page, place + 1) for place in reversed(places)) if places else [page.inner_text("body")]
+                assert any(text in view for view in views), f"{text!r} is not shown in: {section}"
 
 
 def find_lines(section: str, lines: list[str], begin: int) -> list[int]:

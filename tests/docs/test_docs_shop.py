@@ -86,14 +86,19 @@ libc6 libssl3 zlib1g libexpat1 libffi8 libbz2-1.0 liblzma5 libuuid1 media-types"
 BUILD_PYTHON = f"""
 for name in bin lib lib64 sbin; do mkdir -p usr/$name; ln -s usr/$name $name; done
 mkdir tmp
-dpkg -L {" ".join(PACKAGES.split())} | sort -u | while read -r file
+imported='import html, http.server, sys, urllib.request; print(*(getattr(m, "__cached__", "") for m in sys.modules.values()))'
+(dpkg -L {" ".join(PACKAGES.split())}; /usr/bin/python3.11 -I -S -c "$imported" | tr ' ' '\\n') |
+grep -Ev '/gconv/|^/usr/share/' | sort -u | while read -r file
 do if [ -L "$file" ] || [ -f "$file" ]; then echo "$file"; fi; done | tar -cPf - -T - | tar -x --keep-directory-symlink
 tar -cf ../base.tar .
 cd ..
 printf 'FROM scratch\nADD base.tar /\n' > Dockerfile
 buildah build --isolation chroot --tag docker.io/library/python:3.13-slim .
 """
-"""Builds the base image of the shop's Dockerfile from the host's Python, because tests need no network."""
+"""Builds the base image of the shop's Dockerfile from the host's Python, because tests need no network.
+
+It has the bytecode of the modules that the shop imports, which each pod would otherwise compile.
+"""
 
 
 @needs_containerd

@@ -89,7 +89,7 @@ def test_python_snippets_run(tmp_path: Path):
     assert shown and shown in run.stdout
 
 
-MANY_NODES = "nodes=5000"
+MANY_NODES, MANY_PODS = "nodes=5000", '"replicas": 500'
 
 
 def list_test_files() -> dict[str, dict[str, str]]:
@@ -110,9 +110,8 @@ def test_snippets_with_tests_pass(tmp_path: Path):
     for page, files in list_test_files().items():
         (tmp_path / page).mkdir()
         for file, code in files.items():
-            (tmp_path / page / file).write_text(
-                code.replace(MANY_NODES, "nodes=50")
-            )  # the slow test below has them all
+            smaller = code.replace(MANY_NODES, "nodes=12").replace(MANY_PODS, '"replicas": 24')
+            (tmp_path / page / file).write_text(smaller)
     command = [*RUN_PYTEST, "--ignore=examples"]
     run = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_S)
     assert run.returncode == 0, run.stdout + run.stderr

@@ -15,7 +15,7 @@ import pytest
 
 from apiserver.real_nodes.runtimes.node_network import open_node
 from tests.docs.test_docs_snippets import OUTPUT
-from tests.processes import find_binary, run_etcd
+from tests.processes import WITHOUT_UNUSED_PLUGINS, find_binary, run_etcd
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration
@@ -33,6 +33,7 @@ def run(directory: Path, *command: str, timeout_s: float = WAIT_S) -> str:
         "HOME": str(directory),
         "XDG_STATE_HOME": str(directory),
         "PYTHONPATH": str(ROOT),
+        "PYTEST_ADDOPTS": " ".join(WITHOUT_UNUSED_PLUGINS),
     }
     done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=timeout_s)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -104,7 +105,7 @@ async def test_the_tutorial_about_device_drivers(tmp_path: Path):
 def test_the_tutorial_about_the_store(tmp_path: Path):
     commands = snippets("store.md", "sh").replace("kvcluster up", "kvcluster up --base-port 0")
     # A reader takes longer to type the next command than the members need to elect a new leader.
-    wait_leader = "until kvcluster status | grep -v 'no leader' | grep -w leader; do :; done"
+    wait_leader = "until etcdctl get any; do :; done"  # a read needs a leader
     commands = commands.replace("kvcluster kill leader\n", f"kvcluster kill leader\n{wait_leader}\n")
     output = run(tmp_path, "sh", "-ec", f"trap 'kvcluster down' EXIT\n{commands}trap - EXIT")
     cut_off, healed, rebooted = re.findall(r"^greeting\n(.*)\n", output, re.M)

@@ -100,8 +100,7 @@ def serve(url: str, data_dir: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 def test_fixtures_and_embedded_clusters_work(tmp_path: Path):
     (tmp_path / "test_user.py").write_text(USER_TESTS)
-    # pyfakefs decides by the name of the platform whether it can call os.getuid.
-    result = run([*RUN_PYTEST, "-pno:fakefs", "test_user.py"], tmp_path)
+    result = run([*RUN_PYTEST, "test_user.py"], tmp_path)
     assert "6 passed" in result.stdout, result.stdout + result.stderr
 
 

@@ -146,7 +146,7 @@ async def test_an_informer_continues_after_a_restart(server):
             await asyncio.to_thread(informer.stop)
 
 
-def test_scale_autoscaler_and_dynamic_client(api):
+def test_scale_autoscaler_and_dynamic_client(kube, api):
     apps = kubernetes.client.AppsV1Api(api)
     created = apps.create_namespaced_deployment("default", app_deployment("d", replicas=2))
     scaled = apps.patch_namespaced_deployment_scale("d", "default", {"spec": {"replicas": 3}})
@@ -158,6 +158,7 @@ def test_scale_autoscaler_and_dynamic_client(api):
     target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"}
     autoscaler = {"metadata": {"name": "d"}, "spec": {"scaleTargetRef": target, "minReplicas": 5, "maxReplicas": 6}}
     kubernetes.client.AutoscalingV2Api(api).create_namespaced_horizontal_pod_autoscaler("default", autoscaler)
+    kube.advance(seconds=15)  # the period of the autoscaler
     watch_until(lambda deployment: deployment.spec.replicas == 5, apps.list_namespaced_deployment, "default")
 
 

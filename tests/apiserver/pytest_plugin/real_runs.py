@@ -31,7 +31,9 @@ THEIRS = """
 
 
 def run_on(cluster: LocalCluster, directory: Path, suite: str, *options: str) -> str:
-    return run_pytest(directory, BUILDERS + suite, f"--kvcluster-kubeconfig={cluster.kubeconfig_path}", "-rs", *options)
+    kubeconfig = f"--kvcluster-kubeconfig={cluster.kubeconfig_path}"
+    # For its other styles of tracebacks, pytest parses the file of each frame.
+    return run_pytest(directory, BUILDERS + suite, kubeconfig, "-rs", "--tb=native", *options)
 
 
 def list_objects(cluster: LocalCluster) -> dict[str, str]:

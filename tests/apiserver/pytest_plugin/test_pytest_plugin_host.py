@@ -126,23 +126,6 @@ def test_the_settings_of_a_project_apply_although_the_kubeconfig_is_elsewhere(pr
     assert f"write --kvcluster-kubeconfig={kubeconfig}" in report and "passed" not in report, report
 
 
-@pytest.mark.integration
-def test_a_replaced_cluster_is_freed(project: Path):
-    suite = """
-import gc, pytest
-
-@pytest.mark.parametrize("_", [pytest.param(seed, marks=pytest.mark.etcd(seed=seed)) for seed in range(10)])
-def test_start(etcd, _):
-    pass
-
-def test_memory():
-    gc.collect()
-    assert sum(type(each).__name__ == "AsyncCluster" for each in gc.get_objects()) <= 4
-"""
-    report = run_pytest(project, suite)
-    assert "11 passed" in report, report
-
-
 def measure_growth(project: Path, measure: str, count: int) -> int:
     """Runs so many tests. Returns what each of the second half has added. measure: a function of host_process.py."""
     suite = f"""{WEB}

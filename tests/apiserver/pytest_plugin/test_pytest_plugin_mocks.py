@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.apiserver.pytest_plugin.runs import run_pytest_process
+from tests.repetitions import slow_after
 
 pytestmark = pytest.mark.integration
 
@@ -61,9 +62,12 @@ async def list_pods(kube):
 MOCKS = ("freezegun", "time_machine", "asyncio.sleep", "time")
 
 
+@pytest.mark.parametrize("count", slow_after(1, [1, len(MOCKS)]))
 @pytest.mark.parametrize("first", MOCKS)
-def test_mocks_of_time_and_sleep_change_nothing(tmp_path: Path, first: str):
-    cases = [(first, True), *((name, False) for name in MOCKS)]
+def test_mocks_of_time_and_sleep_change_nothing(tmp_path: Path, first: str, count: int):
+    """The first mock is active when the cluster starts. The next `count` mocks begin while a cluster runs."""
+    later = (2 * MOCKS)[MOCKS.index(first) + 1 :][:count]
+    cases = [(first, True), *((name, False) for name in later)]
     report = run_pytest_process(tmp_path, f"import asyncio\nCASES = {cases}\n{SUITE}", "-p", "no:randomly")
     assert f"{len(cases)} passed" in report, report
 

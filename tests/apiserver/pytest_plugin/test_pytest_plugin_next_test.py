@@ -133,3 +133,20 @@ def test_levels():
     report = run_pytest(tmp_path, suite, "-p", "no:randomly", "-qs")
     print(report.replace("." * 10, ""))
     assert f"{tests + 2} passed" in report, report
+
+
+@pytest.mark.usefixtures("small_heap")
+def test_a_replaced_cluster_is_freed(tmp_path: Path):
+    suite = """
+import gc
+
+@pytest.mark.parametrize("_", [pytest.param(seed, marks=pytest.mark.etcd(seed=seed)) for seed in range(10)])
+def test_start(etcd, _):
+    pass
+
+def test_memory():
+    gc.collect()
+    assert sum(type(each).__name__ == "AsyncCluster" for each in gc.get_objects()) <= 4
+"""
+    report = run_pytest(tmp_path, suite)
+    assert "11 passed" in report, report

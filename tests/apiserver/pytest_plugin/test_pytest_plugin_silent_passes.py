@@ -116,7 +116,7 @@ def list_tests(report: str, outcome: str) -> set[str]:
 
 
 def test_a_failed_check_in_any_callback_fails_its_test_and_no_other(tmp_path: Path):
-    report = run_pytest(tmp_path, CALLBACKS, "-rA", "--tb=short", "--show-capture=no")
+    report = run_pytest(tmp_path, CALLBACKS, "-rA", "--tb=native", "--show-capture=no")
     passed, failed = list_tests(report, "PASSED"), list_tests(report, "FAILED")
     assert (len(passed), len(failed), list_tests(report, "ERROR")) == (7, 15, set()), report
     assert all("by_another_error" in name for name in passed)
@@ -125,7 +125,7 @@ def test_a_failed_check_in_any_callback_fails_its_test_and_no_other(tmp_path: Pa
 
 
 def test_a_passed_test_is_warned_of_an_assumed_success(tmp_path: Path):
-    report = run_pytest(tmp_path, JOBS, "-rA", "-W", "error::apiserver.AssumedOutcomeWarning")
+    report = run_pytest(tmp_path, JOBS, "-rA", "--tb=native", "-W", "error::apiserver.AssumedOutcomeWarning")
     assert list_tests(report, "PASSED") == {"test_only_a_server", "test_stated"}, report
     assert (len(list_tests(report, "FAILED")), list_tests(report, "ERROR")) == (5, set())
     assert "container c: `./check` succeeds" in report

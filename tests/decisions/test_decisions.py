@@ -163,9 +163,16 @@ def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster:
     check_question(runner, cluster, name, DEFAULT_VERSION)
 
 
+def scenario_param(scenario: Scenario) -> object:
+    """Leaves a scenario to `make slow`, unless its decisions can differ from those of the default version."""
+    text = "\n".join(recorded(scenario))
+    can_differ = any(words in text for words in (*CHANGED.values(), "PersistentVolumeClaim "))
+    return pytest.param(scenario, marks=() if can_differ else pytest.mark.slow, id=scenario.__name__)
+
+
 @pytest.mark.integration
 @pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)
-@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
+@pytest.mark.parametrize("scenario", [scenario_param(scenario) for scenario in SCENARIOS])
 def test_the_recorded_version_decides_without_differences(
     runner: asyncio.Runner, cluster: LocalBackend, scenario: Scenario
 ):
@@ -173,9 +180,10 @@ def test_the_recorded_version_decides_without_differences(
 
 
 def question_param(name: str) -> object:
-    """Leaves a question to `make integration`, unless its responses have changed since the recorded version."""
+    """CI asks the questions whose responses have changed since the recorded version, and the first one of each file."""
     has_changed = any(each.is_newer for step in QUESTIONS[name].steps for each in step.differences)
-    return pytest.param(name, marks=() if has_changed else pytest.mark.integration)
+    otherwise = pytest.mark.integration if name.endswith("-0") else pytest.mark.slow
+    return pytest.param(name, marks=() if has_changed else otherwise)
 
 
 @pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)

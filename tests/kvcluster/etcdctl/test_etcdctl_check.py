@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import signal
 import subprocess
 from pathlib import Path
 
 import pytest
 
+from kvcluster import connect
 from tests.kvcluster.etcdctl.conftest import find_etcdctls
 from tests.kvcluster.etcdctl.sides import environment, serving, wait_ready
+from tests.processes import run_process
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration
@@ -32,11 +35,28 @@ def test_check_datascale_passes(tmp_path: Path) -> None:
     assert "PASS: Approximate system memory used" in run.stdout
 
 
-@pytest.mark.parametrize(
-    "label", [pytest.param(label, marks=() if label == "bundled" else pytest.mark.slow) for label in BINARIES]
-)
+async def test_an_interrupted_check_perf_gets_no_errors(tmp_path: Path) -> None:
+    """On Ctrl-C, etcdctl 3.5 reports the results so far."""
+    with serving("ours", 1, tmp_path) as side:
+        async with await connect(side.urls, timeout_s=WAIT_S) as client:
+            watcher = await client.watch(b"\0", b"\0")
+            command = [BINARIES["bundled"], "--endpoints", side.urls[0], "check", "perf", "--load", "s"]
+            pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+            with run_process(command, env=environment(), text=True, **pipes) as process:
+                while (await anext(watcher)).events[-1].kv.mod_revision < 300:
+                    pass
+                process.send_signal(signal.SIGINT)
+                check_no_errors(*process.communicate(timeout=WAIT_S))
+
+
+@pytest.mark.slow(of="test_an_interrupted_check_perf_gets_no_errors")
+@pytest.mark.parametrize("label", BINARIES)
 def test_check_perf_gets_no_errors(label: str, tmp_path: Path) -> None:
-    """etcdctl also rates the speed, which depends on what else the host runs."""
     run = check(BINARIES[label], tmp_path, "perf", "--load", "s")
-    assert "Throughput" in run.stdout and "Slowest request took" in run.stdout, run.stdout + run.stderr
-    assert "too many errors" not in run.stdout and "Error" not in run.stderr, run.stdout + run.stderr
+    check_no_errors(run.stdout, run.stderr)
+
+
+def check_no_errors(out: str, err: str) -> None:
+    """etcdctl also rates the speed, which depends on what else the host runs."""
+    assert "Throughput" in out and "Slowest request took" in out, out + err
+    assert "too many errors" not in out and "Error" not in err, out + err

@@ -67,14 +67,11 @@ async def fill(client: RemoteClient) -> None:
     """Creates keys, deleted keys, a lease, a compaction, users and roles."""
     lease = await client.grant(5000, id=77)
     await client.put(b"with lease", b"v", lease=lease.id)
-    for number in range(3000):
-        if number % 500 == 0:
-            await asyncio.gather(
-                *(client.put(b"k%04d" % each, b"v" * (each % 90)) for each in range(number, number + 500))
-            )
+    for first in range(0, 3000, 500):
+        await asyncio.gather(*(client.put(b"k%04d" % each, b"v" * (each % 90)) for each in range(first, first + 500)))
     await client.put(b"large", b"x" * 20_000)
-    for number in range(0, 3000, 3):
-        await client.delete(b"k%04d" % number)
+    for first in range(0, 3000, 1500):
+        await asyncio.gather(*(client.delete(b"k%04d" % each) for each in range(first, first + 1500, 3)))
     await client.compact(2000)
     await client.put(b"last", b"1")
     await client.role_add("some")

@@ -57,7 +57,7 @@ def reuse_kubeconfig_keys() -> None:
 
 reuse_kubeconfig_keys()
 
-LONGEST_FILES = ("test_architecture_compiled.py", "test_torture.py", "test_etcdctl_check.py")
+LONGEST_FILES = ("test_architecture_compiled.py", "test_torture.py")
 """The files with tests that take a minute or more."""
 
 

@@ -23,8 +23,6 @@ from tests.processes import etcd_command, find_binary
 from tests.waiting import WAIT_S
 
 NO_CREDENTIALS = Credentials()
-LANGUAGE = "fr_FR.UTF-8"
-"""At each start, kubectl parses the help texts in its language. Few exist in French, which saves 20 of 70 ms of CPU time."""
 
 
 class Output(NamedTuple):
@@ -45,7 +43,7 @@ class Kubectl:
         assert found, f"{binary} is not installed; `make test` installs it"
         self._binary = found
         kept = {name: os.environ[name] for name in ("PATH", "GOGC", "GOMEMLIMIT") if name in os.environ}
-        self._environment = {**kept, "HOME": str(directory), "KUBECONFIG": str(self.kubeconfig), "LANG": LANGUAGE}
+        self._environment = {**kept, "HOME": str(directory), "KUBECONFIG": str(self.kubeconfig)}
 
     async def start(self, *arguments: str, stdin: bytes | None = None) -> asyncio.subprocess.Process:
         return await asyncio.create_subprocess_exec(

@@ -16,6 +16,7 @@ from apiserver.cluster.runtimes import parse_extra_mounts
 from apiserver.config import ExtraMount
 from apiserver.nodes.runtime import DeviceNode, Mount
 from apiserver.real_nodes.node_files import PROVISIONED_VOLUMES, NodeFiles
+from tests.repetitions import slow_after
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="real nodes need Linux")
 
@@ -59,7 +60,7 @@ def test_an_invalid_extra_mount_is_rejected(mounts, runtime, message):
         LocalCluster(runtime=runtime, extra_mounts=mounts)
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", slow_after(3, range(10)))
 def test_no_path_and_no_symlink_leads_to_other_files_of_the_host(tmp_path: Path, seed: int):
     """Pods create random symlinks wherever they can write. The kernel says where the resulting mounts would lead."""
     private, shared, sources = tmp_path / "private", tmp_path / "shared", tmp_path / "sources"

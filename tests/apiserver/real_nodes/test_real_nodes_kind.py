@@ -6,6 +6,7 @@ import gzip
 import shutil
 import subprocess
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -26,15 +27,28 @@ pytestmark = [
 needs_podman = pytest.mark.skipif(shutil.which("podman") is None, reason="not installed: podman")
 
 
-@pytest.fixture
-def kind(tmp_path: Path) -> Iterator[Kind]:
-    """The stand-in, with a cluster that runs images."""
-    kind = Kind(tmp_path)
+@contextmanager
+def running_kind(home: Path) -> Iterator[Kind]:
+    """Yields the stand-in, with a cluster that runs images."""
+    kind = Kind(home)
     try:
         create_cluster(kind)
         yield kind
     finally:
         kind("delete clusters --all")
+
+
+@pytest.fixture(scope="module")
+def kind(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kind]:
+    """The tests that share this cluster give their images and pods different names."""
+    with running_kind(tmp_path_factory.mktemp("home")) as kind:
+        yield kind
+
+
+@pytest.fixture
+def own_kind(tmp_path: Path) -> Iterator[Kind]:
+    with running_kind(tmp_path) as kind:
+        yield kind
 
 
 def create_cluster(kind: Kind) -> None:
@@ -79,7 +93,8 @@ def test_only_the_correct_chart_passes_its_test(kind: Kind) -> None:
         assert "Connection refused" in outcomes[variant].log
 
 
-def test_pods_run_the_image_that_was_last_loaded_into_their_cluster(kind: Kind) -> None:
+def test_pods_run_the_image_that_was_last_loaded_into_their_cluster(own_kind: Kind) -> None:
+    kind = own_kind
     # An image of `apiserver image load`, which all clusters of the user can run.
     ImageArchives(kind.home / ".local/share/kvcluster/images").add(write_image(kind, "web:1", "shared"))
     write_image(kind, "web:1", "first")
@@ -131,12 +146,12 @@ def test_images_are_pulled_from_a_registry_on_localhost(kind: Kind) -> None:
     config = kind.home / "registry.yaml"
     storage = f"{{filesystem: {{rootdirectory: {kind.home}/registry}}}}"
     config.write_text(f"{{version: 0.1, storage: {storage}, http: {{addr: '127.0.0.1:{port}'}}}}")
-    succeed(kind.run(["podman", "load", f"--input={write_image(kind, 'web:1', 'pulled')}"], **variables))
+    succeed(kind.run(["podman", "load", f"--input={write_image(kind, 'blog:1', 'pulled')}"], **variables))
 
     with run_process(["docker-registry", "serve", str(config)], stderr=subprocess.PIPE, text=True) as registry:
         assert registry.stderr is not None
         assert any("listening on" in line for line in registry.stderr)
-        succeed(kind.run(["podman", "push", "--tls-verify=false", "web:1", f"127.0.0.1:{port}/web:1"], **variables))
+        succeed(kind.run(["podman", "push", "--tls-verify=false", "blog:1", f"127.0.0.1:{port}/blog:1"], **variables))
 
-        assert run_pod(kind, "by-name", f"localhost:{port}/web:1") == "pulled"
-        assert run_pod(kind, "by-address", f"127.0.0.1:{port}/web:1") == "pulled"
+        assert run_pod(kind, "by-name", f"localhost:{port}/blog:1") == "pulled"
+        assert run_pod(kind, "by-address", f"127.0.0.1:{port}/blog:1") == "pulled"

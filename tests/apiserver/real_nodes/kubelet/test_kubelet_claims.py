@@ -15,6 +15,7 @@ from apiserver.errors import StatusError
 from apiserver.nodes.runtime import Mount
 from tests.apiserver.real_nodes.kubelet.conftest import bound_pod, event_messages, state_of
 from tests.apiserver.real_nodes.kubelet.drivers import ClaimDriver, place
+from tests.repetitions import slow_after
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("default_version")]
 
@@ -327,7 +328,7 @@ def slice_of(name: str, driver: str) -> dict:
 # Everything together --------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", slow_after(2, range(5)))
 async def test_no_claim_stays_prepared_whatever_has_happened(
     api, client, clock, driver, start_kubelet, eventually, settle, seed
 ):

@@ -19,6 +19,7 @@ from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket
 from kvcluster import pb
 from tests.apiserver.real_nodes.kubelet.conftest import bound_pod, state_of
 from tests.apiserver.real_nodes.kubelet.drivers import ClaimDriver, DevicePlugin, place
+from tests.repetitions import slow_after
 from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("default_version")]
@@ -280,7 +281,7 @@ async def test_the_connection_to_a_plugin_that_does_not_respond_is_closed(plugin
         await registration
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", slow_after(2, range(5)))
 async def test_no_device_is_given_to_two_pods(
     api, client, runtime, clock, plugin, start_kubelet, eventually, settle, seed
 ):

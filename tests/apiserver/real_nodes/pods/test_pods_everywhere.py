@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from random import Random
 
 import pytest
 
@@ -17,7 +16,14 @@ from tests.apiserver.real_nodes.pods.lives import OBJECTS, OTHERS, RESTARTS
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("default_version")]
 
-SEEN_S = (20, 100, 600)
+LIVES = RESTARTS | OTHERS
+SOME_RESTARTS = [*RESTARTS][::5]
+"""They have each pair of a policy and a command, and each shape."""
+LONG_LIVES = [
+    "fails-always-alone", "runs-always-with-all", "post-start-fails", "rule-restarts-all", "image-that-is-missing",
+    "env-of-missing-secret", "volume-of-missing-secret", "deadline-that-changes", "deleted-twice",
+]  # fmt: skip
+"""One pod for each kind of backoff, and those with a timer of more than 100 s."""
 LATE_S = 0.5
 """The tolerance for the jitter with which simulated pods start."""
 EXCEPTIONS = {
@@ -38,8 +44,8 @@ def compare(simulated: Object, real: Object) -> Iterator[str]:
                 yield f"{pod}: {name}: {found[0]!r} on the simulated node, {found[1]!r} on the real one"
 
 
-async def play(clock: VirtualClock, directory: Path, lives: Mapping[str, Life]) -> list[str]:
-    """Returns the differences after SEEN_S."""
+async def play(clock: VirtualClock, directory: Path, lives: Mapping[str, Life], seen_s: list[int]) -> list[str]:
+    """Returns the differences at these times."""
     found = []
     async with open_nodes(clock, directory) as nodes:
         for namespace in NODES:
@@ -47,22 +53,28 @@ async def play(clock: VirtualClock, directory: Path, lives: Mapping[str, Life]) 
             for resource, obj in OBJECTS:
                 await nodes.client.create(resource, {**obj, "metadata": {**obj["metadata"], "namespace": namespace}})
         await nodes.start(lives)
-        for at_s in SEEN_S:
+        for at_s in seen_s:
             await nodes.advance_to(at_s + LATE_S)
             both = [await nodes.observe(namespace) for namespace in NODES]
             found += [f"after {at_s} s, {difference}" for difference in compare(*both)]
     return found
 
 
-@pytest.mark.parametrize("count", [18, pytest.param(len(RESTARTS), marks=pytest.mark.slow, id="all")])
-def test_pods_behave_alike_on_every_node(tmp_path, monkeypatch, count):
-    """`count` limits the pods from RESTARTS, whose processes start most often."""
-    lives = {name: RESTARTS[name] for name in Random(1).sample([*RESTARTS], count)} | OTHERS
+@pytest.mark.parametrize(
+    ("names", "seen_s"),
+    [
+        pytest.param([*SOME_RESTARTS, *OTHERS], [20, 100], id="short"),
+        pytest.param(LONG_LIVES, [600], id="long"),
+        pytest.param([*LIVES], [20, 100, 600], id="all", marks=pytest.mark.slow),
+    ],
+)
+def test_pods_behave_alike_on_every_node(tmp_path, monkeypatch, names, seen_s):
+    lives = {name: LIVES[name] for name in names}
     monkeypatch.setattr(events, "BURST", 10_000)  # otherwise the first three exceptions use up the limit
     clock = VirtualClock("manual", 1_700_000_000.0)
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         try:
-            differences = runner.run(play(clock, tmp_path, lives))
+            differences = runner.run(play(clock, tmp_path, lives, seen_s))
         except NamespacesRejectedError as rejected:
             pytest.skip(f"the host forbids namespaces: {rejected}")
     assert not differences, "\n".join(differences)

@@ -83,6 +83,7 @@ def test_an_operator_that_polls_is_not_taken_for_a_hot_loop(kube: LocalCluster, 
     assert verdicts(result) == {AFTER_FIRST: verdict}
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_a_wait_that_never_ends_fails_the_scenario(kube: LocalCluster):
     def wait_for_both(kube: LocalCluster) -> None:
         kube.apply(BLOG)
@@ -103,6 +104,7 @@ def test_an_alarm_is_confirmed_even_if_the_runs_take_turns(kube: LocalCluster):
     assert any("fixed port" in note for note in result.notes)
 
 
+@pytest.mark.recorded
 def test_the_log_does_not_turn_an_exit_into_a_port_conflict(kube: LocalCluster):
     result = kube.explore(scenario, operator=mirror("exit-on-error"), only="500:create:secrets:blog-a:1")
     assert "failed to bind" in result.runs[0].log[0]
@@ -153,13 +155,14 @@ def test_a_failure_after_a_restart_counts_even_if_the_rest_of_the_fault_has_miss
     assert [alarm.verdict for alarm in result.alarms] == ["wrong state"]
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_the_artifacts_of_a_run_that_is_cut_off_lack_its_newest_secrets(
     kube: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     runs, has_logged = itertools.count(), threading.Event()
 
     def add_a_password(kube: LocalCluster) -> None:
-        is_reference = next(runs) < REFERENCES
+        is_reference = next(runs) == 0
         scenario(kube)
         kube.apply(
             {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "login"}, "stringData": {"a": "hunter22"}}
@@ -234,6 +237,7 @@ def test_a_mask_that_matches_nothing_is_noted(kube: LocalCluster):
     assert [note for note in result.notes if "mask" in note] == ["The mask secert/blog-a has matched nothing."]
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_a_wait_gets_the_patience_in_the_references_too(kube: LocalCluster):
     def wait_briefly(kube: LocalCluster) -> None:
         with kube.delay(0.5, verb="create", name="blog-a"):
@@ -322,12 +326,13 @@ def test_no_process_is_left_behind(stop: signal.Signals):
             assert connection.recv(1) == b""
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_a_step_that_is_rejected_while_the_operator_is_down_is_not_checked(kube: LocalCluster):
     """A webhook that has to write rejects such a step. Here the first step of each run with the fault is invalid."""
     runs = itertools.count()
 
     def apply_blog(kube: LocalCluster) -> None:
-        kube.apply(BLOG if next(runs) < REFERENCES else {**BLOG, "data": {"no key": ""}})
+        kube.apply(BLOG if next(runs) == 0 else {**BLOG, "data": {"no key": ""}})
 
     with pytest.raises(ExplorationError, match="step 1 needs an operator that is running"):
         kube.explore(apply_blog, operator=mirror(), only="down:step:1")

@@ -20,22 +20,24 @@ controller.run(reconcile)
 """
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_an_operator_may_install_its_own_crd(kube: LocalCluster):
     source = f"""
-import controller, crash, http.client
+import controller, crash, http.client, time
 api = controller.Api()
 connection = http.client.HTTPSConnection(api._host, context=api._tls)
 path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 connection.request("POST", path, open("{CRD}").read(), {{"Content-Type": "application/yaml"}})
 connection.getresponse().read()
 while api.get("sites", "") is None:
-    pass
+    time.sleep(0.01)
 controller.run(crash.corrected)
 """
     kube.delete("crd/sites.example.com")
     assert [run.verdict for run in explore_source(kube, source, only="restart:*").runs] == ["passed"]
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_a_pod_that_stays_pending_is_a_warning_with_its_diagnosis(kube: LocalCluster):
     result = explore_source(kube, f"WAITS = False{PENDING_POD}", only="restart:*")
     [warning] = result.warnings

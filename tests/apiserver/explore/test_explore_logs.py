@@ -103,7 +103,7 @@ def judge_with_log(case: Case, recording: Recording, log: list[str]) -> tuple[st
     return run.verdict, run.tolerance
 
 
-@settings(max_examples=50, deadline=None, derandomize=True)
+@settings(derandomize=True)
 @given(data=st.data())
 def test_no_other_line_of_the_log_changes_a_verdict(recorded: Recorded, data: st.DataObject):
     """Other threads can log in the middle of a stack trace, too."""

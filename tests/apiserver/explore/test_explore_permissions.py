@@ -37,6 +37,7 @@ def scenario(kube: LocalCluster) -> None:
     kube.wait("secret/blog-a")
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_a_denial_on_an_error_path_is_an_alarm_and_a_probe_is_a_warning(kube: LocalCluster):
     kube.apply([*installation(), deployment("unrelated")])
     operator, only = mirror("event-on-error", "probe"), ["500:create:secrets:blog-a:1", "kill:create:secrets:blog-a:1"]
@@ -94,6 +95,7 @@ def test_an_unclear_deployment_is_rejected_in_one_sentence(kube: LocalCluster, n
         kube.explore(scenario, operator=mirror(), deployment=name)
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_a_scenario_that_only_returns_a_coroutine_is_an_error(kube: LocalCluster):
     async def create_site(cluster: LocalCluster) -> None:
         await cluster.aio.apply(BLOG)

@@ -52,6 +52,7 @@ def test_a_missing_secret_is_named(kube: LocalCluster, manager: list[str]):
         kube.explore(create_site, operator=manager, jobs=1)
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_without_a_deployment_webhooks_get_the_defaults_of_controller_runtime(
     kube: LocalCluster, manager: list[str], free_port: int, monkeypatch: pytest.MonkeyPatch
 ):
@@ -64,6 +65,7 @@ def test_without_a_deployment_webhooks_get_the_defaults_of_controller_runtime(
 
 
 @pytest.mark.parametrize("is_routed", [True, False])
+@pytest.mark.usefixtures("one_reference")
 def test_without_a_deployment_a_webhook_must_respond_unless_the_scenario_routes_it(
     kube: LocalCluster, free_port: int, monkeypatch: pytest.MonkeyPatch, is_routed: bool
 ):

@@ -16,7 +16,6 @@ from apiserver import ExplorationError, LocalCluster
 from apiserver.cli.explore.formats import FORMATS
 from apiserver.explore.properties import first_reference
 from apiserver.explore.properties.samples import read_samples
-from apiserver.explore.running import scheduler
 from apiserver.explore.steps import read_scenario
 from tests.apiserver.explore.site_operators import (
     EXAMPLES,
@@ -342,20 +341,19 @@ def test_an_alarm_says_that_kopf_was_still_going_to_retry(kube: LocalCluster):
     assert alarm.runs[0].remark == "kopf is still going to retry a handler, so a longer patience may let it recover"
 
 
-def test_a_check_that_has_begun_within_the_budget_is_decided(kube: LocalCluster, tmp_path: Path, monkeypatch):
-    """The budget ends when the operator sees the change, which it ignores."""
-    source = f"""
-import controller, manifests
+@pytest.mark.recorded
+def test_a_check_that_has_begun_within_the_budget_is_decided(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+    """The operator ignores the change, so the check needs further runs after the end of the budget."""
+    source = """
+import controller
 def reconcile(api, site):
-    api.ensure("configmaps", {{"metadata": {{"name": "blog"}}, "data": site["spec"]}})
-    if site["metadata"]["generation"] > 1:
-        open("{tmp_path}/changed", "w")
+    api.ensure("configmaps", {"metadata": {"name": "blog"}, "data": site["spec"]})
 controller.run(reconcile)
 """
-    monkeypatch.setattr(scheduler, "monotonic", lambda: float("inf") if (tmp_path / "changed").exists() else 0.0)
-    options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "only": "path-*:value:spec.image", "faults": [], "budget_s": 3600}
+    end_budget_after_first_run(monkeypatch)
+    options = {"only": "path-*:value:spec.image", "faults": [], "budget_s": 3600, "check": True}
     with pytest.raises(AssertionError, match="spec.image: changing it has no effect on configmap/blog"):
-        kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=1, **options)
+        explore_source(kube, source, **options)
 
 
 @pytest.mark.recorded

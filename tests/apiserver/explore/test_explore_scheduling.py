@@ -91,6 +91,7 @@ def test_a_failure_in_a_shared_run_is_blamed_on_one_fault(scaler: Observed):
     assert [failed.fault.id] in scaler.list_begun("confirmation")
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_a_retry_after_an_earlier_fault_does_not_count_as_the_second_create(kube: LocalCluster):
     def create_twice(kube: LocalCluster) -> None:
         kube.apply(build_site(servers=1))
@@ -190,10 +191,17 @@ def test_an_exit_in_a_shared_run_does_not_repair_the_damage_of_an_earlier_fault(
     assert "exit-after-fault" in observed.result.tolerances
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_a_fault_that_has_had_no_effect_in_its_step_does_not_disturb_the_next_fault(kube: LocalCluster):
     """No Site changes between the first create of a ConfigMap and the next step, so no event is held back by then."""
+
+    def scale_to_two(kube: LocalCluster) -> None:
+        kube.apply(build_site(servers=1))
+        kube.apply(build_site(servers=2))
+
     only = ["stale-cache:create:configmaps:step-1:1:sites", "lost-response:create:configmaps:step-2:1"]
-    observed = observe(kube, FORGETFUL, scenario=scale_to_three, samples=None, only=only)
+    observed = observe(kube, FORGETFUL, scenario=scale_to_two, samples=None, only=only)
+    assert len(observed.recordings[1].experiment.trials) == 2, "both faults must share the run after the reference"
     assert observed.list_begun("run")[0] == only[1:]
     assert observed.result.runs[1].symptoms == []
 
@@ -302,6 +310,7 @@ def test_that_warning_does_not_cover_a_later_loss_of_the_same_dependent(kube: Lo
     ]
 
 
+@pytest.mark.usefixtures("one_reference")
 def test_failing_runs_wait_at_the_same_time(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     """Both faults begin in one run, whose patience outlasts the test. Ctrl-C ends it once both are in a wrong state."""
     source = """

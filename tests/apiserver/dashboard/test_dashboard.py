@@ -92,39 +92,48 @@ def kube(running: LocalCluster) -> LocalCluster:
     return running
 
 
+def open_tab(browser: Any) -> Any:
+    tab = browser.new_page(reduced_motion="reduce")
+    tab.set_default_timeout(1000 * WAIT_S)
+    return tab
+
+
 @pytest.fixture
-def tab(browser: Any) -> Iterator[Any]:
-    """An empty tab of the browser."""
-    page = browser.new_page(reduced_motion="reduce")
-    page.set_default_timeout(1000 * WAIT_S)
-    yield page
-    page.close()
+def tab_with_clock(browser: Any) -> Iterator[Any]:
+    """An empty tab whose time the test can advance."""
+    with open_tab(browser) as tab:
+        tab.clock.install()
+        yield tab
 
 
 @pytest.fixture(scope="module")
 def shared_tab(browser: Any) -> Any:
     """A new tab needs a new process of the browser, which costs more than most tests."""
-    page = browser.new_page(reduced_motion="reduce")
-    page.set_default_timeout(1000 * WAIT_S)
-    return page
+    return open_tab(browser)
 
 
 @pytest.fixture
-def page(shared_tab: Any, kube: LocalCluster) -> Iterator[Any]:
+def tab(shared_tab: Any) -> Iterator[Any]:
+    """An empty tab."""
+    shared_tab.set_viewport_size({"width": 1280, "height": 720})
+    yield shared_tab
+    shared_tab.goto("about:blank")
+
+
+@pytest.fixture
+def page(tab: Any, kube: LocalCluster) -> Iterator[Any]:
     """The dashboard, freshly loaded. At the end, its console must have no errors."""
-    page = shared_tab
     problems: list[str] = []
     listeners = {
         "console": lambda message: message.type == "error" and problems.append(message.text),
         "pageerror": lambda error: problems.append(str(error)),
     }
     for event, listener in listeners.items():
-        page.on(event, listener)
-    open_live(page, url_of(kube))
-    yield page
+        tab.on(event, listener)
+    open_live(tab, url_of(kube))
+    yield tab
     for event, listener in listeners.items():
-        page.remove_listener(event, listener)
-    page.goto("about:blank")
+        tab.remove_listener(event, listener)
     assert not problems
 
 
@@ -208,8 +217,8 @@ def served(*arguments: str) -> Iterator[tuple[subprocess.Popen[str], str]]:
         yield process, process.stdout.readline().strip()
 
 
-def test_a_paused_server_is_not_live(tab, kube):
-    tab.clock.install()
+def test_a_paused_server_is_not_live(tab_with_clock, kube):
+    tab = tab_with_clock
     with served("--kubeconfig", str(kube.kubeconfig_path)) as (process, url):
         live = open_live(tab, url)
         process.send_signal(signal.SIGSTOP)
@@ -222,8 +231,8 @@ def test_a_paused_server_is_not_live(tab, kube):
         sync_api.expect(live).to_have_attribute("aria-pressed", "true")
 
 
-def test_a_replay_stays_at_its_change_after_a_reconnect(tab, kube):
-    tab.clock.install()
+def test_a_replay_stays_at_its_change_after_a_reconnect(tab_with_clock, kube):
+    tab = tab_with_clock
     with served("--kubeconfig", str(kube.kubeconfig_path)) as (process, url):
         open_live(tab, url)
         kube.apply(WEB)

@@ -14,6 +14,7 @@ from kvcluster.bench.engine.checker import Tally, check_watchers
 from kvcluster.bench.engine.history import AMBIGUOUS, APPLIED, REJECTED, History, Rules, WriteLog
 from kvcluster.bench.engine.lists import Acknowledgments, Listed, ListLog, ListTally, check_lists
 from kvcluster.bench.recorder import Recorder
+from tests.repetitions import slow_after
 
 KEYS, WRITERS, START = 6, 3, 10
 SEEDS = range(40)
@@ -244,8 +245,9 @@ def check_listed(story: Story, lists: list[tuple[int, dict[int, Event]]], *, has
 
 
 @pytest.mark.parametrize("has_watched", [True, False])
-def test_honest_lists_have_no_violation_in_any_order(has_watched: bool):
-    for random in map(Random, SEEDS):
+@pytest.mark.parametrize("stories", slow_after(1, [8, 40]))
+def test_honest_lists_have_no_violation_in_any_order(has_watched: bool, stories: int):
+    for random in map(Random, range(stories)):
         story = generate(random)
         revisions = random.sample(range(START, int(story.rules.newest)), 60)
         tally = check_listed(story, [(at, state_at(story, at)) for at in revisions], has_watched=has_watched)
@@ -253,12 +255,13 @@ def test_honest_lists_have_no_violation_in_any_order(has_watched: bool):
 
 
 @pytest.mark.parametrize("max_undecoded_bytes", [0, 10**6])
+@pytest.mark.parametrize("stories", slow_after(1, [8, 40]))
 def test_a_list_is_wrong_exactly_if_it_has_another_state_than_that_of_its_revision(
-    monkeypatch: pytest.MonkeyPatch, max_undecoded_bytes: int
+    monkeypatch: pytest.MonkeyPatch, max_undecoded_bytes: int, stories: int
 ):
     """Each list has the state of a nearby revision. Only differences between lists are checked, which must hide nothing."""
     monkeypatch.setattr("kvcluster.bench.engine.lists.MAX_UNDECODED_BYTES", max_undecoded_bytes)
-    for random in map(Random, SEEDS):
+    for random in map(Random, range(stories)):
         story = generate(random)
         # A failed deletion may be applied at any later time, so an absent key would prove nothing.
         for log in story.logs:

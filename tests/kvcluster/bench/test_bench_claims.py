@@ -31,6 +31,7 @@ from kvcluster.bench.report import compare, encode_json, find_gate_claims, parse
 from kvcluster.bench.report.compare import Side
 from kvcluster.bench.sweep.steps import evaluate_step
 from kvcluster.support.claims import Claim, Outcome, derive_outcome
+from tests.repetitions import slow_after
 
 GROUPS = (Watchers(name="a"), Watchers(name="b"))
 PLANS = {
@@ -114,11 +115,12 @@ def test_a_result_with_all_its_evidence_passes_and_its_json_says_why(workload: s
 
 
 @pytest.mark.parametrize("workload", PLANS)
-def test_no_result_passes_after_its_evidence_is_removed(workload: str):
+@pytest.mark.parametrize("combinations", slow_after(1, [5, 20]))
+def test_no_result_passes_after_its_evidence_is_removed(workload: str, combinations: int):
     random = Random(workload)
     complete = make_result(workload)
     single_removals = [[name] for name in REMOVALS]
-    several_removals = [random.sample(list(REMOVALS), random.randint(2, 4)) for _ in range(20)]
+    several_removals = [random.sample(list(REMOVALS), random.randint(2, 4)) for _ in range(combinations)]
     tried = 0
     for fault in (None, *FAULTS):
         original = apply_edits(complete, [FAULTS[fault]] if fault else [])

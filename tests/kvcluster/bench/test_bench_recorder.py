@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, WRITES
@@ -38,11 +38,11 @@ def is_close(value: float, expected: float) -> bool:
     return abs(value - expected) <= expected / 1000 + 1e-6
 
 
-@settings(max_examples=30)
 @given(st.lists(st.lists(LATENCIES, max_size=4), min_size=1, max_size=3))
 def test_merged_results_have_the_percentiles_of_all_operations(workers: list[list[list[int]]]):
     everything = sorted(us for worker in workers for second in worker for us in second)
-    merged = merge([record(worker).recording() for worker in workers])
+    recordings = [record(worker).recording() for worker in workers]
+    merged = merge(recordings)
     assert merged.operations == len(everything)
     assert sum(row.ops for row in merged.timeline) == len(everything)
     assert len(merged.timeline) == max(map(len, workers))
@@ -52,10 +52,9 @@ def test_merged_results_have_the_percentiles_of_all_operations(workers: list[lis
         assert is_close(latency["p50"], everything[(len(everything) - 1) // 2] / 1e3)
         percentiles = [latency[name] for name in ("p50", "p90", "p99", "p99.9", "p99.99", "max")]
         assert percentiles == sorted(percentiles)
-    assert merge_histograms([record(worker).recording() for worker in workers]).count == len(everything)
+    assert merge_histograms(recordings).count == len(everything)
 
 
-@settings(max_examples=30)
 @given(st.lists(LATENCIES.filter(bool), min_size=1, max_size=3))
 def test_a_second_has_the_percentiles_of_all_workers_and_not_their_average(workers: list[list[int]]):
     everything = sorted(us for worker in workers for us in worker)

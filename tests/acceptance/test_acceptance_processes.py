@@ -139,18 +139,10 @@ PARENTS = {
     "apiserver run": "exec apiserver run -- sh -c 'setsid sleep 1000 & echo; exec sleep 1000'",
 }
 """Each prints a line when its children are running."""
-SIMILAR = ("components", "apiserver run")
-"""These start their children as the members of the store and `kvcluster run` do. Only `make slow` sends them Ctrl-C."""
 
 
-@pytest.mark.parametrize(
-    ("name", "number"),
-    [
-        *((name, signal.SIGKILL) for name in PARENTS),
-        *(pytest.param(name, signal.SIGINT, marks=pytest.mark.slow if name in SIMILAR else ()) for name in PARENTS),
-    ],
-    ids=lambda value: getattr(value, "name", value),
-)
+@each_signal
+@pytest.mark.parametrize("name", PARENTS)
 def test_children_exit_with_their_parent(user: User, name: str, number: int):
     with user.start(PARENTS[name].replace("PORT", str(free_ports(1)[0]))) as parent:
         assert parent.stdout.readline()

@@ -28,6 +28,8 @@ CHANGED = {"create Pod": "Create Pod", "delete Pod": "Delete Pod"}
 """Messages that have changed since the recorded version."""
 ADDED = ": Unused="
 """A condition that claims have since then."""
+CLAIM = "PersistentVolumeClaim "
+"""Only a scenario that has recorded such an object can differ by ADDED."""
 REMEMBERED = (silent_node, job_with_failures)
 """Here, Kubernetes too decides by what only the running controllers know: since when a node is silent, and that a deleted pod had
 failed."""
@@ -166,7 +168,7 @@ def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster:
 def scenario_param(scenario: Scenario) -> object:
     """Leaves a scenario to `make slow`, unless its decisions can differ from those of the default version."""
     text = "\n".join(recorded(scenario))
-    can_differ = any(words in text for words in (*CHANGED.values(), "PersistentVolumeClaim "))
+    can_differ = any(words in text for words in (*CHANGED.values(), CLAIM))
     return pytest.param(scenario, marks=() if can_differ else pytest.mark.slow, id=scenario.__name__)
 
 

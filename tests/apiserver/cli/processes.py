@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import re
 import subprocess
 import sys
-from contextlib import AbstractContextManager, chdir
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, chdir, contextmanager
 from pathlib import Path
 
 from click.testing import CliRunner, Result
@@ -52,7 +54,22 @@ def run(directory: Path, *arguments: str) -> tuple[int, str, str]:
 
 
 def invoke(directory: Path, *arguments: str) -> Result:
-    """Like `run`, but in this process, which saves up to a second. The test must be synchronous."""
+    """Runs `apiserver arguments…` in this process, which saves up to a second. The test must be synchronous.
+
+    A successful `up --detach` needs `run`, because it passes `sys.argv` on to the process of the cluster.
+    """
     variables = {**dict.fromkeys(os.environ), **build_environment(directory)}
-    with chdir(directory):
+    with chdir(directory), logging_to_stderr():
         return CliRunner(env=variables).invoke(app, arguments, catch_exceptions=False)
+
+
+@contextmanager
+def logging_to_stderr() -> Iterator[None]:
+    """Removes pytest's handlers, with which a command would not set up its own, and its log would be missing in its errors."""
+    handlers, level = logging.root.handlers, logging.root.level
+    logging.root.handlers = []
+    try:
+        yield
+    finally:
+        logging.root.handlers = handlers
+        logging.root.setLevel(level)

@@ -15,6 +15,7 @@ from click.testing import CliRunner, Result
 
 from apiserver.cli.app import app
 from apiserver.cli.kind.commands import main
+from tests.apiserver.cli.processes import logging_to_stderr
 from tests.processes import kubectl_command
 from tests.waiting import WAIT_S
 
@@ -43,7 +44,7 @@ class Kind:
         """Runs a command in this process, without the script. Not for a cluster that must outlive its command."""
         command = click.Command("kind", callback=lambda: sys.exit(main(self._state_dir, arguments.split())))
         environment = {**dict.fromkeys(os.environ), **self._environment, **variables}
-        with chdir(self.home):
+        with chdir(self.home), logging_to_stderr():
             return CliRunner(env=environment).invoke(command, input=stdin, catch_exceptions=False)
 
     def kubectl(self, arguments: str, stdin: str = "") -> str:

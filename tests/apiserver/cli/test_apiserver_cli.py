@@ -26,7 +26,7 @@ from kvcluster.support.security.pki import issue_client, issue_serving, make_ca,
 from tests.apiserver.cli.processes import ROOT, invoke, start
 from tests.ports import free_ports
 from tests.processes import find_binary
-from tests.repetitions import slow_after
+from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
 WEB = str(ROOT / "examples/web.yaml")
@@ -64,7 +64,7 @@ async def run_printed_etcdctl(lines: list[str]) -> str:
     return printed.decode()
 
 
-@pytest.mark.parametrize("arguments", slow_after(1, [(), ("--replicas", "3")]), ids=str)
+@pytest.mark.parametrize("arguments", integration_after(1, [(), ("--replicas", "3")]), ids=str)
 async def test_up_prints_the_cluster_and_deletes_its_files_at_the_end(tmp_path: Path, arguments: tuple[str, ...]):
     async with up(tmp_path, "--nodes", "3", "--apply", WEB, *arguments) as (process, lines):
         text = "".join(lines)

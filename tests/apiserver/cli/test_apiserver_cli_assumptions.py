@@ -40,7 +40,7 @@ def test_the_fixture():
     ("flags", "condition", "outcome"),
     [
         (["--processes"], "Failed", "has an unknown outcome"),
-        pytest.param(["--processes", "--assume-success"], "Complete", "succeeds", marks=pytest.mark.slow),
+        (["--processes", "--assume-success"], "Complete", "succeeds"),
         ([], "Failed", "has an unknown outcome"),
     ],
 )

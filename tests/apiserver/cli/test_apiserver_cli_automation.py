@@ -66,8 +66,8 @@ def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
         assert json.loads(ready_file.read_text()) == found
         assert ready_nodes(found["kubeconfig"]) == ["node-0", "node-1"]
         process.send_signal(signal.SIGTERM)
-        out, err = process.communicate()
-        assert (process.returncode, out, err) == (0, "", "")
+        out, err = process.stdout.read(), process.stderr.read()  # `communicate` would skip what is buffered
+        assert (process.wait(), out, err) == (0, "", "")
     assert not has_files(found)
     assert not ready_file.exists()
 

@@ -32,13 +32,16 @@ from kvcluster.support.security.trust import load_certificate
 from tests.apiserver.cli.processes import ROOT
 from tests.builders import pod
 from tests.ports import free_ports
-from tests.repetitions import slow_after
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="the binaries are shell scripts")
 
-ETCD_FLAGS = {"placeholder": (), "member": ("--log-level=warn",)}
-"""With a flag of its own, `etcd` is a full member."""
+each_etcd = pytest.mark.parametrize(
+    "etcd_flags",
+    [(), pytest.param(("--log-level=warn",), marks=pytest.mark.integration)],
+    ids=["placeholder", "member"],
+)
+
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 
 
@@ -130,10 +133,10 @@ def test_the_binaries_start_with_envtests_flags_and_call_a_webhook(directory: Pa
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("etcd", slow_after(1, ETCD_FLAGS))
-async def test_objects_survive_restarts_and_etcd_clients_see_them(directory: Path, etcd: str):
+@each_etcd
+async def test_objects_survive_restarts_and_etcd_clients_see_them(directory: Path, etcd_flags: tuple[str, ...]):
     with new_environment(directory) as environment:
-        environment.start_etcd(*ETCD_FLAGS[etcd])
+        environment.start_etcd(*etcd_flags)
         environment.start_api_server()
         _, created = call(environment, "POST", CONFIG_MAPS, {"metadata": {"name": "a"}})
         environment.stop("kube-apiserver")
@@ -141,7 +144,7 @@ async def test_objects_survive_restarts_and_etcd_clients_see_them(directory: Pat
         assert call(environment, "GET", f"{CONFIG_MAPS}/a") == (200, created)
         environment.stop("kube-apiserver")
         environment.stop("etcd")
-        environment.start_etcd(*ETCD_FLAGS[etcd])
+        environment.start_etcd(*etcd_flags)
         environment.start_api_server()
         async with await kvcluster.connect([environment.store_url]) as store:
             await store.delete(b"/registry/configmaps/default/a")
@@ -262,11 +265,11 @@ input()
 
 @pytest.mark.integration
 @pytest.mark.skipif(sys.platform != "linux", reason="it waits with pidfd_open")
-@pytest.mark.parametrize("etcd", ETCD_FLAGS)
-def test_the_binaries_exit_when_the_suite_is_killed(directory: Path, etcd: str):
+@each_etcd
+def test_the_binaries_exit_when_the_suite_is_killed(directory: Path, etcd_flags: tuple[str, ...]):
     from apiserver.sandbox import kernel  # some builds of Python lack os.pidfd_open
 
-    command = [sys.executable, "-c", SUITE, write_assets(directory / "cache"), directory, *ETCD_FLAGS[etcd]]
+    command = [sys.executable, "-c", SUITE, write_assets(directory / "cache"), directory, *etcd_flags]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT) as suite:
         etcd, api_server = (kernel.pidfd_open(int(pid)) for pid in suite.stdout.readline().split())
         suite.kill()

@@ -186,7 +186,6 @@ def test_a_cluster_that_has_died_is_replaced(kind: Kind) -> None:
     [
         ("--image kindest/node:v1.28.0", "", "", "but not 1.28"),
         ("", "", "--nodes 5", "KVCLUSTER_KIND_OPTIONS: No such option"),
-        ("--name ..", "", "", "no valid node name"),
         ("", "featureGates: {Teleport: true}", "", "Teleport"),
         ("", "nodes: [{labels: {a: 'no spaces'}}]", "", "Invalid value"),
         ("", "nodes: [{extraMounts: [{hostPath: /, containerPath: /host}]}]", "", "--ignore-field extraMounts"),
@@ -198,6 +197,17 @@ def test_a_failed_start_leaves_nothing(kind: Kind, arguments: str, config: str, 
     assert result.exit_code == 1
     assert result.stderr.splitlines()[-1].startswith("ERROR: failed to create cluster: ")
     assert message in result.stderr
+    assert not kind.list_state()
+    assert not kind.kubeconfig.exists()
+
+
+@pytest.mark.integration
+def test_an_invalid_name_leaves_nothing(kind: Kind) -> None:
+    """It runs the script, which prepares the process of the cluster before the command line is checked."""
+    result = kind("create cluster --name ..")
+    assert result.returncode == 1
+    assert result.stderr.splitlines()[-1].startswith("ERROR: failed to create cluster: ")
+    assert "no valid node name" in result.stderr
     assert not kind.list_state()
     assert not kind.kubeconfig.exists()
 

@@ -104,7 +104,7 @@ def test_an_alarm_is_confirmed_even_if_the_runs_take_turns(kube: LocalCluster):
     assert any("fixed port" in note for note in result.notes)
 
 
-@pytest.mark.recorded
+@pytest.mark.usefixtures("one_reference")
 def test_the_log_does_not_turn_an_exit_into_a_port_conflict(kube: LocalCluster):
     result = kube.explore(scenario, operator=mirror("exit-on-error"), only="500:create:secrets:blog-a:1")
     assert "failed to bind" in result.runs[0].log[0]

@@ -67,7 +67,7 @@ def create_secret(name: str) -> None:
             call("DELETE", "secrets/retry")
         while name == "loop":
             call("GET", "configmaps/blog")
-            time.sleep(0.01)  # still a hot loop, but it leaves the CPU to the other runs
+            time.sleep(0.001)  # still a hot loop, but it leaves the CPU to the other runs
         raise
 
 

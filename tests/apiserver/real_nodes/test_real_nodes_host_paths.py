@@ -24,15 +24,11 @@ from tests import builders
 from tests.apiserver.real_nodes.runtimes.containers import write_busybox
 from tests.apiserver.real_nodes.test_real_nodes_end_to_end import allows_user_namespaces
 from tests.processes import kubectl_command
-from tests.repetitions import slow_after
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration
 
 WITHOUT_NAMESPACES = "process without namespaces"
-RUNTIMES = ["process", WITHOUT_NAMESPACES, "cri"]
-one_runtime_in_ci = pytest.mark.parametrize("runtime", slow_after(1, RUNTIMES), indirect=True)
-"""For what the kubelet decides, before it gives a path to the runtime."""
 
 
 async def open_bare_node() -> BareNode:
@@ -41,7 +37,7 @@ async def open_bare_node() -> BareNode:
     return node
 
 
-@pytest.fixture(scope="module", params=RUNTIMES)
+@pytest.fixture(scope="module", params=["process", WITHOUT_NAMESPACES, "cri"])
 def runtime(request: pytest.FixtureRequest) -> str:
     if sys.platform != "linux":
         pytest.skip("real nodes need Linux")
@@ -121,7 +117,6 @@ def test_a_host_path_is_a_directory_of_the_node_that_starts_empty(cluster: Local
     assert (home / "private/file").read_text() == "private"
 
 
-@one_runtime_in_ci
 def test_a_persistent_volume_of_a_user_is_a_directory_of_the_node(cluster: LocalCluster, home: Path):
     on_linux = {"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}
     affinity = {"required": {"nodeSelectorTerms": [on_linux]}}
@@ -132,7 +127,6 @@ def test_a_persistent_volume_of_a_user_is_a_directory_of_the_node(cluster: Local
         assert run(cluster, "echo x >> $V/file; cat $V/file", bind(cluster, volume)) == "x"
 
 
-@one_runtime_in_ci
 def test_a_provisioned_volume_is_shared_but_only_through_its_own_pvc(cluster: LocalCluster):
     cluster.apply(builders.pvc("data"))
     volume = {"persistentVolumeClaim": {"claimName": "data"}}

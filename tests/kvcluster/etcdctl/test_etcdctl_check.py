@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import subprocess
 from pathlib import Path
@@ -43,8 +44,9 @@ async def test_an_interrupted_check_perf_gets_no_errors(tmp_path: Path) -> None:
             command = [BINARIES["bundled"], "--endpoints", side.urls[0], "check", "perf", "--load", "s"]
             pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
             with run_process(command, env=environment(), text=True, **pipes) as process:
-                while (await anext(watcher)).events[-1].kv.mod_revision < 300:
-                    pass
+                async with asyncio.timeout(WAIT_S):
+                    while (await anext(watcher)).events[-1].kv.mod_revision < 300:
+                        pass
                 process.send_signal(signal.SIGINT)
                 check_no_errors(*process.communicate(timeout=WAIT_S))
 

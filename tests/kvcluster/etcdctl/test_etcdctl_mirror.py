@@ -13,7 +13,6 @@ import pytest
 from tests.kvcluster.etcdctl.conftest import find_etcdctls
 from tests.kvcluster.etcdctl.sides import Side, environment, serving, wait_ready
 from tests.processes import run_process
-from tests.repetitions import slow_after
 from tests.waiting import WAIT_S
 
 BINARIES = find_etcdctls()
@@ -44,7 +43,7 @@ def mirroring(binary: str, source: Side, destination: Side, *flags: str) -> Iter
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("label", slow_after(1, BINARIES))
+@pytest.mark.parametrize("label", BINARIES)
 @pytest.mark.parametrize(("source", "destination"), [("etcd", "ours"), ("ours", "etcd")])
 def test_make_mirror_copies_keys_and_later_changes(source: str, destination: str, label: str, tmp_path: Path) -> None:
     binary = BINARIES[label]

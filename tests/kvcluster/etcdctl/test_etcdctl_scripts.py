@@ -1,7 +1,7 @@
 """Runs the etcdctl commands in scripts/*.txt on a real etcd 3.5.1 and on our server: output and exit codes must be the same.
 
 script.py describes the scripts. All of them run with etcdctl 3.5. If the system has another etcdctl, such as Debian's 3.4,
-`make slow` runs them with it, too. CI runs that one in test_etcdctl_commands.py, and in the scripts about other commands.
+`make integration` runs them with it, too; `make test` shows in test_etcdctl_commands.py that it works.
 """
 
 from __future__ import annotations
@@ -19,8 +19,6 @@ from tests.kvcluster.etcdctl.sides import KINDS, Player, Side, run_script, servi
 
 DIR = Path(__file__).parent / "scripts"
 BINARIES = find_etcdctls()
-OTHER_COMMANDS = ("authentication", "a snapshot")
-"""The titles of the scripts about what test_etcdctl_commands.py leaves out."""
 
 
 def cases() -> Iterator[object]:
@@ -32,8 +30,6 @@ def cases() -> Iterator[object]:
                 # `make test` runs the first script of each file, unless that script starts two clusters of its own.
                 if number > 0 or script.fresh or label == "system":
                     marks.append(pytest.mark.integration)
-                if label == "system" and script.title not in OTHER_COMMANDS:
-                    marks.append(pytest.mark.slow)
                 yield pytest.param(script, label, id=f"{file.stem}: {script.title} ({label})", marks=marks)
 
 

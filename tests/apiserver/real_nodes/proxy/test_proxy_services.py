@@ -16,7 +16,6 @@ from apiserver.real_nodes.proxy.service_proxy import BRIDGE_FILTER
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace
 from tests.apiserver.changes import until
 from tests.apiserver.real_nodes.markers import needs_nftables
-from tests.apiserver.real_nodes.runtimes.conftest import as_both_users
 from tests.ports import reserve
 from tests.waiting import WAIT_S
 
@@ -116,7 +115,6 @@ def node_port() -> list[dict]:
     return [{"port": 80, "nodePort": next(filter(reserve, random.sample(range(30000, 32768), 100)))}]
 
 
-@as_both_users
 async def test_node_ports_are_open_on_the_node_and_on_the_host(world):
     await world.add_pods("a")
     ports = node_port()

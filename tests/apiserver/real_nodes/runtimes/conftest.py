@@ -28,7 +28,6 @@ from tests.apiserver.real_nodes.runtimes.containers import (
     UnsupportedError,
     make_account,
 )
-from tests.repetitions import slow_after
 
 ORDINARY_USER = 54321
 """The UID of an unprivileged user. It needs no account."""
@@ -47,13 +46,10 @@ def find_python(user: int) -> str:
     pytest.skip("an ordinary user cannot run any Python on the host")
 
 
-@pytest.fixture(params=slow_after(1, ["ordinary user", "root"]))
+@pytest.fixture(params=["root", "ordinary user"])
 def user(request: pytest.FixtureRequest) -> int:
-    """The user whose permissions the node has. CI runs a test as root only if it has the decorator `as_both_users`."""
+    """The user whose permissions the node has."""
     return find_user(request.param)
-
-
-as_both_users = pytest.mark.parametrize("user", ["ordinary user", "root"], indirect=True)
 
 
 def find_user(name: str) -> int:
@@ -84,7 +80,8 @@ async def open_node(user: int) -> AsyncIterator[NodeNamespace]:
 
 @pytest.fixture
 def shared(user: int) -> Iterator[Path]:
-    """A directory that the user of the node can write to. A rootless overlay could not copy a parent that root owns."""
+    """A directory that the user of the node can write to."""
+    # Not in the temporary directory of these tests: root owns that one, so the overlay of a rootless pod cannot copy it.
     directory = Path(tempfile.mkdtemp(prefix="kvcluster-test-", dir="/tmp"))
     directory.chmod(0o755)
     if user != os.getuid():

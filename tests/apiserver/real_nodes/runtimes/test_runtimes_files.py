@@ -91,12 +91,6 @@ class NodeOnFakeHost(NodeNamespace):
         os.kill(int(init_pid), number)
 
 
-@pytest.fixture(params=["root", "ordinary user"])
-def user(request: pytest.FixtureRequest) -> int:
-    """CI runs all of these tests as both users, because the kernel protects the files from each in other ways."""
-    return find_user(request.param)
-
-
 @pytest.fixture
 def machine(user: int) -> Iterator[FakeHost]:
     made = FakeHost(user)

@@ -19,7 +19,6 @@ from apiserver.real_nodes.runtimes.node_network import (
     forward_egress,
     open_http_proxy,
 )
-from tests.apiserver.real_nodes.runtimes.conftest import as_both_users
 
 pytestmark = pytest.mark.integration
 
@@ -66,7 +65,6 @@ def processes(node) -> Processes:
     return Processes(node)
 
 
-@as_both_users
 async def test_each_pod_has_its_own_address_and_ports(node, processes):
     first, second = await node.add_pod("a", "web-0"), await node.add_pod("b", "web-1")
     assert (first, second) == ("10.244.0.2", "10.244.0.3")
@@ -152,7 +150,6 @@ socket.create_connection(("198.51.100.7", 443))
 
 
 @needs_nft
-@as_both_users
 async def test_packets_of_pods_do_not_reach_host_processes(node, processes):
     """For the kernel, 0.0.0.0 is the host, so a pod would reach everything that listens on 127.0.0.1."""
     targets: asyncio.Queue[str] = asyncio.Queue()
@@ -223,7 +220,6 @@ async def test_nftables_can_redirect_connections_to_pods(node, processes):
     writer.close()
 
 
-@as_both_users
 async def test_closing_the_node_kills_all_workloads(node, processes):
     await node.add_pod("a", "a")
     ignoring, output = await processes.start(

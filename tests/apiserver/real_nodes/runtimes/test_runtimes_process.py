@@ -13,7 +13,7 @@ import pytest
 from apiserver.nodes.runtime import ContainerConfig, Limits, Mount, PortMapping, RuntimeFailure, Security
 from apiserver.real_nodes.runtimes.process import ProcessRuntime
 from apiserver.real_nodes.runtimes.process.entrypoints import KnownImage
-from tests.apiserver.real_nodes.runtimes.conftest import IGNORES_TERM, RUNS_UNTIL_TERM, Pods, as_both_users
+from tests.apiserver.real_nodes.runtimes.conftest import IGNORES_TERM, RUNS_UNTIL_TERM, Pods
 from tests.apiserver.real_nodes.runtimes.test_runtimes_every import SEND_NAME
 from tests.clocks import ManualClock
 from tests.ports import free_ports
@@ -22,7 +22,6 @@ from tests.waiting import WAIT_S
 pytestmark = pytest.mark.integration
 
 
-@as_both_users
 async def test_volumes_in_memory_are_removed_with_their_directory_and_hide_nothing_from_other_pods(
     pods, node, user, shared
 ):
@@ -38,7 +37,6 @@ async def test_volumes_in_memory_are_removed_with_their_directory_and_hide_nothi
     assert str(shared).encode() not in await node.run("cat", "/proc/self/mountinfo")
 
 
-@as_both_users
 async def test_a_read_only_root_leaves_volumes_writable(pods, shared):
     (shared / "data").mkdir()
     (shared / "data").chmod(0o777)
@@ -51,7 +49,6 @@ async def test_a_read_only_root_leaves_volumes_writable(pods, shared):
     assert ".layers" not in lines
 
 
-@as_both_users
 async def test_root_can_give_files_to_any_user(pods, user):
     """`tar` does this for `kubectl cp`. Rootless pods have a single user, who remains the owner."""
     await pods.open()

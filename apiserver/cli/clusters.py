@@ -104,5 +104,5 @@ def find_addresses(state_dir: Path | None) -> Addresses:
     if not is_running(process):
         raise ClusterError(f"the cluster has exited unexpectedly; its log: {process.log}")
     if not directory.ready_file.exists():
-        raise ClusterError("the cluster is starting")
+        raise ClusterError("the cluster is starting or stopping")
     return parse_addresses(read_own_file(directory.ready_file).decode())

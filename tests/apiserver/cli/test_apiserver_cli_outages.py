@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import re
 import signal
 import socket
 from pathlib import Path
@@ -17,6 +16,7 @@ from click.testing import CliRunner
 from apiserver import LocalCluster
 from apiserver.cli import clusters
 from apiserver.cli.app import app
+from apiserver.cli.background import open_dir, record_process
 from apiserver.client import Client
 from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.diagnosis.health import Health, check_health, confirm_health
@@ -25,6 +25,7 @@ from kvcluster import AsyncCluster
 from kvcluster.client import MemberInfo
 from kvcluster.client.remote import RemoteClient
 from kvcluster.cluster.status.endpoints import endpoint_status
+from kvcluster.support.process.inspection import find_identity, is_alive
 from tests.apiserver.cli import processes
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
@@ -133,11 +134,21 @@ def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path
         status = json.loads(output_of("status", "--json"))
         assert (status["ready"], status["problems"]) == (False, [NO_QUORUM])
         output_of("start", "m1")
+        cluster_pid, identity = pid, find_identity(pid)
         pid = find_api_server(pid) if flags else pid
         os.kill(pid, signal.SIGSTOP)
         printed = output_of("status")
         os.kill(pid, signal.SIGKILL)
         assert printed == f"the API server is paused; `kill -CONT {pid}` resumes it\n"
-        assert re.search("is unreachable|has exited unexpectedly", output_of("why"))
+        while is_alive(cluster_pid, identity):  # a supervisor first stops its other processes
+            assert processes.invoke(tmp_path, "why").exit_code == 1
+        assert "the cluster has exited unexpectedly" in output_of("why")
     finally:
         output_of("down")
+
+
+def test_a_cluster_without_a_ready_file_may_also_be_stopping(tmp_path: Path):
+    directory = open_dir(tmp_path)
+    record_process(directory, Mock(pid=os.getpid()))
+    done = processes.invoke(tmp_path, "status", "--state-dir", str(tmp_path))
+    assert (done.exit_code, done.stderr) == (1, "apiserver: the cluster is starting or stopping\n")

@@ -111,8 +111,11 @@ def test_roles_are_aggregated_in_each_run_and_not_beyond_it(kube: LocalCluster):
             copy.submit(partial(run, number)).result()
 
 
-def test_env_without_a_block_lasts_until_the_scenario_returns(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
+def test_env_lasts_until_its_block_ends_or_else_the_scenario(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     def scenario(view: LocalCluster) -> None:
+        with view.env() as path:
+            assert os.environ["KUBECONFIG"] == str(path)
+        assert os.environ["KUBECONFIG"] == "mine"
         view.env()
         assert os.environ["KUBECONFIG"] == str(view.kubeconfig_path)
 

@@ -184,7 +184,7 @@ differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), ku
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.scheduler_queue.run --scenarios $(or $(SCENARIOS),30) --seed $(or $(SEED),1)
 
 decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes)
-	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest tests/decisions -m '' -k 'not restarted or not slow')
+	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest tests/decisions)
 
 $(TOOLS)/uv: constraints.txt
 	$(PYTHON) -m venv build/packaging

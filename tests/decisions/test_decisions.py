@@ -28,8 +28,6 @@ CHANGED = {"create Pod": "Create Pod", "delete Pod": "Delete Pod"}
 """Messages that have changed since the recorded version."""
 ADDED = ": Unused="
 """A condition that claims have since then."""
-CLAIM = "PersistentVolumeClaim "
-"""Only a scenario that has recorded such an object can differ by ADDED."""
 REMEMBERED = (silent_node, job_with_failures)
 """Here, Kubernetes too decides by what only the running controllers know: since when a node is silent, and that a deleted pod had
 failed."""
@@ -165,16 +163,9 @@ def test_probes_get_the_responses_of_kubernetes(runner: asyncio.Runner, cluster:
     check_question(runner, cluster, name, DEFAULT_VERSION)
 
 
-def scenario_param(scenario: Scenario) -> object:
-    """Leaves a scenario to `make slow`, unless its decisions can differ from those of the default version."""
-    text = "\n".join(recorded(scenario))
-    can_differ = any(words in text for words in (*CHANGED.values(), CLAIM))
-    return pytest.param(scenario, marks=() if can_differ else pytest.mark.slow, id=scenario.__name__)
-
-
 @pytest.mark.integration
 @pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)
-@pytest.mark.parametrize("scenario", [scenario_param(scenario) for scenario in SCENARIOS])
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)
 def test_the_recorded_version_decides_without_differences(
     runner: asyncio.Runner, cluster: LocalBackend, scenario: Scenario
 ):
@@ -182,10 +173,9 @@ def test_the_recorded_version_decides_without_differences(
 
 
 def question_param(name: str) -> object:
-    """CI asks the questions whose responses have changed since the recorded version, and the first one of each file."""
+    """Leaves a question to `make integration`, unless its responses have changed since the recorded version."""
     has_changed = any(each.is_newer for step in QUESTIONS[name].steps for each in step.differences)
-    otherwise = pytest.mark.integration if name.endswith("-0") else pytest.mark.slow
-    return pytest.param(name, marks=() if has_changed else otherwise)
+    return pytest.param(name, marks=() if has_changed else pytest.mark.integration)
 
 
 @pytest.mark.parametrize("version", [RECORDED_VERSION], indirect=True)

@@ -19,6 +19,7 @@ from kvcluster import AsyncCluster
 from tests.apiserver.server.crd_cases import cases
 from tests.apiserver.server.crd_cases.player import Player
 from tests.apiserver.servers import running
+from tests.repetitions import integration_if
 from tests.waiting import WAIT_S
 
 FILES = sorted(cases.TESTDATA.glob("*.jsonl"))
@@ -45,12 +46,8 @@ async def play(version: KubernetesVersion, played: Iterable[cases.Case], known: 
     return differences
 
 
-@pytest.mark.parametrize(
-    "file",
-    [pytest.param(file, marks=pytest.mark.slow if file.stem == "general" else (), id=file.stem) for file in FILES],
-)
+@pytest.mark.parametrize("file", integration_if(lambda file: file.stem == "general", FILES), ids=lambda file: file.stem)
 async def test_responses_are_those_of_kubernetes(file: Path):
-    """CI plays the largest file on the default version, and on this one only the cases in which the two differ."""
     assert await play("1.34", cases.load(file)) == {}
 
 
@@ -61,10 +58,9 @@ async def test_the_default_version_differs_in_no_other_cases(file: Path):
     assert {name: text for name, text in differences.items() if name not in NEWER} == {}
 
 
-async def test_only_the_default_version_differs_in_the_listed_cases():
+async def test_the_default_version_differs_in_the_listed_cases():
     listed = [case for file in FILES for case in cases.load(file) if case["name"] in NEWER]
     assert (await play(DEFAULT_VERSION, listed, NEWER)).keys() == NEWER
-    assert await play("1.34", listed) == {}
 
 
 def test_case_names_are_unique():

@@ -10,7 +10,7 @@ from __future__ import annotations
 import gzip
 import json
 import re
-from collections.abc import Iterable
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +21,6 @@ from apiserver.features import DEFAULT_VERSION, KubernetesVersion
 from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.server.http.conftest import Http, serve
 from tests.apiserver.server.http.recordings import differences, normalize
-from tests.repetitions import slow_after
 
 protocol = each_protocol()
 
@@ -57,45 +56,35 @@ CHOSEN = re.compile("(kube-api-access-)?<[a-z ]+>")
 """What the recording has instead of values that each server chooses itself, such as "<uid>"."""
 
 
-def numbers(texts: Iterable[str]) -> set[int]:
-    """Returns the numbers in strings such as "1 3-5"."""
-    ranges = [part.partition("-") for text in texts for part in text.split()]
-    return {number for first, _, last in ranges for number in range(int(first), int(last or first) + 1)}
+def numbers(text: str) -> Iterator[int]:
+    """Yields the numbers in a string such as "1 3-5"."""
+    for part in text.split():
+        first, _, last = part.partition("-")
+        yield from range(int(first), int(last or first) + 1)
 
 
 def load(path: Path) -> list[list[Any]]:
     return [json.loads(line) for line in gzip.decompress(path.read_bytes()).splitlines()]
 
 
-def load_version(version: KubernetesVersion) -> dict[int, list[Any]]:
-    """Returns the requests with the responses of this version, by their numbers."""
-    recorded = dict(enumerate(load(RECORDED), 1))
-    for number, *response in load(OLDER) if version == "1.34" else ():
-        recorded[number][3:] = response
-    return recorded
-
-
-@pytest.mark.parametrize("version", slow_after(1, [DEFAULT_VERSION, "1.34", "1.36"]))
+@pytest.mark.parametrize(
+    "version", [DEFAULT_VERSION, *(pytest.param(each, marks=pytest.mark.integration) for each in ("1.34", "1.36"))]
+)
 async def test_responses_to_recorded_requests_equal_those_of_kube_apiserver(version: KubernetesVersion):
+    recorded = load(RECORDED)
+    for number, *response in load(OLDER) if version == "1.34" else ():
+        recorded[number - 1][3:] = response
     reasons = ACCEPTED | NEWER if version == DEFAULT_VERSION else ACCEPTED
     async with serve(ApiServerConfig(version=version)) as http:
-        await replay(http, load_version(version), numbers(reasons))
+        await replay(http, recorded, {number for text in reasons for number in numbers(text)})
 
 
-@pytest.mark.integration
-@pytest.mark.parametrize("version", ["1.34", "1.36"])
-async def test_an_older_version_gives_its_own_response_where_the_versions_differ(version: KubernetesVersion):
-    recorded, differing = load_version(version), numbers(NEWER) | {number for number, *_ in load(OLDER)}
-    async with serve(ApiServerConfig(version=version)) as http:
-        await replay(http, {number: recorded[number] for number in sorted(differing)}, numbers(ACCEPTED) & differing)
-
-
-async def replay(http: Http, recorded: dict[int, list[Any]], accepted: set[int]) -> None:
+async def replay(http: Http, recorded: list[list[Any]], accepted: set[int]) -> None:
     """Checks that the responses to the `accepted` requests differ from the recorded ones, and no others."""
     for path, obj in EXISTING:
         await http.call("POST", path, obj)
     wrong, different = [], set()
-    for number, (method, path, body, status, warnings, response) in recorded.items():
+    for number, (method, path, body, status, warnings, response) in enumerate(recorded, 1):
         found, ours, headers = await http.call(method, path, body)
         expected = [status, sorted(warnings), normalize(response)]
         received = [found, sorted(headers.getall("Warning", [])), normalize(ours)]

@@ -14,7 +14,6 @@ probed here.
 
 from __future__ import annotations
 
-import fnmatch
 import textwrap
 from collections import Counter
 from collections.abc import Iterator
@@ -81,14 +80,14 @@ class Prober:
             self._subresources.append("binding")
         self._collection = f"{group_path(sample['apiVersion'])}/{scope}"
 
-    async def probe(self, only: str = "*") -> dict[str, Outcomes]:
-        """The outcomes by subresource. `only` is a pattern for their names."""
+    async def probe(self) -> dict[str, Outcomes]:
+        """The outcomes by subresource."""
         path = await self._create()
         return {
             name: await (
                 self._probe_other_kind(name) if name in ("scale", "binding") else self._probe_same_kind(path, name)
             )
-            for name in fnmatch.filter((ITSELF, *self._subresources), only)
+            for name in (ITSELF, *self._subresources)
         }
 
     async def _create(self) -> str:

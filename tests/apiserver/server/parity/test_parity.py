@@ -44,11 +44,10 @@ def assert_explained(differences: dict[str, str], reasons: dict[str, str]) -> No
     assert [pattern for pattern, cases in explained.items() if not cases] == []
 
 
-def both_versions(newer: dict[str, str], *marks_of_recorded: pytest.MarkDecorator) -> pytest.MarkDecorator:
+def both_versions(newer: dict[str, str]) -> pytest.MarkDecorator:
     """Runs a test with the recorded version, and with the default version, which also has the differences `newer`."""
     default = pytest.param(ApiServerConfig(), newer, marks=pytest.mark.integration, id="default")
-    recorded = pytest.param(RECORDED, {}, marks=marks_of_recorded, id="recorded")
-    return pytest.mark.parametrize(("config", "newer"), [recorded, default])
+    return pytest.mark.parametrize(("config", "newer"), [pytest.param(RECORDED, {}, id="recorded"), default])
 
 
 @pytest.fixture
@@ -76,30 +75,17 @@ async def test_every_method_on_every_path_is_routed_as_in_kubernetes(api: Api, n
     assert_explained(differences, OTHER_ROUTES | newer)
 
 
-async def compare_subresources(api: Api, samples: str = "*", names: str = "*") -> dict[str, str]:
-    """Returns the differences from the recording, for the samples and subresources that match these patterns."""
-    differences, recorded = {}, subresources.load()
-    for sample in fnmatch.filter(recorded, samples):
-        for subresource, outcomes in (await subresources.Prober(api, sample).probe(names)).items():
+@pytest.mark.integration
+@both_versions(NEWER_OUTCOMES)
+async def test_every_subresource_changes_the_same_fields_as_in_kubernetes(api: Api, newer: dict[str, str]):
+    differences = {}
+    for sample, recorded in subresources.load().items():
+        for subresource, outcomes in (await subresources.Prober(api, sample).probe()).items():
             for change, found in outcomes.items():
-                expected = subresources.expected(recorded[sample][subresource], change)
+                expected = subresources.expected(recorded[subresource], change)
                 if expected not in (found, subresources.UNKNOWN):
                     differences[f"{sample} {subresource} {change}"] = f"{found}, not {expected}"
-    return differences
-
-
-@pytest.mark.integration
-@both_versions(NEWER_OUTCOMES, pytest.mark.slow)
-async def test_every_subresource_changes_the_same_fields_as_in_kubernetes(api: Api, newer: dict[str, str]):
-    assert_explained(await compare_subresources(api), newer)
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("config", [RECORDED], ids=["recorded"])
-@pytest.mark.parametrize("difference", NEWER_OUTCOMES)
-async def test_the_recorded_version_lacks_the_differences_of_the_default_version(api: Api, difference: str):
-    samples, names, _ = difference.split()
-    assert await compare_subresources(api, samples, names) == {}
+    assert_explained(differences, newer)
 
 
 def test_every_recorded_kind_with_a_status_has_a_sample():

@@ -11,20 +11,20 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Protocol
 
 from kvcluster.support.errors import ClusterError
 from kvcluster.support.process.child import find_child
-from kvcluster.support.process.inspection import find_identity, is_alive
+from kvcluster.support.process.inspection import find_identity, is_alive, is_paused
 from kvcluster.support.process.private_dir import is_locked
 from kvcluster.support.timing import unpatched
 
 GRACE_S = 3.0
 """A member exits within two seconds of SIGTERM (server/server.py). After this time it gets SIGKILL."""
-KILL_TIMEOUT_S = 3.0
-"""SIGKILL is only delayed by a system call that cannot be interrupted, such as an fsync. Then it is an error."""
+SIGNAL_TIMEOUT_S = 3.0
+"""SIGKILL and SIGSTOP are only delayed this long by a system call that cannot be interrupted, such as an fsync."""
 POLL_S = 0.03
 """The processes need not be our children, so they are polled. Every stop takes up to this much longer."""
 
@@ -107,15 +107,31 @@ async def kill_processes(daemons: Sequence[Daemon]) -> None:
     """Kills the processes with SIGKILL. Raises ClusterError if one survives, or if its identity is unknown."""
     for daemon in daemons:
         send_signal(daemon, signal.SIGKILL)
-    if not await _wait_exited(daemons, KILL_TIMEOUT_S):
+    if not await _wait_exited(daemons, SIGNAL_TIMEOUT_S):
         survivors = ", ".join(str(daemon.pid) for daemon in daemons if is_running(daemon))
         raise ClusterError(f"pid {survivors} cannot be terminated")
 
 
+async def pause_process(daemon: Daemon) -> None:
+    """Sends SIGSTOP, and waits until the system reports the process as paused. Raises what `send_signal` raises.
+
+    A process only stops when it is next scheduled. Until then, a status would show it as running. The wait ends without an
+    error after SIGNAL_TIMEOUT_S, because the signal stays pending.
+    """
+    send_signal(daemon, signal.SIGSTOP)
+    if daemon.started:  # a system that reports no identity reports no state either
+        await _poll(lambda: is_paused(daemon.pid) or not is_running(daemon), SIGNAL_TIMEOUT_S)
+
+
 async def _wait_exited(daemons: Sequence[Daemon], timeout_s: float) -> bool:
-    """Returns whether all processes exit within the timeout. It polls, because only a parent is notified of an exit."""
+    """Returns whether all processes exit within the timeout."""
+    return await _poll(lambda: not any(map(is_running, daemons)), timeout_s)
+
+
+async def _poll(is_done: Callable[[], bool], timeout_s: float) -> bool:
+    """Returns whether the condition holds within the timeout. Only a parent is notified when a process stops or exits."""
     deadline_s = unpatched.monotonic() + timeout_s
-    while any(map(is_running, daemons)):
+    while not is_done():
         if unpatched.monotonic() > deadline_s:
             return False
         await unpatched.sleep(POLL_S)

@@ -29,7 +29,7 @@ from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
 from kvcluster.peer.handshake import fetch_membership
 from kvcluster.peer.secret import read_secret
-from kvcluster.support.process.inspection import is_alive
+from kvcluster.support.process.inspection import is_alive, is_paused
 from kvcluster.support.process.private_dir import TEMP_SUFFIX
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
@@ -198,6 +198,22 @@ async def test_reads_continue_while_the_leader_is_paused(tmp_path: Path):
             found = await client.get(b"a")
             assert found.kv is not None and found.kv.mod_revision == put.revision
             await cluster.faults.resume(paused)
+
+
+async def test_pause_returns_only_when_the_member_has_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """On a busy host, a signal takes effect some time after it was sent. Here, it does at the next turn of the event loop."""
+    kill = os.kill
+
+    def stop_late(pid: int, number: int) -> None:
+        if number == signal.SIGSTOP:
+            asyncio.get_running_loop().call_soon(kill, pid, number)
+        else:
+            kill(pid, number)
+
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state") as cluster:
+        monkeypatch.setattr(os, "kill", stop_late)
+        await cluster.faults.pause("m0")
+        assert is_paused(cluster.member("m0").pid)
 
 
 async def test_a_leader_transfers_leadership_before_it_stops(tmp_path: Path):

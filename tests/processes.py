@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import signal
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 from kvcluster.client.sync import connect
+from kvcluster.support.process.inspection import find_identity, is_alive, is_paused
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
@@ -47,6 +51,26 @@ def run_process(command: Sequence[str], **options: Any) -> Iterator[subprocess.P
             yield process
         finally:
             process.kill()
+
+
+def kill_and_wait(pid: int) -> None:
+    """Kills a process that need not be a child of this one. Unlike `os.kill`, it returns only when the process has exited."""
+    identity = find_identity(pid)
+    os.kill(pid, signal.SIGKILL)
+    _poll(lambda: not is_alive(pid, identity), f"pid {pid} has not exited")
+
+
+def pause_and_wait(pid: int) -> None:
+    """Sends SIGSTOP to a process. Unlike `os.kill`, it returns only when the process has stopped."""
+    os.kill(pid, signal.SIGSTOP)
+    _poll(lambda: is_paused(pid), f"pid {pid} has not stopped")
+
+
+def _poll(is_done: Callable[[], bool], problem: str) -> None:
+    deadline_s = time.monotonic() + WAIT_S
+    while not is_done():
+        assert time.monotonic() < deadline_s, problem
+        os.sched_yield()
 
 
 def etcd_command(data_dir: Path, *flags: str) -> tuple[list[str], str]:

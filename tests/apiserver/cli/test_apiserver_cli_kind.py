@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import sys
 import tarfile
 from collections.abc import Iterator
@@ -21,6 +20,7 @@ from apiserver.cli.kind.launcher import Launcher
 from apiserver.cluster.kubeconfig import build_kubeconfig
 from tests import builders
 from tests.apiserver.cli.stand_in import Kind
+from tests.processes import kill_and_wait
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="the stand-in is a shell script")
@@ -169,7 +169,7 @@ def test_concurrent_commands_create_each_name_once(kind: Kind) -> None:
 def test_a_cluster_that_has_died_is_replaced(kind: Kind) -> None:
     assert kind("create cluster").returncode == 0
     (directory,) = kind.list_state()
-    os.kill(json.loads((directory / "cluster.json").read_text())["members"][0]["pid"], signal.SIGKILL)
+    kill_and_wait(json.loads((directory / "cluster.json").read_text())["members"][0]["pid"])
     assert kind.invoke("get clusters").stdout == ""
     assert kind.invoke("export logs logs").stdout == "logs\n"
     assert kind("create cluster", KVCLUSTER_KIND_OPTIONS="--kubernetes-version 1.35").returncode == 0

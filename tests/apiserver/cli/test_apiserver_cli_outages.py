@@ -28,6 +28,7 @@ from kvcluster.cluster.status.endpoints import endpoint_status
 from kvcluster.support.process.inspection import find_identity, is_alive
 from tests.apiserver.cli import processes
 from tests.ports import free_ports
+from tests.processes import pause_and_wait
 from tests.waiting import WAIT_S
 
 NO_QUORUM = "the store has no quorum: 1 of 3 members respond, 2 are needed: m1 is paused, m2 has exited"
@@ -136,7 +137,7 @@ def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path
         output_of("start", "m1")
         cluster_pid, identity = pid, find_identity(pid)
         pid = find_api_server(pid) if flags else pid
-        os.kill(pid, signal.SIGSTOP)
+        pause_and_wait(pid)
         printed = output_of("status")
         os.kill(pid, signal.SIGKILL)
         assert printed == f"the API server is paused; `kill -CONT {pid}` resumes it\n"

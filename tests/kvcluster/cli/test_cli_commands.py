@@ -19,7 +19,7 @@ import pytest
 from kvcluster import cli
 from kvcluster.support.process.inspection import is_alive
 from tests.kvcluster.cli.conftest import Output, RunInvalid
-from tests.processes import run_process
+from tests.processes import kill_and_wait, run_process
 from tests.waiting import WAIT_S
 
 Command = Callable[..., Output]
@@ -89,7 +89,7 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
         assert second.code == 1
         assert re.fullmatch(r"kvcluster: a cluster is already running \(m0 pid .*\); stop it with: .*\n", second.err)
 
-        os.kill(members[0]["pid"], signal.SIGKILL)
+        kill_and_wait(members[0]["pid"])
         status = kvcluster("status", "--json")
         assert status.code == 1 and json.loads(status.out)[0]["alive"] is False
         again = kvcluster("up")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from apiserver.controllers.garbage_collector import controller
 from apiserver.controllers.garbage_collector.controller import REDISCOVER_S, REPLACEMENT_DELAY_S
 from apiserver.errors import ServerUnreachableError, StatusError
 from tests.apiserver.controllers.conftest import owned_by
@@ -47,6 +48,21 @@ async def test_time_passes_before_the_replacement_of_a_collected_dependent_is_de
     garbage.clock.advance(REPLACEMENT_DELAY_S)
     await garbage.settle()
     assert not await garbage.names("configmaps")
+
+
+async def test_only_the_most_recently_deleted_owners_are_remembered(garbage, monkeypatch: pytest.MonkeyPatch):
+    """That bounds the collector's memory. It shows in the delay, which the dependent of a forgotten owner does not get."""
+    monkeypatch.setattr(controller, "MAX_REMEMBERED_OWNERS", 1)
+    owners = {name: await garbage.client.create("configmaps", named(name)) for name in ("old", "recent")}
+    for name, owner in owners.items():
+        await garbage.client.create("configmaps", named(f"child-of-{name}", **owned_by(owner)))
+        await garbage.client.delete("configmaps", name, "default")
+        await garbage.settle()
+
+    for name in ("recent", "old"):
+        await garbage.client.create("configmaps", named(f"child-of-{name}", **owned_by(owners[name])))
+        await garbage.settle()
+    assert await garbage.names("configmaps") == ["child-of-recent"]
 
 
 async def test_an_object_whose_owner_never_existed_is_deleted(garbage):

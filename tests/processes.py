@@ -63,7 +63,8 @@ def kill_and_wait(pid: int) -> None:
 def pause_and_wait(pid: int) -> None:
     """Sends SIGSTOP to a process. Unlike `os.kill`, it returns only when the process has stopped."""
     os.kill(pid, signal.SIGSTOP)
-    _poll(lambda: is_paused(pid), f"pid {pid} has not stopped")
+    _poll(lambda: is_paused(pid) or not is_alive(pid, ""), f"pid {pid} has not stopped")
+    assert is_paused(pid), f"pid {pid} has exited"
 
 
 def _poll(is_done: Callable[[], bool], problem: str) -> None:

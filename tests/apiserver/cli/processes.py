@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import os
 import re
@@ -65,11 +66,16 @@ def invoke(directory: Path, *arguments: str) -> Result:
 
 @contextmanager
 def logging_to_stderr() -> Iterator[None]:
-    """Removes pytest's handlers, with which a command would not set up its own, and its log would be missing in its errors."""
+    """Removes pytest's handlers, with which a command would not set up its own, and its log would be missing in its errors.
+
+    The garbage of earlier tests is not collected meanwhile, because asyncio would log their abandoned tasks there too.
+    """
     handlers, level = logging.root.handlers, logging.root.level
     logging.root.handlers = []
+    gc.freeze()
     try:
         yield
     finally:
+        gc.unfreeze()
         logging.root.handlers = handlers
         logging.root.setLevel(level)

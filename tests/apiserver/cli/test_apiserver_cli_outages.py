@@ -132,7 +132,7 @@ def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path
         output_of("kill", "m2")
         assert "store member m2 has exited" in output_of("status")
         output_of("pause", "m1")
-        status = json.loads(output_of("status", "--json"))
+        status = json.loads(processes.invoke(tmp_path, "status", "--json").stdout)
         assert (status["ready"], status["problems"]) == (False, [NO_QUORUM])
         output_of("start", "m1")
         cluster_pid, identity = pid, find_identity(pid)

@@ -44,7 +44,8 @@ asyncio.run(main())
 
 
 def test_the_server_stores_and_returns_an_object_without_the_code_of_its_clients(tmp_path: Path):
-    shutil.copytree(APISERVER, tmp_path / "apiserver", ignore=shutil.ignore_patterns(*APPLICATIONS))
+    ignored = shutil.ignore_patterns(*APPLICATIONS, "*.pyc.*")  # other processes write bytecode under a temporary name
+    shutil.copytree(APISERVER, tmp_path / "apiserver", ignore=ignored)
     for name in CLIENTS:
         path = tmp_path / "apiserver" / name
         path.unlink() if path.is_file() else shutil.rmtree(path)

@@ -27,11 +27,12 @@ SAMPLE = (
     "tests/kvcluster/watch/test_watch_hub.py",
     "tests/kvcluster/wire/test_wire_pair.py",
     "tests/apiserver/objects/meta/test_meta_apply.py",
+    "tests/apiserver/objects/meta/test_meta_typed.py",
     "tests/apiserver/objects/protobuf/test_protobuf_wire.py",
     "tests/apiserver/scheduler/test_scheduler_plugins.py",
     "tests/apiserver/server/registry/test_registry_patches.py",
 )
-"""One quick file of tests for each compiled package. `make test-fast` runs all tests."""
+"""At least one quick file of tests for each compiled package. `make test-fast` runs all tests."""
 
 SCRIPT = """
 import sys

@@ -126,10 +126,11 @@ class _MismatchError(Exception):
         return f"unrecognized type: {_GO_NAMES[kind]}"
 
 
-def decode_typed(obj: dict[str, Any], type_: Type) -> list[str]:
+def decode_typed(obj: Any, type_: Type) -> list[str]:
     """Converts `obj` to canonical form, in place. Returns the paths of unknown fields, at most 100.
 
-    Raises DecodeError for the first type mismatch; then the object is partly converted.
+    Raises DecodeError for the first type mismatch; then the object is partly converted. `obj` may be any JSON value that a
+    client has sent. With a narrower annotation, the compiled build would raise TypeError for a value that is no object.
     """
     if type_.decode is not None:
         return type_.decode(obj)
@@ -139,7 +140,7 @@ def decode_typed(obj: dict[str, Any], type_: Type) -> list[str]:
         raise DecodeError(error.message(type_), error.converter_message()) from None
 
 
-def _decode_root(obj: dict[str, Any], type_: Type) -> list[str]:
+def _decode_root(obj: Any, type_: Type) -> list[str]:
     unknown: list[str] = []
     field = type_.fields.get("spec")
     if field is None or field.type.kind is not STRUCT or type(obj) is not dict or type(obj.get("spec")) is not dict:

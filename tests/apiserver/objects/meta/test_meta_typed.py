@@ -46,6 +46,13 @@ def decode(spec: Any) -> tuple[Any, list[str]]:
     return obj.get("spec"), unknown
 
 
+@pytest.mark.parametrize(("value", "json_type"), [(1, "number"), ("a", "string"), ([], "array"), (True, "bool")])
+def test_a_value_that_is_no_object_is_a_decode_error(value: Any, json_type: str):
+    """The metadata of a custom resource arrives here unchecked. The compiled build must not raise TypeError for it."""
+    with pytest.raises(DecodeError, match=f"cannot unmarshal {json_type} into Go value"):
+        decode_typed(value, THING)
+
+
 def test_canonical_form():
     spec = {
         "amount": "1000m",

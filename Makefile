@@ -75,13 +75,18 @@ integration: $(INTEGRATION_STAMP)  ## Run the tests that `make test` leaves out,
 
 APPLICATIONS := kvcluster/bench apiserver/dashboard apiserver/explore apiserver/load apiserver/manifest_check apiserver/real_nodes
 
+# Copies the tracked files into the directory $(1). Some tests ask git for the list of files, so the copy is a repository too.
+define copy_checkout
+rm -rf $(1)
+mkdir -p $(1)
+git ls-files -z | tar --null --files-from - --create --file - | tar --extract --file - --directory $(1)
+cd $(1) && git init --quiet && git add --all
+endef
+
 # The copy installs an environment of its own, so that no import can find an application in this checkout.
 test-core:  ## Run `make test` in a copy of the checkout from which the applications and their tests are deleted
-	rm -rf build/core
-	mkdir -p build/core
-	git ls-files -z | tar --null --files-from - --create --file - | tar --extract --file - --directory build/core
-	cd build/core && rm -r $(APPLICATIONS) $(APPLICATIONS:%=tests/%)
-	cd build/core && git init --quiet && git add --all  # some tests ask git for the list of files
+	$(call copy_checkout,build/core)
+	cd build/core && rm -r $(APPLICATIONS) $(APPLICATIONS:%=tests/%) && git add --all
 	$(MAKE) --directory build/core test
 
 # The compiled packages are installed there; the source stays as it is, so that an edit always counts in all other targets.
@@ -92,10 +97,12 @@ fast:  ## Compile the packages with most of the work, and install all in build/f
 	build/fast/bin/python -m pip install --quiet --disable-pip-version-check -c constraints.txt build/fast/*.whl
 	build/fast/bin/kvcluster --version
 
-# The compiled packages come before those of the checkout, in all processes that tests start, too.
+# In the copy, the compiled modules lie beside their sources, and Python prefers them. So the processes that tests start use them too.
 test-fast: fast $(INTEGRATION_STAMP)  ## Run the tests on the compiled packages (ARGS='tests/kvcluster' for a part)
-	PATH="$(CURDIR)/$(BIN):$$PATH" PYTHONSAFEPATH=1 PYTHONPATH="$$(echo $(CURDIR)/build/fast/lib/python3*/site-packages):$(CURDIR)" \
-	  $(BIN)/python -m pytest -n auto --dist worksteal $(or $(ARGS),tests/kvcluster tests/apiserver)
+	$(call copy_checkout,build/fast/checkout)
+	cd build/fast/lib/python3*/site-packages && cp -R apiserver kvcluster kvcluster__mypyc.* $(CURDIR)/build/fast/checkout
+	cd build/fast/checkout && PATH="$(CURDIR)/$(BIN):$$PATH" PYTHONPATH="$$PWD" \
+	  $(CURDIR)/$(BIN)/python -m pytest -n auto --dist worksteal $(or $(ARGS),tests/kvcluster tests/apiserver)
 
 slow: $(INTEGRATION_STAMP)  ## Run the slow tests: more seeds and larger sizes of the tests that CI runs
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m '(slow or hypothesis) and not third_party' --hypothesis-profile slow $(or $(ARGS),-n auto --dist worksteal)

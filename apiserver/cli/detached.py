@@ -72,7 +72,7 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
 def run_status(state_dir: Path | None, *, as_json: bool) -> int:
     """Prints an overview of the cluster, or its addresses, `ready`, and any `problems` and `alarms`.
 
-    Returns the exit code: 0 if all nodes are Ready, all members are up, and the store has no alarm.
+    Returns the exit code: 0 if all nodes are Ready, all members and components are up, and the store has no alarm.
     """
 
     async def command() -> int:

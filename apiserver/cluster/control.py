@@ -4,7 +4,8 @@
                                              canChange: whether the commands below work; stopped: {NAME: "kill" or
                                              "pause"}; alarms: a line for each store alarm and each full disk;
                                              down: such as ["m0 is paused"]; lostQuorum: a message, or "";
-                                             mayBeSlow: whether that message rests only on timeouts
+                                             mayBeSlow: whether that message rests only on timeouts;
+                                             downComponents: such as ["component scheduler was killed"]
     GET  /kvcluster/assumptions              what the simulated nodes have assumed (`Assumptions.to_json`)
     POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a store member, a node, or a device of
                                              a simulated node, such as "node-0/gpu-3". "leader" and "follower" are
@@ -60,6 +61,7 @@ if TYPE_CHECKING:
 
 COMPONENTS = ("scheduler", "controllers")
 VERBS = ("kill", "pause", "start")
+_DOWN_STATES = {"kill": "was killed", "pause": "is paused"}
 _JSON = {"Content-Type": "application/json"}
 _URL = "http://cluster"
 
@@ -92,6 +94,11 @@ class Control(ABC):
                     "time": "real" if self._clock is None else "manual",
                     "canChange": self.can_change,
                     "stopped": self._stopped,
+                    "downComponents": [
+                        f"component {name} {_DOWN_STATES[verb]}"
+                        for name, verb in self._stopped.items()
+                        if name in COMPONENTS
+                    ],
                 }
             case ["assumptions"]:
                 if request.method != "GET":

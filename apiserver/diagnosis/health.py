@@ -1,4 +1,4 @@
-"""The health of the control plane: whether the API server responds, and which members of the store are down.
+"""The health of the control plane: whether the API server responds, and which members and components are down.
 
 Without a quorum, a request for objects hangs until the server's timeout of a minute. The requests of this module need no
 quorum, so the commands and the dashboard send them first.
@@ -67,8 +67,9 @@ class Health(NamedTuple):
 
     @property
     def problems(self) -> list[str]:
-        """A line for the outage, or else for each member that is down; then one for each alarm."""
-        return [*([self.outage] if self.outage else self.down_members), *self.store.get("alarms", ())]
+        """A line for the outage, or else for each member that is down; then one for each stopped component and each alarm."""
+        of_store = [self.outage] if self.outage else self.down_members
+        return [*of_store, *self.store.get("downComponents", ()), *self.store.get("alarms", ())]
 
 
 UNRESPONSIVE = Health({}, "the API server does not respond", has_responded=False, is_timeout=True)

@@ -60,6 +60,16 @@ def test_commands_name_the_members_that_are_down():
         assert kube.why() == ""
 
 
+def test_a_cluster_is_not_ready_while_its_scheduler_or_its_controllers_are_stopped():
+    with LocalCluster(nodes=1) as kube:
+        run(kube.kubeconfig_path, "kill scheduler")
+        assert run(kube.kubeconfig_path, "why") == (1, "component scheduler was killed")
+        run(kube.kubeconfig_path, "pause controllers")
+        assert kube.why().splitlines() == ["component scheduler was killed", "component controllers is paused"]
+        run(kube.kubeconfig_path, "start scheduler controllers")
+        assert kube.why() == ""
+
+
 async def wait_for_outage(client: Client, ending: str) -> Health:
     async with asyncio.timeout(WAIT_S):
         while True:
@@ -129,6 +139,10 @@ def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path
 
     pid = json.loads(processes.run(tmp_path, "up", "--detach", "--json", "--nodes=1", "--members=3", *flags)[1])["pid"]
     try:
+        output_of("pause", "scheduler")
+        status = json.loads(processes.invoke(tmp_path, "status", "--json").stdout)
+        assert (status["ready"], status["problems"]) == (False, ["component scheduler is paused"])
+        output_of("start", "scheduler")
         output_of("kill", "m2")
         assert "store member m2 has exited" in output_of("status")
         output_of("pause", "m1")

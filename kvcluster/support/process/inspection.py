@@ -67,9 +67,17 @@ def is_alive(pid: int, identity: str) -> bool:
         return False
     except PermissionError:
         pass
-    if status in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD):
+    if status in (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD) and not _has_other_threads(pid):
         return False
     return not identity or not current_identity or current_identity == identity
+
+
+def _has_other_threads(pid: int) -> bool:
+    """Linux reports a zombie as soon as the main thread has exited. But ports and locks are only released with the last one."""
+    try:
+        return psutil.Process(pid).num_threads() > 1
+    except _UNAVAILABLE:
+        return False
 
 
 def is_paused(pid: int) -> bool:

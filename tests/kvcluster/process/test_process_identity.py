@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -18,7 +19,7 @@ from kvcluster.cluster.processes.state import StateDir, terminate_cluster
 from kvcluster.support.process import inspection
 from kvcluster.support.process.child import open_log
 from kvcluster.support.process.inspection import find_identity, is_alive
-from tests.processes import list_modules, run_process
+from tests.processes import kill_and_wait, list_modules, run_process
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="replaces /proc")
 
@@ -52,6 +53,17 @@ def test_setting_the_clock_changes_no_identity(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setattr(psutil, "PROCFS_PATH", str(tmp_path))
     assert psutil.Process(pid).create_time() != created_s
     assert find_identity(pid) == identity != ""
+
+
+def test_a_process_is_alive_until_its_last_thread_has_exited():
+    """After SIGKILL, the main thread may exit first. The others still keep the ports open then."""
+    script = "import ctypes, signal, threading; threading.Thread(target=signal.pause).start(); ctypes.CDLL(None).pthread_exit(0)"
+    with run_process([sys.executable, "-c", script]) as process:
+        while psutil.Process(process.pid).status() != psutil.STATUS_ZOMBIE:
+            os.sched_yield()
+        assert is_alive(process.pid, "")
+        kill_and_wait(process.pid)
+        assert process.poll() == -signal.SIGKILL
 
 
 @pytest.mark.parametrize("identity", ["0.01 s after boot 1", ""], ids=["another identity", "unknown identity"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 import signal
@@ -12,6 +13,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+
+import pytest
 
 from kvcluster.client.sync import connect
 from kvcluster.support.process.inspection import find_identity, is_alive, is_paused
@@ -65,6 +68,19 @@ def pause_and_wait(pid: int) -> None:
     os.kill(pid, signal.SIGSTOP)
     _poll(lambda: is_paused(pid) or not is_alive(pid, ""), f"pid {pid} has not stopped")
     assert is_paused(pid), f"pid {pid} has exited"
+
+
+def delay_sigstop(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Delivers SIGSTOP only at the next turn of the event loop. On a busy host, it takes effect late, too."""
+    kill = os.kill
+
+    def kill_or_stop_late(pid: int, number: int) -> None:
+        if number == signal.SIGSTOP:
+            asyncio.get_running_loop().call_soon(kill, pid, number)
+        else:
+            kill(pid, number)
+
+    monkeypatch.setattr(os, "kill", kill_or_stop_late)
 
 
 def _poll(is_done: Callable[[], bool], problem: str) -> None:

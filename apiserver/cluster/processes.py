@@ -42,6 +42,7 @@ from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster
 from kvcluster.cluster.status.members import describe_alarms, describe_disks
 from kvcluster.support.configuration.settings import arguments_of
 from kvcluster.support.process.child import Child, child_command, read_log
+from kvcluster.support.process.daemon import wait_paused
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
@@ -435,6 +436,7 @@ class SupervisedCluster:
         child = self._child(name)
         child.is_paused = True
         child.send_signal(signal.SIGSTOP)
+        await wait_paused(child.pid)
 
     async def restart_or_resume(self, name: str) -> None:
         """Restarts a killed process, or resumes a paused one. Raises ValueError if the process is running."""

@@ -25,6 +25,7 @@ from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.flags import env_var_name, parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
 from kvcluster.cluster import ProcessCluster
+from kvcluster.cluster.processes.faults import check_running
 from kvcluster.cluster.processes.layout import BASE_PORT, HOST, MEMBER_COUNT, Layout
 from kvcluster.cluster.processes.member_specs import RESERVED_FLAGS, split_flags
 from kvcluster.cluster.processes.state import StateDir, default_state_dir, terminate_cluster
@@ -469,9 +470,16 @@ def down(state_dir: Path | None, json: bool) -> None:
 # -- members ------------------------------------------------------------------------------------------------------------
 
 
-async def _for_each_member(names: Sequence[str], method: Callable[[str], Awaitable[None]], done: str) -> Done:
-    """Calls the method once for each member. `done` is the past participle for the output, such as "killed"."""
+async def _for_each_member(
+    cluster: ProcessCluster, names: Sequence[str], method: Callable[[str], Awaitable[None]], done: str
+) -> Done:
+    """Calls the method once for each member, or for none if one of them is not running.
+
+    `done` is the past participle for the output, such as "killed".
+    """
     names = list(dict.fromkeys(names))
+    for name in names:
+        check_running(cluster.member(name))
     for name in names:
         await method(name)
     return f"{done} {', '.join(names)}", {done: names}
@@ -481,14 +489,14 @@ async def _for_each_member(names: Sequence[str], method: Callable[[str], Awaitab
 @names_argument
 async def kill(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Kill members with SIGKILL, to simulate a crash."""
-    return await _for_each_member(await cluster.resolve(*names), cluster.faults.kill, "killed")
+    return await _for_each_member(cluster, await cluster.resolve(*names), cluster.faults.kill, "killed")
 
 
 @_cluster_command
 @names_argument
 async def stop(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Stop members gracefully. A leader transfers leadership first."""
-    return await _for_each_member(await cluster.resolve(*names), cluster.stop_member, "stopped")
+    return await _for_each_member(cluster, await cluster.resolve(*names), cluster.stop_member, "stopped")
 
 
 async def _start(names: Sequence[str], method: Callable[[str], Awaitable[bool]]) -> Done:
@@ -515,14 +523,16 @@ async def restart(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
 @names_argument
 async def pause(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Freeze members with SIGSTOP. They keep their connections."""
-    return await _for_each_member(await cluster.resolve(*names), cluster.faults.pause, "paused")
+    return await _for_each_member(cluster, await cluster.resolve(*names), cluster.faults.pause, "paused")
 
 
 @_cluster_command
 @names_argument
 async def resume(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Resume paused members."""
-    return await _for_each_member(await cluster.resolve(*names, down_state="paused"), cluster.faults.resume, "resumed")
+    return await _for_each_member(
+        cluster, await cluster.resolve(*names, down_state="paused"), cluster.faults.resume, "resumed"
+    )
 
 
 @_admin_command
@@ -546,14 +556,14 @@ async def add(cluster: ProcessCluster, learner: bool) -> Done:
 @names_argument
 async def promote(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Promote learners to voting members."""
-    return await _for_each_member(await cluster.resolve(*names), cluster.promote, "promoted")
+    return await _for_each_member(cluster, await cluster.resolve(*names), cluster.promote, "promoted")
 
 
 @_admin_command
 @names_argument
 async def remove(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Remove members from the cluster and stop them."""
-    return await _for_each_member(await cluster.resolve(*names), cluster.remove_member, "removed")
+    return await _for_each_member(cluster, await cluster.resolve(*names), cluster.remove_member, "removed")
 
 
 # -- links between members: only after `up --faults` --------------------------------------------------------------------

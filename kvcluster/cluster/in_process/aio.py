@@ -278,14 +278,15 @@ class AsyncCluster(DirectCaller, InProcessMethods):
             member: The member's number or name.
 
         Raises:
-            ValueError: The member is running, or the cluster was stopped.
+            ValueError: The member is running or paused, or the cluster was stopped.
             ConfigError: Another process has taken its port.
         """
         self._members.check_loop()
         (name,) = self._members.resolve(member, down_state="exited")
         local_member = self._members[name]
         if local_member.driver is not None:
-            raise ValueError(f"member {member} is running")
+            state = "paused; `faults.resume` continues it" if local_member.driver.is_paused else "running"
+            raise ValueError(f"member {member} is {state}")
         self._members.start(local_member)
         await local_member.reopen_ports()
         for client in list(self._clients):

@@ -376,8 +376,10 @@ class ProcessCluster(DirectCaller, ClusterMethods):
         """
         (name,) = await self.resolve(member, down_state="exited")
         process = self.member(name)
-        if is_running(process):
+        if is_responsive(process):
             raise ClusterError(f"member {name} is running")
+        if is_running(process):
+            raise ClusterError(f"member {name} is paused. To continue it: kvcluster resume {name}")
         if self.data_dir is not None and len(self.members) == 1 and not self._planner.has_data(name):
             raise ClusterError(
                 f"{name} is the only member, and its data in {process.flags['data-dir']} is gone. Put the directory back. "
@@ -428,9 +430,14 @@ class ProcessCluster(DirectCaller, ClusterMethods):
         peers, voters = self._count_votes(learners, exclude=member.name)
         if peers <= voters // 2:
             lost = "would lose" if is_running(member) else "has lost"
+            others = [other for other in self.members if other.name != member.name and other.name not in learners]
+            paused = [other.name for other in others if is_running(other) and not is_responsive(other)]
+            advice = "For a new cluster: kvcluster down, kvcluster up"
+            if peers + len(paused) > voters // 2:
+                advice = f"First run: kvcluster resume {' '.join(paused)}"
             raise ClusterError(
                 f"member {member.name} {lost} its data{'' if self.data_dir else ', which is only in memory'}, and {peers} of "
-                f"{voters} members are too few to replace it. For a new cluster: kvcluster down, kvcluster up"
+                f"{voters} members are too few to replace it. {advice}"
             )
         other_learners = sorted(set(learners) - {member.name})
         if len(other_learners) >= int(self._planner.flags.get("max-learners", 1)):

@@ -13,7 +13,7 @@ from kvcluster.cluster.processes.links import edit_links
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.links import Links
-from kvcluster.support.process.daemon import is_running, kill_processes, pause_process, send_signal
+from kvcluster.support.process.daemon import is_running, kill_processes, send_signal, wait_paused
 from kvcluster.support.process.own_dir import read_own_file
 
 
@@ -55,7 +55,9 @@ class ProcessFaults(ClusterFaults[str]):
 
     async def pause(self, member: MemberRef) -> None:
         """Freezes a member with SIGSTOP. It keeps its connections but does not respond."""
-        await pause_process(await self._find_running(member))
+        process = await self._find_running(member)
+        send_signal(process, signal.SIGSTOP)
+        await wait_paused(process.pid)
 
     async def resume(self, member: MemberRef) -> None:
         """Resumes a paused member with SIGCONT."""

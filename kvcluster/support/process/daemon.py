@@ -112,15 +112,14 @@ async def kill_processes(daemons: Sequence[Daemon]) -> None:
         raise ClusterError(f"pid {survivors} cannot be terminated")
 
 
-async def pause_process(daemon: Daemon) -> None:
-    """Sends SIGSTOP, and waits until the system reports the process as paused. Raises what `send_signal` raises.
+async def wait_paused(pid: int) -> None:
+    """Waits until a process that was sent SIGSTOP has stopped or exited.
 
     A process only stops when it is next scheduled. Until then, a status would show it as running. The wait ends without an
     error after SIGNAL_TIMEOUT_S, because the signal stays pending.
     """
-    send_signal(daemon, signal.SIGSTOP)
-    if daemon.started:  # a system that reports no identity reports no state either
-        await _poll(lambda: is_paused(daemon.pid) or not is_running(daemon), SIGNAL_TIMEOUT_S)
+    if identity := find_identity(pid):  # a system that reports no identity reports no state either
+        await _poll(lambda: is_paused(pid) or not is_alive(pid, identity), SIGNAL_TIMEOUT_S)
 
 
 async def _wait_exited(daemons: Sequence[Daemon], timeout_s: float) -> bool:

@@ -17,9 +17,11 @@ from apiserver.cluster import components, processes
 from apiserver.cluster.processes import SupervisedCluster
 from apiserver.controllers import Controller
 from apiserver.testing.aio import LocalBackend
+from kvcluster.support.process.inspection import is_paused
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.changes import changed
 from tests.clocks import ManualTimerClock
+from tests.processes import delay_sigstop
 from tests.waiting import WAIT_S
 
 WEB = """
@@ -187,6 +189,16 @@ def without_components(directory: Path, members: int = 1, data_dir: Path | None 
     return SupervisedCluster(
         nodes=0, members=members, port=0, socket_dir=directory, controllers=(), scheduler_args=None, data_dir=data_dir
     )
+
+
+@pytest.mark.integration
+async def test_pause_returns_only_when_the_scheduler_has_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    async with SupervisedCluster(nodes=0, members=1, port=0, socket_dir=tmp_path, controllers=()) as cluster:
+        await asyncio.sleep(0)  # a task of the supervisor starts the process
+        delay_sigstop(monkeypatch)
+        await cluster.pause("scheduler")
+        assert is_paused(cluster.pid_of("scheduler"))
+        await cluster.restart_or_resume("scheduler")
 
 
 @pytest.mark.integration

@@ -50,12 +50,16 @@ def test_members_are_added_disturbed_and_removed(kvcluster: Command):
 
     kvcluster("pause m1")
     assert read("state", code=1) == ["leader", "paused"]
+    assert "m1 is paused. To continue it: kvcluster resume m1" in kvcluster("start m1", code=1)
     kvcluster("resume m1")
     pid = read("pid")[1]
     kvcluster("restart m1")
     assert read("pid")[1] != pid
     kvcluster("stop m1")
     assert read("state", code=1) == ["leader", "exited"]
+    for verb in ("pause", "kill", "stop"):
+        assert "member m1 is not running" in kvcluster(f"{verb} m0 m1", code=1)
+    assert read("state", code=1) == ["leader", "exited"], "a rejected command has changed m0"
     kvcluster("start m1")
 
     kvcluster("delay m1 5ms")

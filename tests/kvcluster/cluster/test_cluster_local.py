@@ -228,6 +228,10 @@ async def test_invalid_arguments_are_rejected():
             await cluster.stop_member(3)
         with pytest.raises(ValueError, match="is running"):
             await cluster.start_member(0)
+        await cluster.faults.pause(0)
+        with pytest.raises(ValueError, match="is paused; `faults.resume` continues it"):
+            await cluster.start_member(0)
+        await cluster.faults.resume(0)
         await cluster.stop_member(0)
         with pytest.raises(ValueError, match="not running"):
             await cluster.stop_member(0)

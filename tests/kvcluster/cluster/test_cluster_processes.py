@@ -32,6 +32,7 @@ from kvcluster.peer.secret import read_secret
 from kvcluster.support.process.inspection import is_alive, is_paused
 from kvcluster.support.process.private_dir import TEMP_SUFFIX
 from tests.ports import free_ports
+from tests.processes import delay_sigstop
 from tests.waiting import WAIT_S
 
 PREFIX = b"writes/"
@@ -201,17 +202,8 @@ async def test_reads_continue_while_the_leader_is_paused(tmp_path: Path):
 
 
 async def test_pause_returns_only_when_the_member_has_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """On a busy host, a signal takes effect some time after it was sent. Here, it does at the next turn of the event loop."""
-    kill = os.kill
-
-    def stop_late(pid: int, number: int) -> None:
-        if number == signal.SIGSTOP:
-            asyncio.get_running_loop().call_soon(kill, pid, number)
-        else:
-            kill(pid, number)
-
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state") as cluster:
-        monkeypatch.setattr(os, "kill", stop_late)
+        delay_sigstop(monkeypatch)
         await cluster.faults.pause("m0")
         assert is_paused(cluster.member("m0").pid)
 
@@ -267,6 +259,19 @@ async def test_a_killed_member_is_replaced_by_one_with_all_data(tmp_path: Path):
             found = await client.get(b"a")
             assert found.kv is not None and found.kv.value == b"1"
             assert [member.is_learner for member in await client.members()] == [False] * 3
+
+
+@pytest.mark.integration
+async def test_a_quorum_that_is_only_paused_is_no_reason_for_a_new_cluster(tmp_path: Path):
+    """A user who followed that advice would lose the data, which is in memory."""
+    async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
+        await cluster.faults.kill("m0")
+        await cluster.faults.pause("m1")
+        with pytest.raises(ClusterError, match=r"too few to replace it\. First run: kvcluster resume m1$"):
+            await cluster.start_member("m0")
+        await cluster.faults.kill("m2")
+        with pytest.raises(ClusterError, match=r"too few to replace it\. For a new cluster"):
+            await cluster.start_member("m0")
 
 
 async def test_status_shows_exited_members(tmp_path: Path):

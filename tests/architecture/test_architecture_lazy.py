@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.repetitions import integration_if
 from tests.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -21,6 +22,8 @@ PACKAGES = (ROOT / "kvcluster", ROOT / "apiserver")
 LAZY = sorted(
     path for package in PACKAGES for path in package.rglob("__init__.py") if "lazy_getattr" in path.read_text()
 )
+API_REFERENCE = "".join(map(Path.read_text, sorted(ROOT.glob("docs/api/*.md"))))
+PUBLIC_MODULES = re.findall(r"^::: (\S+)", API_REFERENCE, re.MULTILINE)
 
 USE_BOTH_PACKAGES = """
 import apiserver, kvcluster
@@ -62,9 +65,8 @@ def test_no_submodule_hides_a_lazy_export(path: Path):
     assert not names & {module.name for module in pkgutil.iter_modules([str(path.parent)])}
 
 
-@pytest.mark.parametrize(
-    "name", re.findall(r"^::: (\S+)", "".join(map(Path.read_text, sorted(ROOT.glob("docs/api/*.md")))), re.MULTILINE)
-)
+# `make test-core` deletes the load tester, and runs no integration tests.
+@pytest.mark.parametrize("name", integration_if(lambda name: name == "kvcluster.bench", PUBLIC_MODULES))
 def test_dir_and_help_show_the_names_of_a_public_module(name: str):
     module = importlib.import_module(name)
     if name.endswith(".pytest_plugin"):  # pytest finds the hooks with `dir`

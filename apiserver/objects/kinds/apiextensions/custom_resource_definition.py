@@ -99,8 +99,10 @@ def _decode_raw(schema: Object, never_empty: frozenset[str], *, is_root: bool = 
         if not isinstance(schema.get(name, True), dict | bool):
             raise DecodeError("boolean or JSON schema expected")
     items = schema.get("items")
-    nested: list[Any] = [*(items if isinstance(items, list) else [items]), schema.get("additionalProperties")]
-    nested = [subschema for subschema in nested if subschema is not None and not isinstance(subschema, bool)]
+    nested: list[Any] = [inner for inner in (items, schema.get("additionalProperties")) if isinstance(inner, dict)]
+    if isinstance(items, list):
+        schema["items"] = [{} if inner is None else inner for inner in items]  # Go decodes null as an empty schema
+        nested = [*schema["items"], *nested]
     for inner in nested:
         decode_typed(inner, find_type(_PROPS))
     for name in ("properties", "patternProperties", "definitions"):

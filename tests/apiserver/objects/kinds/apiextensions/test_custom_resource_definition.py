@@ -37,6 +37,15 @@ def with_schema(**properties: Any) -> Any:
     return make_crd({**version(), "schema": {"openAPIV3Schema": schema}})
 
 
+def test_a_list_of_item_schemas_is_rejected_whatever_it_contains():
+    """kube-apiserver 1.34.3 reads null as an empty schema, and cannot decode a boolean."""
+    (error,) = errors_of(with_schema(sizes={"type": "array", "items": [None]}))
+    assert error.endswith("properties[sizes].items: Forbidden: items must be a schema object and not an array")
+    with pytest.raises(StatusError, match="cannot unmarshal bool") as rejected:
+        created(with_schema(sizes={"type": "array", "items": [True]}))
+    assert rejected.value.code == 400
+
+
 def test_defaults():
     body = created(make_crd())
     assert body["spec"]["names"] == {

@@ -84,7 +84,7 @@ class Control(ABC):
             case ["members"]:
                 if request.method != "GET":
                     raise method_not_allowed()
-                rows = await self.members()
+                rows, stopped = await self.members(), self.list_stopped()
                 result = {
                     "members": [_describe_member(row) for row in rows],
                     "alarms": describe_disks(rows) + describe_alarms(rows),
@@ -93,11 +93,9 @@ class Control(ABC):
                     "mayBeSlow": may_be_slow(rows),
                     "time": "real" if self._clock is None else "manual",
                     "canChange": self.can_change,
-                    "stopped": self._stopped,
+                    "stopped": stopped,
                     "downComponents": [
-                        f"component {name} {_DOWN_STATES[verb]}"
-                        for name, verb in self._stopped.items()
-                        if name in COMPONENTS
+                        f"component {name} {_DOWN_STATES[verb]}" for name, verb in stopped.items() if name in COMPONENTS
                     ],
                 }
             case ["assumptions"]:
@@ -148,6 +146,10 @@ class Control(ABC):
         """Makes a `change`, and records which components are stopped."""
         await self.change(name, verb)
         self._record(name, verb)
+
+    def list_stopped(self) -> dict[str, str]:
+        """Returns "kill" or "pause" for each component that is stopped, by name."""
+        return self._stopped
 
     def _record(self, name: str, verb: str) -> None:
         self._stopped.pop(name, "")

@@ -19,7 +19,7 @@ import signal
 import ssl
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 
@@ -43,6 +43,7 @@ from kvcluster.cluster.status.members import describe_alarms, describe_disks
 from kvcluster.support.configuration.settings import arguments_of
 from kvcluster.support.process.child import Child, child_command, read_log
 from kvcluster.support.process.daemon import wait_paused
+from kvcluster.support.process.inspection import find_identity, is_paused
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
@@ -478,6 +479,11 @@ class SupervisedCluster:
         self._directory.cleanup()
 
 
+def _is_unpaused(pid: int) -> bool:
+    """Returns whether a process is known not to be paused. A system that reports no identity reports no state either."""
+    return bool(find_identity(pid)) and not is_paused(pid)
+
+
 class ProcessControl(Control):
     """Controls a multi-process cluster from its supervisor. `nodes` is the socket of the node process."""
 
@@ -491,6 +497,15 @@ class ProcessControl(Control):
 
     async def read_assumptions(self) -> Assumptions:
         return await self._cluster.read_assumptions()
+
+    def list_stopped(self) -> dict[str, str]:
+        """Leaves out a paused component whose process the user has since continued, or killed so that it was restarted."""
+        stopped = dict(super().list_stopped())
+        for name in COMPONENTS:
+            with suppress(LookupError):  # it is about to be restarted
+                if stopped.get(name) == "pause" and _is_unpaused(self._cluster.pid_of(name)):
+                    del stopped[name]
+        return stopped
 
     async def change(self, name: str, verb: str) -> None:
         cluster = self._cluster

@@ -192,10 +192,18 @@ def without_components(directory: Path, members: int = 1, data_dir: Path | None 
 
 
 @pytest.mark.integration
-async def test_pause_returns_only_when_the_scheduler_has_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+async def test_the_scheduler_counts_as_paused_exactly_while_its_process_is(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
     async with SupervisedCluster(nodes=0, members=1, port=0, socket_dir=tmp_path, controllers=()) as cluster:
-        await asyncio.sleep(0)  # a task of the supervisor starts the process
+        client = cluster.client()
+        assert (await client.raw("/kvcluster/members"))["downComponents"] == []
         delay_sigstop(monkeypatch)
+        await client.transport.request("POST", "/kvcluster/scheduler/pause")
+        assert (await client.raw("/kvcluster/members"))["downComponents"] == ["component scheduler is paused"]
+        os.kill(cluster.pid_of("scheduler"), signal.SIGCONT)
+        assert (await client.raw("/kvcluster/members"))["downComponents"] == []
+
         await cluster.pause("scheduler")
         assert is_paused(cluster.pid_of("scheduler"))
         await cluster.restart_or_resume("scheduler")

@@ -470,16 +470,15 @@ def down(state_dir: Path | None, json: bool) -> None:
 # -- members ------------------------------------------------------------------------------------------------------------
 
 
-async def _for_each_member(
-    cluster: ProcessCluster, names: Sequence[str], method: Callable[[str], Awaitable[None]], done: str
-) -> Done:
-    """Calls the method once for each member, or for none if one of them is not running.
+async def _resolve_running(cluster: ProcessCluster, names: Sequence[str], down_state: str = "") -> list[str]:
+    """Resolves the names. Raises ClusterError if a member has exited, so that the command then changes none of them."""
+    resolved = await cluster.resolve(*names, down_state=down_state)
+    return [check_running(cluster.member(name)).name for name in resolved]
 
-    `done` is the past participle for the output, such as "killed".
-    """
+
+async def _for_each_member(names: Sequence[str], method: Callable[[str], Awaitable[None]], done: str) -> Done:
+    """Calls the method once for each member. `done` is the past participle for the output, such as "killed"."""
     names = list(dict.fromkeys(names))
-    for name in names:
-        check_running(cluster.member(name))
     for name in names:
         await method(name)
     return f"{done} {', '.join(names)}", {done: names}
@@ -489,14 +488,14 @@ async def _for_each_member(
 @names_argument
 async def kill(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Kill members with SIGKILL, to simulate a crash."""
-    return await _for_each_member(cluster, await cluster.resolve(*names), cluster.faults.kill, "killed")
+    return await _for_each_member(await _resolve_running(cluster, names), cluster.faults.kill, "killed")
 
 
 @_cluster_command
 @names_argument
 async def stop(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Stop members gracefully. A leader transfers leadership first."""
-    return await _for_each_member(cluster, await cluster.resolve(*names), cluster.stop_member, "stopped")
+    return await _for_each_member(await _resolve_running(cluster, names), cluster.stop_member, "stopped")
 
 
 async def _start(names: Sequence[str], method: Callable[[str], Awaitable[bool]]) -> Done:
@@ -523,16 +522,14 @@ async def restart(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
 @names_argument
 async def pause(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Freeze members with SIGSTOP. They keep their connections."""
-    return await _for_each_member(cluster, await cluster.resolve(*names), cluster.faults.pause, "paused")
+    return await _for_each_member(await _resolve_running(cluster, names), cluster.faults.pause, "paused")
 
 
 @_cluster_command
 @names_argument
 async def resume(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Resume paused members."""
-    return await _for_each_member(
-        cluster, await cluster.resolve(*names, down_state="paused"), cluster.faults.resume, "resumed"
-    )
+    return await _for_each_member(await _resolve_running(cluster, names, "paused"), cluster.faults.resume, "resumed")
 
 
 @_admin_command
@@ -556,14 +553,14 @@ async def add(cluster: ProcessCluster, learner: bool) -> Done:
 @names_argument
 async def promote(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Promote learners to voting members."""
-    return await _for_each_member(cluster, await cluster.resolve(*names), cluster.promote, "promoted")
+    return await _for_each_member(await cluster.resolve(*names), cluster.promote, "promoted")
 
 
 @_admin_command
 @names_argument
 async def remove(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
     """Remove members from the cluster and stop them."""
-    return await _for_each_member(cluster, await cluster.resolve(*names), cluster.remove_member, "removed")
+    return await _for_each_member(await cluster.resolve(*names), cluster.remove_member, "removed")
 
 
 # -- links between members: only after `up --faults` --------------------------------------------------------------------

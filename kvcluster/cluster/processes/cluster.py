@@ -425,16 +425,27 @@ class ProcessCluster(DirectCaller, ClusterMethods):
         voters = [member for member in self.members if member.name not in learners]
         return sum(member.name != exclude and is_responsive(member) for member in voters), len(voters)
 
+    def _advise_on_quorum(self, member: MemberProcess, learners: Collection[str]) -> str:
+        """Says how to get enough other members to replace this one. A new cluster loses the data, so it is the last resort."""
+        voters = [voter for voter in self.members if voter.name not in learners]
+        others = [voter for voter in voters if voter.name != member.name]
+        needed = len(voters) // 2 + 1
+        paused = [other.name for other in others if is_running(other) and not is_responsive(other)]
+        exited = [other.name for other in others if not is_running(other)]
+        if paused and len(others) - len(exited) >= needed:
+            return f"First run: kvcluster resume {' '.join(paused)}"
+        # An exited member can start if it has its data, or if a quorum that includes this member is left to replace it.
+        has_quorum = sum(is_running(voter) or self._planner.has_data(voter.name) for voter in voters) >= needed
+        if exited and has_quorum and len(others) >= needed:
+            return f"First run: kvcluster start {' '.join(exited)}"
+        return "For a new cluster: kvcluster down, kvcluster up"
+
     def _check_replaceable(self, member: MemberProcess, learners: Collection[str]) -> None:
         """Raises ClusterError if too few other members run to replace this one, or if there are too many learners."""
         peers, voters = self._count_votes(learners, exclude=member.name)
         if peers <= voters // 2:
             lost = "would lose" if is_running(member) else "has lost"
-            others = [other for other in self.members if other.name != member.name and other.name not in learners]
-            paused = [other.name for other in others if is_running(other) and not is_responsive(other)]
-            advice = "For a new cluster: kvcluster down, kvcluster up"
-            if peers + len(paused) > voters // 2:
-                advice = f"First run: kvcluster resume {' '.join(paused)}"
+            advice = self._advise_on_quorum(member, learners)
             raise ClusterError(
                 f"member {member.name} {lost} its data{'' if self.data_dir else ', which is only in memory'}, and {peers} of "
                 f"{voters} members are too few to replace it. {advice}"

@@ -74,6 +74,12 @@ def test_members_are_added_disturbed_and_removed(kvcluster: Command):
     kvcluster("remove m1")
     assert read("name") == ["m0"]
 
+    kvcluster("add --learner")
+    dead = read("name")[1]
+    kvcluster(f"kill {dead}")
+    kvcluster(f"remove {dead}")
+    assert read("name") == ["m0"]
+
 
 @pytest.mark.parametrize(
     ("commands", "revision"),

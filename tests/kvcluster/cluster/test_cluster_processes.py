@@ -262,10 +262,12 @@ async def test_a_killed_member_is_replaced_by_one_with_all_data(tmp_path: Path):
 
 
 @pytest.mark.integration
-async def test_a_quorum_that_is_only_paused_is_no_reason_for_a_new_cluster(tmp_path: Path):
+async def test_a_new_cluster_is_only_advised_if_the_quorum_is_lost_for_good(tmp_path: Path):
     """A user who followed that advice would lose the data, which is in memory."""
     async with ProcessCluster(members=3, base_port=0, state_dir=tmp_path / "state") as cluster:
         await cluster.faults.kill("m0")
+        with pytest.raises(ClusterError, match=r"too few to replace it\. First run: kvcluster start m0$"):
+            await cluster.restart_member("m1")
         await cluster.faults.pause("m1")
         with pytest.raises(ClusterError, match=r"too few to replace it\. First run: kvcluster resume m1$"):
             await cluster.start_member("m0")

@@ -43,7 +43,6 @@ async def real_server(seed: int) -> AsyncIterator[Transport]:
     flags = [
         "--allow-privileged",
         "--etcd-compaction-interval=0",  # as on our server; otherwise old revisions expire at a different request
-        "--advertise-address=192.0.2.1",
         "--feature-gates=WatchList=true,APIServerIdentity=false",  # we have no identity Leases
         "--enable-priority-and-fairness=false",  # its controller would write the status of FlowSchemas at any time
         f"--disable-admission-plugins={','.join(_DISABLED_ADMISSION)}",

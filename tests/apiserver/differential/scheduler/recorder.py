@@ -38,7 +38,6 @@ _API_FLAGS = (
     "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition,Priority,RuntimeClass,"
     "StorageObjectInUseProtection,DefaultTolerationSeconds,ResourceQuota,LimitRanger,PodSecurity",
     "--enable-priority-and-fairness=false",
-    "--advertise-address=192.0.2.1",
 )
 _SCHEDULER_FLAGS = [
     "--vmodule=schedule_one=10,default_preemption=5,preemption=5,eventhandlers=4,binder=4",

@@ -25,7 +25,6 @@ CONTROL_PLANES = 5
 _API_FLAGS = (
     f"--disable-admission-plugins={','.join(DISABLED_ADMISSION)}",
     "--enable-priority-and-fairness=false",
-    "--advertise-address=192.0.2.1",
 )
 
 

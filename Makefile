@@ -179,17 +179,18 @@ build/mutants/bin/cosmic-ray:
 mutants: $(INTEGRATION_STAMP) build/mutants/bin/cosmic-ray  ## Run the nearest tests on 60 random mutants of the newest code (ARGS='--seed 2')
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/mutants.py build/mutants/bin/cosmic-ray $(ARGS)
 
-# The built-in kinds come last, because their known differences (docs/limits.md) make that step fail.
+# Every comparison runs, even after another one has found a difference.
 differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), kube-apiserver (CASES=50000, REQUESTS=100000, SEED=1) and kube-scheduler (PODS=5000, SCENARIOS=30)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.kvcluster.differential.run --operations $(or $(OPERATIONS),200000)
-	@test -x $(BIN)/kube-apiserver || $(BIN)/python tools/binaries kube-apiserver kubectl
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.crds.run --cases $(or $(CASES),50000) --seed $(or $(SEED),1)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.services.run --seed $(or $(SEED),1)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.webhooks.run --seed $(or $(SEED),1)
-	@test -x $(BIN)/kube-scheduler || $(BIN)/python tools/binaries kube-apiserver kube-scheduler
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.scheduler.run --pods $(or $(PODS),5000) --seed $(or $(SEED),1)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.scheduler_queue.run --scenarios $(or $(SCENARIOS),30) --seed $(or $(SEED),1)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m tests.apiserver.differential.kinds.run --requests $(or $(REQUESTS),100000) --seed $(or $(SEED),1)
+	@test -x $(BIN)/kube-scheduler || $(BIN)/python tools/binaries kube-apiserver kube-scheduler kubectl
+	@failed=; compare() { echo "== $$*"; PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m "$$@" || failed="$$failed $$1"; }; \
+	compare tests.kvcluster.differential.run --operations $(or $(OPERATIONS),200000); \
+	compare tests.apiserver.differential.crds.run --cases $(or $(CASES),50000) --seed $(or $(SEED),1); \
+	compare tests.apiserver.differential.services.run --seed $(or $(SEED),1); \
+	compare tests.apiserver.differential.webhooks.run --seed $(or $(SEED),1); \
+	compare tests.apiserver.differential.kinds.run --requests $(or $(REQUESTS),100000) --seed $(or $(SEED),1); \
+	compare tests.apiserver.differential.scheduler.run --pods $(or $(PODS),5000) --seed $(or $(SEED),1); \
+	compare tests.apiserver.differential.scheduler_queue.run --scenarios $(or $(SCENARIOS),30) --seed $(or $(SEED),1); \
+	test -z "$$failed" || { echo "These comparisons have failed:$$failed"; exit 1; }
 
 decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes)
 	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest tests/decisions)

@@ -141,7 +141,7 @@ def kubernetes(
                 --service-account-key-file=server.crt --service-account-signing-key-file=server.key
                 --service-cluster-ip-range=10.96.0.0/16 --feature-gates=WatchList=false --advertise-address=192.0.2.1
                 --max-requests-inflight=2000 --max-mutating-requests-inflight=1000 {" ".join(api_flags)}
-            """,  # WatchList needs a newer etcd. Without an advertised address, it needs a host with a default route.
+            """,  # WatchList needs a newer etcd. Without --advertise-address, kube-apiserver needs a default route.
             "kube-controller-manager": f"""
                 --kubeconfig=kubeconfig --bind-address=127.0.0.1 --secure-port={free_port()} --cert-dir={directory}
                 --leader-elect=false --service-account-private-key-file=server.key --root-ca-file=ca.crt

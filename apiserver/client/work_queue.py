@@ -20,6 +20,7 @@ from typing import Generic, TypeVar
 
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
+from kvcluster.support.process.tasks import StrayCancellationError, track_cancellation
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.timers import TimerClock, TimerHandle
 
@@ -167,38 +168,50 @@ class WorkQueue(Generic[Key]):
     async def run(
         self, workers: int, handle: Callable[[Key], Awaitable[None]], report: Callable[[Key, Exception], None]
     ) -> None:
-        """Processes keys until the queue is closed.
+        """Processes keys until the queue is closed, or until this call is cancelled.
+
+        A cancellation ends the workers even if `handle` suppresses it, or raises another error instead.
 
         Args:
             workers: The maximum number of concurrent calls of `handle`. A worker starts only when all others are busy.
             handle: Processes one key. If it raises, the key is retried with backoff.
             report: Called with the key and the exception of each failure.
         """
-        started = 1  # the calling task is the first worker
+        is_cancelled = track_cancellation()  # `run_in_task` would cost a task for each key
+        started = 0
+
+        def start_worker() -> None:
+            nonlocal started
+            started += 1
+            group.create_task(self._work(handle, report, ensure_idle_worker, is_cancelled))
 
         def ensure_idle_worker() -> None:
-            nonlocal started
             if started < workers and not self._getters:
-                started += 1
-                group.create_task(self._work(handle, report, ensure_idle_worker))
+                start_worker()
 
         async with asyncio.TaskGroup() as group:
-            await self._work(handle, report, ensure_idle_worker)
+            start_worker()
 
     async def _work(
         self,
         handle: Callable[[Key], Awaitable[None]],
         report: Callable[[Key, Exception], None],
         on_busy: Callable[[], None],
+        is_cancelled: Callable[[], bool],
     ) -> None:
-        while True:
+        while not is_cancelled():
             try:
                 key = await self.get()
             except QueueClosedError:
                 return
             on_busy()
             try:
-                await handle(key)
+                try:
+                    await handle(key)
+                except asyncio.CancelledError as cause:
+                    if is_cancelled():
+                        raise
+                    raise StrayCancellationError from cause
             except callback_errors() as error:
                 report_failed_check(error)
                 report(key, error)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from apiserver.client import TimerClock
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import cancel_tasks, run_in_task
 from kvcluster.support.timing.clock import backoff_s
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ async def keep_running(name: str, run: Callable[[], Awaitable[None]], clock: Tim
     while True:
         started_s = clock.monotonic_s()
         try:
-            await run()
+            await run_in_task(run())
             return
         except callback_errors() as error:
             report_failed_check(error)

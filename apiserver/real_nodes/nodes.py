@@ -29,6 +29,7 @@ from apiserver.real_nodes.node_host import NodeHost, open_node_host
 from apiserver.real_nodes.proxy import ServiceNetwork, ServiceProxy
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace
 from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.tasks import track_cancellation
 
 log = logging.getLogger(__name__)
 
@@ -160,8 +161,7 @@ class RealNodes:
         taint = {"key": UNINITIALIZED, "value": "true", "effect": "NoSchedule"}
         has_services = isinstance(node_host.network, NodeNamespace)
         dns = ClusterDns(SERVICES.dns_address if has_services else "", SERVICES.domain)
-        task = asyncio.current_task()
-        assert task is not None
+        is_cancelled = track_cancellation()
         async with node_host.network.node_address() as address, node_host.open_runtime(name, address) as runtime:
             identity = NodeIdentity(name, address, self._host, taints=(taint,))
             while True:
@@ -172,13 +172,13 @@ class RealNodes:
                 try:
                     await running
                 except asyncio.CancelledError:
-                    if task.cancelling():
+                    if is_cancelled():
                         raise
                 except Exception:
                     log.exception("the kubelet of %s has failed", name)
                 finally:
                     del self.kubelets[name]
-                if task.cancelling():  # the kubelet was cancelled, and failed during its shutdown
+                if is_cancelled():  # the kubelet was cancelled, and failed during its shutdown
                     return
                 if name in self._paused:
                     await self._paused[name].wait()

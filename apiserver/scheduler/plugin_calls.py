@@ -15,6 +15,7 @@ from typing import Any
 from apiserver.client import TimerClock
 from apiserver.scheduler.framework import MAX_NODE_SCORE, Code, Status, error
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
+from kvcluster.support.process.tasks import StrayCancellationError, run_in_task
 
 log = logging.getLogger(__name__)
 
@@ -67,6 +68,14 @@ def call_for_status(name: str, method: Callable[..., Any], *args: Any) -> Status
 
 async def call_async(clock: TimerClock, name: str, method: Callable[..., Awaitable[Any]], *args: Any) -> Status:
     """Calls an async method of a plugin. Returns an error status if it raises, hangs, or does not return a Status."""
+    try:
+        return await run_in_task(_call_within_limit(clock, name, method, *args))
+    except StrayCancellationError as cause:
+        log.exception("plugin %s: %s", name, method.__name__)
+        return error(f"plugin {name}: {method.__name__}: {cause}")
+
+
+async def _call_within_limit(clock: TimerClock, name: str, method: Callable[..., Awaitable[Any]], *args: Any) -> Status:
     task = asyncio.current_task()
     assert task is not None
     is_timed_out = False
@@ -83,7 +92,6 @@ async def call_async(clock: TimerClock, name: str, method: Callable[..., Awaitab
     except asyncio.CancelledError:
         if not is_timed_out:
             raise
-        task.uncancel()
         return error(f"plugin {name}: {method.__name__} took more than {limit_s:g} s")
     except callback_errors() as cause:
         report_failed_check(cause)

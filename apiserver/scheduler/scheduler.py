@@ -41,7 +41,7 @@ from apiserver.scheduler.queue import ANY_EVENT, QueuedPod, SchedulingQueue
 from apiserver.scheduler.reports import FailureReport, Reporter, scheduler_recorder
 from apiserver.scheduler.watchdog import Watchdog
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.tasks import Tasks, cancel_tasks, run_in_task
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -435,7 +435,7 @@ class Scheduler:
         candidates: Sequence[Candidate] = decision.nomination.candidates
         for name, method in profile.points["preempt"]:
             try:
-                candidates = list(await method(queued.info, candidates)) if candidates else []
+                candidates = list(await run_in_task(method(queued.info, candidates))) if candidates else []
             except callback_errors() as cause:
                 report_failed_check(cause)
                 log.warning("pod %s: %s", queued.info.name, describe_exception(name, method, cause))

@@ -25,7 +25,7 @@ from apiserver.client.client import Client, Named, Object, Objects
 from apiserver.client.objects import key_of
 from apiserver.client.reflector import ListOptions, Reflector
 from apiserver.client.resources import resource_name
-from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
+from kvcluster.support.process.failed_checks import report_failed_check, sync_callback_errors
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
@@ -278,7 +278,7 @@ class Informer:
         for handler in handlers:
             try:
                 handler(*objects)
-            except callback_errors() as error:  # one failing handler must not stop the shared watch
+            except sync_callback_errors() as error:  # one failing handler must not stop the shared watch
                 report_failed_check(error)
                 log.exception("a handler of %s raised", self.resource)
 

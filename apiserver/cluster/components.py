@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Callable, Coroutine, Mapping
+from typing import TYPE_CHECKING, Any, Protocol
 
 from apiserver.client import TimerClock
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
@@ -36,7 +36,7 @@ It is longer than all backoffs together, so only unrelated failures are forgiven
 """
 
 
-async def keep_running(name: str, run: Callable[[], Awaitable[None]], clock: TimerClock) -> None:
+async def keep_running(name: str, run: Callable[[], Coroutine[Any, Any, None]], clock: TimerClock) -> None:
     """Calls `run()` again each time it raises, until it returns or has failed MAX_FAILURES times in a row."""
     failures = 0
     while True:
@@ -76,6 +76,7 @@ class Components:
         self.dormancy: Dormancy | None = None
         """The components that have not been needed yet. To a caller who kills or pauses one, they are running."""
         self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._killed: set[asyncio.Task[None]] = set()  # those that are still cleaning up
         self.running: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
         """An event for each component, set while it is not paused. The component's client transport waits for it."""
 
@@ -100,13 +101,17 @@ class Components:
             self.dormancy.close()
         tasks, self._tasks = self._tasks, {}
         await cancel_tasks(tasks.values())
+        await asyncio.gather(*self._killed, return_exceptions=True)
 
     def kill_one(self, name: str) -> None:
         """Stops "scheduler" or "controllers" until `start_one`. Raises ValueError if it is not running."""
         self._wake_all()
         if name not in self._tasks or name == "nodes":
             raise ValueError(f"{name} is not running")
-        self._tasks.pop(name).cancel()
+        task = self._tasks.pop(name)
+        task.cancel()
+        self._killed.add(task)
+        task.add_done_callback(self._killed.discard)
 
     def pause_one(self, name: str) -> None:
         """Suspends the events and requests of "scheduler" or "controllers" until `start_one`. Raises ValueError."""

@@ -10,11 +10,12 @@ import inspect
 import logging
 import traceback
 from collections.abc import Awaitable, Callable
+from contextvars import Context
 from typing import Any
 
 from apiserver.client import TimerClock
 from apiserver.scheduler.framework import MAX_NODE_SCORE, Code, Status, error
-from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
+from kvcluster.support.process.failed_checks import callback_errors, report_failed_check, sync_callback_errors
 from kvcluster.support.process.tasks import StrayCancellationError, run_in_task
 
 log = logging.getLogger(__name__)
@@ -53,7 +54,7 @@ def call_plugin(name: str, method: Callable[..., Any], *args: Any) -> Any:
     """Calls a method of a plugin. Raises PluginFailure."""
     try:
         return method(*args)
-    except callback_errors() as cause:
+    except sync_callback_errors() as cause:
         report_failed_check(cause)
         raise PluginFailure(describe_exception(name, method, cause)) from cause
 
@@ -66,10 +67,15 @@ def call_for_status(name: str, method: Callable[..., Any], *args: Any) -> Status
     return status
 
 
-async def call_async(clock: TimerClock, name: str, method: Callable[..., Awaitable[Any]], *args: Any) -> Status:
-    """Calls an async method of a plugin. Returns an error status if it raises, hangs, or does not return a Status."""
+async def call_async(
+    clock: TimerClock, name: str, method: Callable[..., Awaitable[Any]], *args: Any, context: Context | None = None
+) -> Status:
+    """Calls an async method of a plugin. Returns an error status if it raises, hangs, or does not return a Status.
+
+    The method runs in a task of its own. Calls with the same `context` share their context variables.
+    """
     try:
-        return await run_in_task(_call_within_limit(clock, name, method, *args))
+        return await run_in_task(_call_within_limit(clock, name, method, *args), context)
     except StrayCancellationError as cause:
         log.exception("plugin %s: %s", name, method.__name__)
         return error(f"plugin {name}: {method.__name__}: {cause}")

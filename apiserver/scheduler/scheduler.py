@@ -18,6 +18,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from contextvars import copy_context
 from functools import partial
 from random import Random
 from typing import Any
@@ -353,21 +354,23 @@ class Scheduler:
         skip_pre_bind: Collection[str],
     ) -> Status:
         """Calls the pre_bind, bind and post_bind methods. The result of post_bind is ignored."""
+        # They share their context variables, so that a plugin can end in post_bind a span that it starts in pre_bind.
+        call = partial(call_async, self._clock.routine, context=copy_context())
         for name, method in profile.points["pre_bind"]:
             if name in skip_pre_bind:
                 continue
-            status = await call_async(self._clock.routine, name, method, decision.state, info, node_name)
+            status = await call(name, method, decision.state, info, node_name)
             if not status.ok:
                 return status
         for name, method in profile.points["bind"]:
-            status = await call_async(self._clock.routine, name, method, decision.state, info, node_name)
+            status = await call(name, method, decision.state, info, node_name)
             if status.code is not Code.SKIP:
                 break
         else:
             return error("all bind plugins skipped the pod")
         if status.ok:
             for name, method in profile.points["post_bind"]:
-                await call_async(self._clock.routine, name, method, decision.state, info, node_name)
+                await call(name, method, decision.state, info, node_name)
         return status
 
     # ---- permits ----

@@ -18,7 +18,7 @@ from threading import Thread
 from typing import Any
 
 from apiserver.scheduler.plugin_calls import PluginFailure, call_plugin
-from kvcluster.support.process.failed_checks import callback_errors
+from kvcluster.support.process.failed_checks import sync_callback_errors
 
 
 class _Worker:
@@ -39,7 +39,7 @@ class _Worker:
             function, arguments = task
             try:
                 self.results.put((function(*arguments), None))
-            except callback_errors() as error:
+            except sync_callback_errors() as error:
                 self.results.put((None, error))
 
     def abandon(self) -> str:

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from concurrent.futures import Future
+from concurrent.futures import CancelledError, Future
 from contextlib import asynccontextmanager, suppress
 from copy import deepcopy
 from typing import Any, TypeVar
@@ -39,10 +39,19 @@ def call_in_thread(function: Callable[..., R], *arguments: Any) -> asyncio.Futur
             # The caller may have stopped waiting, so it cannot be relied on to report the error.
             with suppress(RuntimeError):  # the cluster has stopped
                 loop.call_soon_threadsafe(report_failed_check, error)
-            done.set_exception(error)
+            done.set_exception(_as_ordinary_error(error))
 
     threading.Thread(target=run, name=function.__name__, daemon=True).start()
     return asyncio.wrap_future(done)
+
+
+def _as_ordinary_error(error: BaseException) -> Exception:
+    """Wraps an error that asyncio would treat specially: as a cancellation, as the end of a coroutine, or as an exit."""
+    if isinstance(error, Exception) and not isinstance(error, StopIteration | CancelledError):
+        return error
+    wrapper = RuntimeError(repr(error))
+    wrapper.__cause__ = error
+    return wrapper
 
 
 @asynccontextmanager

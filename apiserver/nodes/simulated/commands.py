@@ -26,7 +26,6 @@ from apiserver.nodes.simulated import shell
 from apiserver.nodes.simulated.callbacks import ExecFunction, call_in_thread
 from apiserver.nodes.simulated.container_logs import check_started, find_container
 from apiserver.nodes.streaming import serve_command
-from kvcluster.support.process.failed_checks import callback_errors
 
 log = logging.getLogger(__name__)
 
@@ -302,6 +301,6 @@ class CallbackCommand:
                 case (int(), str(), str()):
                     return result
             raise TypeError(f"it must return a string or (exit code, stdout, stderr), not {result!r}")
-        except callback_errors() as error:
+        except Exception as error:
             log.exception("the on_exec callback failed for %s", key_of(self._pod))
             raise RuntimeFailure("", f"the on_exec callback raised {error!r}") from error

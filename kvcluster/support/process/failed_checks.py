@@ -32,8 +32,25 @@ def _check_errors() -> tuple[type[BaseException], ...]:
 
 
 def callback_errors() -> tuple[type[Exception], ...]:
-    """Returns the errors to catch from a callback. `Exception` is not enough, because that of `pytest.fail` is none."""
-    return cast(tuple[type[Exception], ...], (Exception, BaseExceptionGroup, *_check_errors()))
+    """Returns the errors to catch from a callback that is awaited.
+
+    `Exception` is not enough, because the errors of `pytest.fail`, `pytest.skip` and `sys.exit` do not derive from it.
+    In the main thread, SystemExit is left out: there it ends the process, and may come from a signal handler.
+    """
+    errors = [Exception, BaseExceptionGroup, *_check_errors()]
+    if (pytest := sys.modules.get("pytest")) is not None:
+        errors.append(pytest.skip.Exception)
+    if threading.current_thread() is not threading.main_thread():
+        errors.append(SystemExit)
+    return cast(tuple[type[Exception], ...], tuple(errors))
+
+
+def sync_callback_errors() -> tuple[type[Exception], ...]:
+    """Returns the errors to catch from a callback that is not awaited.
+
+    Such a callback cannot be cancelled. So its CancelledError, such as that of `future.result()`, is an error like any other.
+    """
+    return cast(tuple[type[Exception], ...], (*callback_errors(), asyncio.CancelledError))
 
 
 def _find_failed_check(error: BaseException | None) -> BaseException | None:

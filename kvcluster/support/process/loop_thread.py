@@ -84,7 +84,7 @@ class LoopThread:
             self._pid = os.getpid()
             self.loop = self._loop_factory()
             self.loop.set_exception_handler(self.failed_checks.handle_exception)
-            self._thread = threading.Thread(target=self.loop.run_forever, name=self.name, daemon=True)
+            self._thread = threading.Thread(target=_run_loop, args=(self.loop,), name=self.name, daemon=True)
             self._thread.start()
         elif self._pid != os.getpid():
             raise RuntimeError(f"{self.name} was started before this process was forked; start another one here")
@@ -159,6 +159,18 @@ class LoopThread:
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join()
         self.loop.close()
+
+
+def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
+    """Runs the loop until it is stopped.
+
+    asyncio leaves `run_forever` if a task or a timer calls `sys.exit`. Every call into this thread would then wait forever.
+    """
+    while True:
+        try:
+            return loop.run_forever()
+        except (SystemExit, KeyboardInterrupt) as error:
+            loop.call_exception_handler({"message": "a callback has tried to exit", "exception": error})
 
 
 async def _call_and_await(function: Callable[..., Any], arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:

@@ -8,7 +8,8 @@ whoever has cancelled it would wait forever. Such a loop calls `run_in_task`, or
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Iterable
+from contextvars import Context
 from typing import Any, TypeVar
 
 from kvcluster.support.process.failed_checks import callback_errors
@@ -53,8 +54,12 @@ def track_cancellation() -> Callable[[], bool]:
     return lambda: task.cancelling() > earlier_requests
 
 
-async def run_in_task(work: Awaitable[T]) -> T:
-    """Awaits `work` in a task of its own, and returns its result.
+async def run_in_task(work: Coroutine[Any, Any, T], context: Context | None = None) -> T:
+    """Runs `work` in a task of its own, and returns its result.
+
+    Args:
+        work: The coroutine to run.
+        context: The context variables of the task. The default is a copy of those of the caller.
 
     Raises:
         asyncio.CancelledError: The caller was cancelled, however `work` has ended. If `work` has raised another error,
@@ -62,18 +67,18 @@ async def run_in_task(work: Awaitable[T]) -> T:
         StrayCancellationError: `work` has raised CancelledError, although the caller was not cancelled.
     """
     is_cancelled = track_cancellation()
+    task = asyncio.create_task(work, context=context)
     try:
-        result = await asyncio.ensure_future(work)
+        await task
     except asyncio.CancelledError as cause:
-        if is_cancelled():
-            raise
-        raise StrayCancellationError from cause
-    except callback_errors() as error:
+        if not is_cancelled():
+            raise StrayCancellationError from cause
+    except callback_errors():
         if not is_cancelled():
             raise
-        context = {"message": "a task has failed while it was being cancelled", "exception": error}
-        asyncio.get_running_loop().call_exception_handler(context)
-        raise asyncio.CancelledError from error
-    if is_cancelled():
-        raise asyncio.CancelledError
-    return result
+    if not is_cancelled():
+        return task.result()
+    if not task.cancelled() and (error := task.exception()) is not None:
+        message = "a task has failed while it was being cancelled"
+        task.get_loop().call_exception_handler({"message": message, "exception": error})
+    raise asyncio.CancelledError

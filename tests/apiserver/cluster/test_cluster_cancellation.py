@@ -1,16 +1,17 @@
-"""A cluster stops whatever its callbacks do with their cancellation, and a stray CancelledError ends no component."""
+"""A cluster stops whatever its callbacks do with their cancellation, and no error of a callback ends a component."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any
 
 import pytest
 
-from apiserver import AsyncLocalCluster
-from apiserver.cluster.components import keep_running
+from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver.cluster.components import Components, keep_running
 from apiserver.controllers import Controller
 from apiserver.scheduler import SUCCESS, SchedulerConfig
 from tests.waiting import WAIT_S
@@ -23,6 +24,16 @@ apiVersion: v1
 kind: Pod
 metadata: {name: web}
 spec: {containers: [{name: web, image: web}]}
+"""
+DEPLOYMENT = """
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec: {containers: [{name: web, image: web}]}
 """
 
 
@@ -59,27 +70,37 @@ async def run_a_failing_child() -> None:
         group.create_task(fail())
 
 
-def build_cluster(place: str, callback: Callback) -> AsyncLocalCluster:
-    """Returns a cluster that awaits the callback for each pod, in a controller or in a method of a scheduler plugin."""
+def build_scheduler(**methods: Callable[..., object]) -> SchedulerConfig:
+    """Returns a scheduler with a plugin that has these methods."""
+    return SchedulerConfig(plugins=[type("Caller", (), {"name": "Caller"} | methods)()])
+
+
+def build_controller(callback: Callback, on_add: Callable[[], None] = lambda: None) -> type[Controller]:
+    """Returns a controller that calls `on_add` in its event handler for each pod, and then `callback` in its reconcile."""
 
     class Caller(Controller):
         workers = 1
 
         def __init__(self, context: Any) -> None:
             super().__init__(context)
-            context.informers.informer("pods").add_handler(on_add=self.enqueue)
+            context.informers.informer("pods").add_handler(on_add=lambda pod: (self.enqueue(pod), on_add()))
 
         async def reconcile(self, key: str) -> None:
             await callback()
+
+    return Caller
+
+
+def build_options(place: str, callback: Callback) -> dict[str, Any]:
+    """Returns the options of a cluster that awaits the callback for each pod, in a controller or a scheduler plugin."""
 
     async def plugin_method(*_: object) -> object:
         await callback()
         return SUCCESS
 
     if place == "reconcile":
-        return AsyncLocalCluster(controllers=["*", Caller])
-    plugin = type("Caller", (), {"name": "Caller", place: plugin_method})
-    return AsyncLocalCluster(nodes=1, scheduler=SchedulerConfig(plugins=[plugin()]))
+        return {"controllers": ["*", build_controller(callback)]}
+    return {"scheduler": build_scheduler(**{place: plugin_method})}
 
 
 @pytest.mark.parametrize("wait", [suppress_cancellation, fail_in_cleanup, fail_in_task_group])
@@ -94,7 +115,7 @@ async def test_a_cluster_stops_while_a_callback_waits(place: str, wait: Callback
         await wait()
 
     earlier_tasks = asyncio.all_tasks()
-    async with asyncio.timeout(WAIT_S), build_cluster(place, callback) as kube:
+    async with asyncio.timeout(WAIT_S), AsyncLocalCluster(**build_options(place, callback)) as kube:
         await kube.apply(POD)
         await is_waiting.wait()
     assert calls == 1
@@ -111,7 +132,7 @@ async def test_a_failure_that_looks_like_a_cancellation_is_retried(place: str, f
             await failures.pop()()
         is_retried.set()
 
-    async with asyncio.timeout(WAIT_S), build_cluster(place, callback) as kube:
+    async with asyncio.timeout(WAIT_S), AsyncLocalCluster(**build_options(place, callback)) as kube:
         await kube.apply(POD)
         await is_retried.wait()
 
@@ -126,12 +147,88 @@ async def test_a_pod_is_unschedulable_if_a_preempt_plugin_awaits_a_cancelled_tas
             "spec": {"containers": containers} | spec,
         }
 
-    async with build_cluster("preempt", await_a_cancelled_task) as kube:
+    async with AsyncLocalCluster(nodes=1, **build_options("preempt", await_a_cancelled_task)) as kube:
         await kube.apply(build_pod("victim"))
         await kube.wait("pod/victim", "PodScheduled", timeout_s=WAIT_S)
         await kube.apply(build_pod("preemptor", priorityClassName="system-node-critical"))
         await kube.wait("pod/preemptor", "PodScheduled=False", timeout_s=WAIT_S)
         assert "deletionTimestamp" not in (await kube.get("pod/victim"))["metadata"]
+
+
+@pytest.mark.parametrize("error_type", [SystemExit, asyncio.CancelledError, pytest.skip.Exception])
+@pytest.mark.parametrize("place", ["reconcile", "pre_bind", "handler", "timer", "filter"])
+def test_the_cluster_outlives_an_error_that_is_no_exception(place: str, error_type: type[BaseException], caplog):
+    errors = [error_type("the first call fails")]
+
+    def fail_once(*_: object) -> Any:
+        if errors:
+            raise errors.pop()
+        return SUCCESS
+
+    async def callback() -> None:
+        if place == "timer":
+            asyncio.get_running_loop().call_soon(fail_once)
+        elif place != "handler":
+            fail_once()
+
+    if place == "filter":
+        options = {"scheduler": build_scheduler(filter=fail_once)}
+    elif place == "handler":
+        options = {"controllers": ["*", build_controller(callback, on_add=fail_once)]}
+    else:
+        options = build_options("reconcile" if place == "timer" else place, callback)
+    with LocalCluster(time="auto", **options) as kube:
+        kube.apply(DEPLOYMENT)
+        kube.wait("deployment/web", "Available", timeout_s=WAIT_S)
+    assert not errors
+    assert "the first call fails" in caplog.text
+
+
+async def test_the_methods_of_a_binding_share_their_context_variables():
+    span, spans = ContextVar("span", default="none"), asyncio.Queue[str]()
+
+    async def pre_bind(*_: object) -> object:
+        span.set("binding")
+        return SUCCESS
+
+    async def post_bind(*_: object) -> object:
+        spans.put_nowait(span.get())
+        return SUCCESS
+
+    scheduler = build_scheduler(pre_bind=pre_bind, post_bind=post_bind)
+    async with asyncio.timeout(WAIT_S), AsyncLocalCluster(scheduler=scheduler) as kube:
+        await kube.apply(POD)
+        assert await spans.get() == "binding"
+
+
+async def test_stop_waits_for_the_cleanup_of_a_killed_component(clock, settle):
+    class SlowToClose:
+        async def run(self) -> None:
+            try:
+                await asyncio.Event().wait()
+            finally:
+                await may_close.wait()
+
+    may_close, components = asyncio.Event(), Components(clock, on_fail=print)
+    components.start({"scheduler": SlowToClose})
+    await settle()
+    components.kill_one("scheduler")
+    stopping = asyncio.create_task(components.stop())
+    await settle()
+    assert not stopping.done()
+    may_close.set()
+    await stopping
+
+
+async def test_a_failure_just_before_the_cancellation_is_logged(clock, caplog):
+    async def fail() -> None:
+        asyncio.get_running_loop().call_soon(running.cancel)
+        raise OSError("the last failure")
+
+    running = asyncio.create_task(keep_running("scheduler", fail, clock))
+    await asyncio.wait([running])
+    assert running.cancelled()
+    assert "the last failure" in caplog.text
 
 
 @pytest.mark.parametrize("run", [fail_in_cleanup, fail_in_task_group])

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import queue
 import subprocess
 from collections.abc import Callable, Iterator
+from concurrent.futures import CancelledError
 
 import kubernetes
 import pytest
@@ -93,6 +95,20 @@ def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
     assert "the log must consist of strings, not 5" in kubectl("logs", "db").stderr
     with pytest.raises(TypeError, match="function 'text': expected a function"):
         kube.pods().on_logs("text")
+
+
+@pytest.mark.parametrize(
+    "error", [StopIteration(), SystemExit(0), asyncio.CancelledError(), CancelledError()], ids=repr
+)
+def test_an_error_that_asyncio_treats_specially_is_shown_to_the_client(kube, kubectl, error: BaseException):
+    def fail(*_: object) -> str:
+        raise error
+
+    kube.pods().on_logs(fail)
+    kube.pods().on_exec(fail)
+    for result in (kubectl("logs", "db"), kubectl("exec", "db", "--", "ls")):
+        assert result.returncode == 1
+        assert type(error).__name__ in result.stderr
 
 
 def test_a_callback_runs_commands(kube, kubectl):

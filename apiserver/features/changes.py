@@ -10,6 +10,7 @@ CHANGES: dict[str, int] = {
     "PodLevelResizeErrorNamesGate": 35,  # the error for a resize of a pod with pod-level resources
     "CSINodeStatus": 37,  # a CSINode has a status
     "SentQosClassIgnored": 37,  # a new pod does not keep its status.qosClass; not known for 1.35 and 1.36
+    "PoolNameSelector": 37,  # ResourceSlices can be selected by spec.pool.name; kubernetes/kubernetes#138456
     # Wording.
     "RuleErrorsShowValues": 35,  # a failed CEL rule shows a scalar value or none, not the type, as in `Invalid value: "object"`
     "LabelErrorsReworded": 35,  # length errors for labels and some names say bytes, not characters; errors say "label key"

@@ -213,6 +213,7 @@ class Resource:
     row: Callable[[Object, float], list[Any]] = ONLY_NAME.row
     earlier_table: tuple[str, Table] | None = None  # a name in features/changes.py, and the table before that change
     field_labels: Mapping[str, Callable[[Object], str]] = field(default_factory=dict)
+    later_field_labels: Mapping[str, str] = field(default_factory=dict)  # each with its name in features/changes.py
     default_status: Callable[[Object], Object] | None = None
     validate_change: Callable[[Object, Object], Causes] | None = None
     default_stored: Callable[[Object], None] | None = None
@@ -321,9 +322,12 @@ class Resource:
         """The table of `kubectl get` in `kubernetes_version`."""
         if self.earlier_table is not None:
             change, earlier = self.earlier_table
-            if int(self.kubernetes_version.partition(".")[2]) < CHANGES[change]:
+            if not self._has_change(change):
                 return earlier
         return Table(self.columns, self.row)
+
+    def _has_change(self, change: str) -> bool:
+        return int(self.kubernetes_version.partition(".")[2]) >= CHANGES[change]
 
     def find_subresource(self, name: str) -> Subresource | None:
         return next((subresource for subresource in self.subresources if subresource.name == name), None)
@@ -333,4 +337,7 @@ class Resource:
         labels = {**METADATA_LABELS, **self.field_labels}
         if (self.versions or self.field_labels) and not self.namespaced:  # upstream converts their labels itself
             del labels["metadata.namespace"]
+        for label, change in self.later_field_labels.items():
+            if not self._has_change(change):
+                del labels[label]
         return selector.bind(labels)

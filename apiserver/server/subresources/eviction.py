@@ -107,12 +107,13 @@ async def _evict(registry: Registry, target: RequestTarget, eviction: Object, wr
 
 
 def _propagate_dry_run(eviction: Object, write: WriteOptions) -> None:
-    """Copies the request's dryRun to the Eviction's deleteOptions. Raises BadRequest if they have another value."""
+    """Copies the request's dryRun to the Eviction's deleteOptions. Raises a 500 if they differ, as upstream."""
     sent = eviction.get("deleteOptions")
     if sent is None or not write.dry_run:
         return
     if sent.get("dryRun") and sent["dryRun"] != ["All"]:
-        raise bad_request(f"Non-matching dry-run options in request and content: [All] and {sent['dryRun']}")
+        values = " ".join(sent["dryRun"])
+        raise StatusError(500, "", f"Non-matching dry-run options in request and content: [All] and [{values}]")
     sent["dryRun"] = ["All"]
 
 

@@ -24,7 +24,7 @@ from apiserver.objects.kinds.fields import (
     percent_value,
 )
 from apiserver.objects.kinds.metadata import is_new
-from apiserver.objects.kinds.pod_template.template import default_pod_template, is_spec_new_or_changed
+from apiserver.objects.kinds.pod_template.template import default_pod_template
 from apiserver.objects.kinds.resource import ScalePaths
 from apiserver.objects.kinds.strategy import empty_status, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, READY, container_columns, nested, table_of
@@ -146,11 +146,11 @@ _warnings_for_template = warnings_for_template()
 
 
 def _warn(stateful_set: Object, old: Object | None) -> list[str]:
-    if not is_spec_new_or_changed(stateful_set, old):
-        return []
+    """Only the warnings about the pod template depend on a change of the spec."""
     warnings, spec = _warnings_for_template(stateful_set, old), stateful_set.get("spec") or {}
+    suffix = "" if old is None else ".Spec"  # a quirk of kube-apiserver 1.34.3
     for index, claim in enumerate(spec.get("volumeClaimTemplates") or ()):
-        warnings += warnings_for_claim_spec(claim.get("spec") or {}, f"spec.volumeClaimTemplates[{index}].Spec")
+        warnings += warnings_for_claim_spec(claim.get("spec") or {}, f"spec.volumeClaimTemplates[{index}]{suffix}")
     if spec.get("revisionHistoryLimit", 0) < 0:
         message = "a negative value retains all historical revisions; a value >= 0 is recommended"
         warnings.append(f"spec.revisionHistoryLimit: {message}")

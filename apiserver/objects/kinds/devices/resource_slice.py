@@ -147,6 +147,7 @@ RESOURCE = declare(
         "spec.driver": field_reader("spec", "driver"),
         "spec.pool.name": field_reader("spec", "pool", "name"),
     },
+    later_field_labels={"spec.pool.name": "PoolNameSelector"},
     set_timestamps=_set_timestamps,
     validate=_validate,
     validate_update=immutable_fields("spec.pool.name", "spec.driver", "spec.nodeName"),

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds.builtin import BUILTIN, catalog
+from apiserver.objects.kinds.builtin import BUILTIN, catalog, catalog_of
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import parse_field_selector
 
@@ -61,6 +61,13 @@ def test_selectable_fields_equal_those_of_kubernetes(resource: Resource):
     assert named({"metadata": {"name": "x"}}) and not named({"metadata": {"name": "y"}})
 
 
+def test_resource_slices_can_be_selected_by_pool_only_since_1_37():
+    slices = catalog_of("1.36").find("resource.k8s.io", "v1", "resourceslices")
+    assert slices is not None
+    with pytest.raises(StatusError, match=r"field label not supported: spec\.pool\.name"):
+        slices.bind_field_selector(parse_field_selector("spec.pool.name=a"))
+
+
 MATCHES: list[tuple[str, str, dict[str, Any]]] = [
     ("pods", "spec.nodeName=n,status.phase!=Failed", {"spec": {"nodeName": "n"}, "status": {"phase": "Running"}}),
     ("pods", "spec.hostNetwork=false", {"spec": {}}),
@@ -71,12 +78,13 @@ MATCHES: list[tuple[str, str, dict[str, Any]]] = [
     ("services", "spec.clusterIP!=None", {"spec": {"clusterIP": "10.0.0.1"}}),
     ("secrets", "type=Opaque", {"type": "Opaque"}),
     ("namespaces", "status.phase=Active,metadata.name=x", {"metadata": {"name": "x"}, "status": {"phase": "Active"}}),
+    ("resourceslices", "spec.pool.name=a", {"spec": {"pool": {"name": "a"}}}),
     ("events", "source=kubelet", {"reportingComponent": "kubelet"}),
 ]
 
 
 @pytest.mark.parametrize(("plural", "selector", "obj"), MATCHES, ids=[f"{s[0]}-{s[1]}" for s in MATCHES])
 def test_selectors_match(plural: str, selector: str, obj: dict[str, Any]):
-    resource = catalog.find("", "v1", plural)
+    resource = catalog.find("resource.k8s.io" if plural == "resourceslices" else "", "v1", plural)
     assert resource is not None
     assert resource.bind_field_selector(parse_field_selector(selector))({"metadata": {}, **obj})

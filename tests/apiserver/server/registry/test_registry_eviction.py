@@ -161,6 +161,13 @@ async def test_dry_runs_do_not_change_the_pdb(api):
     assert (await api.ok("GET", f"{BUDGETS}/b"))["status"]["disruptionsAllowed"] == 1
 
 
+async def test_the_dry_run_options_of_the_query_and_of_the_body_must_be_equal(api):
+    await running_pod(api)
+    status, error = await evict(api, query="?dryRun=All", dryRun=["All", "All"])
+    assert status == 500
+    assert error["message"] == "Non-matching dry-run options in request and content: [All] and [All All]"
+
+
 async def test_preconditions_and_names(api):
     await running_pod(api)
     assert (await evict(api, preconditions={"uid": "other"}))[0] == 409

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.apiserver.objects.kinds.cases import accepted, defaults, rows, validation
+from tests.apiserver.objects.kinds.cases import accepted, defaults, find, rows, validation
 
 test_validation = validation("""
 StatefulSet
@@ -88,3 +88,18 @@ test_rows = rows(
     "apps/v1 statefulsets",
     ({"spec": {"replicas": 3}, "status": {"readyReplicas": 2}}, ["x", "2/3", "5m"]),
 )
+
+
+def test_claim_templates_and_the_history_limit_get_warnings_on_every_write():
+    claim = {"spec": {"resources": {"requests": {"storage": "100m"}}}}
+    spec = {"volumeClaimTemplates": [claim], "revisionHistoryLimit": -1}
+    stateful_set, warn = {"metadata": {"name": "x", "generation": 1}, "spec": spec}, find("apps/v1 statefulsets").warn
+    assert warn is not None
+    assert [warning.partition(":")[0] for warning in warn(stateful_set, None)] == [
+        "spec.volumeClaimTemplates[0].resources.requests[storage]",
+        "spec.revisionHistoryLimit",
+    ]
+    assert [warning.partition(":")[0] for warning in warn(stateful_set, stateful_set)] == [
+        "spec.volumeClaimTemplates[0].Spec.resources.requests[storage]",
+        "spec.revisionHistoryLimit",
+    ]

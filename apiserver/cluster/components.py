@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Coroutine, Mapping
-from typing import TYPE_CHECKING, Any, Protocol
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TYPE_CHECKING, Protocol
 
 from apiserver.client import TimerClock
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
@@ -36,7 +36,7 @@ It is longer than all backoffs together, so only unrelated failures are forgiven
 """
 
 
-async def keep_running(name: str, run: Callable[[], Coroutine[Any, Any, None]], clock: TimerClock) -> None:
+async def keep_running(name: str, run: Callable[[], Awaitable[None]], clock: TimerClock) -> None:
     """Calls `run()` again each time it raises, until it returns or has failed MAX_FAILURES times in a row."""
     failures = 0
     while True:
@@ -99,6 +99,8 @@ class Components:
         """Stops all components."""
         if self.dormancy is not None:
             self.dormancy.close()
+        for running in self.running.values():
+            running.set()  # the cleanup of a paused component may send requests
         tasks, self._tasks = self._tasks, {}
         await cancel_tasks(tasks.values())
         await asyncio.gather(*self._killed, return_exceptions=True)

@@ -33,3 +33,18 @@ def test_an_interrupted_call_leaves_no_coroutine_behind(recwarn: pytest.Warnings
     assert [str(each.message) for each in recwarn] == []
     assert thread.run(asyncio.sleep, 0, "done") == "done"
     thread.stop()
+
+
+class ExitingLoop(asyncio.SelectorEventLoop):
+    """A callback calls `sys.exit` in the last iteration of this loop, so that asyncio forgets the request to stop."""
+
+    def stop(self) -> None:
+        super().stop()
+        raise SystemExit
+
+
+def test_the_thread_stops_although_a_callback_exits_at_that_moment():
+    thread = LoopThread("the loop", ExitingLoop)
+    thread.start()
+    thread.stop()
+    assert not thread.is_running

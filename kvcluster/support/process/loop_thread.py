@@ -71,6 +71,7 @@ class LoopThread:
         self._loop_factory = loop_factory
         self._thread: threading.Thread | None = None
         self._pid = 0
+        self._is_stopping = False
         self._calls: dict[asyncio.Task[Any], Exception | None] = {}  # those in progress, with the error of `interrupt`
         self.loop: asyncio.AbstractEventLoop | None = None
 
@@ -84,13 +85,25 @@ class LoopThread:
             self._pid = os.getpid()
             self.loop = self._loop_factory()
             self.loop.set_exception_handler(self.failed_checks.handle_exception)
-            self._thread = threading.Thread(target=_run_loop, args=(self.loop,), name=self.name, daemon=True)
+            self._thread = threading.Thread(target=self._run_loop, args=(self.loop,), name=self.name, daemon=True)
             self._thread.start()
         elif self._pid != os.getpid():
             raise RuntimeError(f"{self.name} was started before this process was forked; start another one here")
         elif not self.is_running:
             raise RuntimeError(f"{self.name} was stopped; start another one")
         return self.loop
+
+    def _run_loop(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Runs the loop until `stop`.
+
+        asyncio leaves `run_forever` if a task or a timer calls `sys.exit`. All calls into this thread would then hang.
+        """
+        while not self._is_stopping:
+            try:
+                loop.run_forever()
+                return
+            except (SystemExit, KeyboardInterrupt) as error:
+                loop.call_exception_handler({"message": "a callback has tried to exit", "exception": error})
 
     def submit(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
         """Calls a function or coroutine function in the loop."""
@@ -156,21 +169,10 @@ class LoopThread:
         if not self.is_running or self.loop is None or self._thread is None:
             return
         self.submit(_cancel_other_tasks).result()
+        self._is_stopping = True
         self.loop.call_soon_threadsafe(self.loop.stop)
         self._thread.join()
         self.loop.close()
-
-
-def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
-    """Runs the loop until it is stopped.
-
-    asyncio leaves `run_forever` if a task or a timer calls `sys.exit`. Every call into this thread would then wait forever.
-    """
-    while True:
-        try:
-            return loop.run_forever()
-        except (SystemExit, KeyboardInterrupt) as error:
-            loop.call_exception_handler({"message": "a callback has tried to exit", "exception": error})
 
 
 async def _call_and_await(function: Callable[..., Any], arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:

@@ -8,7 +8,7 @@ whoever has cancelled it would wait forever. Such a loop calls `run_in_task`, or
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextvars import Context
 from typing import Any, TypeVar
 
@@ -54,12 +54,12 @@ def track_cancellation() -> Callable[[], bool]:
     return lambda: task.cancelling() > earlier_requests
 
 
-async def run_in_task(work: Coroutine[Any, Any, T], context: Context | None = None) -> T:
+async def run_in_task(work: Awaitable[T], context: Context | None = None) -> T:
     """Runs `work` in a task of its own, and returns its result.
 
     Args:
-        work: The coroutine to run.
-        context: The context variables of the task. The default is a copy of those of the caller.
+        work: The coroutine to run, or another awaitable.
+        context: The context variables of a coroutine. The default is a copy of those of the caller.
 
     Raises:
         asyncio.CancelledError: The caller was cancelled, however `work` has ended. If `work` has raised another error,
@@ -67,7 +67,7 @@ async def run_in_task(work: Coroutine[Any, Any, T], context: Context | None = No
         StrayCancellationError: `work` has raised CancelledError, although the caller was not cancelled.
     """
     is_cancelled = track_cancellation()
-    task = asyncio.create_task(work, context=context)
+    task = asyncio.create_task(work, context=context) if asyncio.iscoroutine(work) else asyncio.ensure_future(work)
     try:
         await task
     except asyncio.CancelledError as cause:

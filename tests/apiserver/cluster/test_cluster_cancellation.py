@@ -137,16 +137,24 @@ async def test_a_failure_that_looks_like_a_cancellation_is_retried(place: str, f
         await is_retried.wait()
 
 
-async def test_a_pod_is_unschedulable_if_a_preempt_plugin_awaits_a_cancelled_task():
-    def build_pod(name: str, **spec: str) -> dict[str, Any]:
-        containers = [{"name": "web", "image": "web", "ports": [{"containerPort": 80, "hostPort": 80}]}]
-        return {
-            "apiVersion": "v1",
-            "kind": "Pod",
-            "metadata": {"name": name},
-            "spec": {"containers": containers} | spec,
-        }
+def build_pod(name: str, **spec: str) -> dict[str, Any]:
+    """Returns a pod with a host port, so that only one such pod fits on a node."""
+    containers = [{"name": "web", "image": "web", "ports": [{"containerPort": 80, "hostPort": 80}]}]
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": {"containers": containers} | spec}
 
+
+def test_a_preempt_plugin_may_return_a_future():
+    def preempt(plugin: object, pod: object, candidates: object) -> Awaitable[object]:
+        return asyncio.get_running_loop().run_in_executor(None, lambda: candidates)
+
+    with LocalCluster(nodes=1, scheduler=build_scheduler(preempt=preempt)) as kube:
+        kube.apply(build_pod("victim"))
+        kube.wait("pod/victim", "PodScheduled", timeout_s=WAIT_S)
+        kube.apply(build_pod("preemptor", priorityClassName="system-node-critical"))
+        kube.wait("pod/preemptor", "PodScheduled", timeout_s=WAIT_S)
+
+
+async def test_a_pod_is_unschedulable_if_a_preempt_plugin_awaits_a_cancelled_task():
     async with AsyncLocalCluster(nodes=1, **build_options("preempt", await_a_cancelled_task)) as kube:
         await kube.apply(build_pod("victim"))
         await kube.wait("pod/victim", "PodScheduled", timeout_s=WAIT_S)
@@ -218,6 +226,21 @@ async def test_stop_waits_for_the_cleanup_of_a_killed_component(clock, settle):
     assert not stopping.done()
     may_close.set()
     await stopping
+
+
+async def test_a_paused_component_can_send_requests_in_its_cleanup(clock, settle):
+    class Releasing:
+        async def run(self) -> None:
+            try:
+                await asyncio.Event().wait()
+            finally:
+                await components.running["scheduler"].wait()  # as the transport does before each request
+
+    components = Components(clock, on_fail=print)
+    components.start({"scheduler": Releasing})
+    await settle()
+    components.pause_one("scheduler")
+    await asyncio.wait_for(components.stop(), WAIT_S)
 
 
 async def test_a_failure_just_before_the_cancellation_is_logged(clock, caplog):

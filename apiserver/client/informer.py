@@ -25,6 +25,7 @@ from apiserver.client.client import Client, Named, Object, Objects
 from apiserver.client.objects import key_of
 from apiserver.client.reflector import ListOptions, Reflector
 from apiserver.client.resources import resource_name
+from kvcluster.support.predicates import check_synchronous
 from kvcluster.support.process.failed_checks import report_failed_check, sync_callback_errors
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
@@ -211,7 +212,13 @@ class Informer:
             on_update: Called with the old and the new object.
             on_delete: Called with the last known state of a deleted object.
             on_change: Called with the new object in place of `on_add` or `on_update`, if either is omitted.
+
+        Raises:
+            TypeError: A handler is defined with `async def`, or is a generator function.
         """
+        handlers = {"on_add": on_add, "on_update": on_update, "on_delete": on_delete, "on_change": on_change}
+        for name, handler in handlers.items():
+            check_synchronous(name, handler)
         if on_change is not None:
             changed = on_change
             on_add = on_add or changed

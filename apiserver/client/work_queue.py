@@ -209,6 +209,7 @@ class WorkQueue(Generic[Key]):
                 try:
                     await handle(key)
                 except asyncio.CancelledError as cause:
+                    report_failed_check(cause)
                     if is_cancelled():
                         raise
                     raise StrayCancellationError from cause

@@ -24,6 +24,7 @@ from apiserver.testing.access import (
     set_store_tick,
     thread_of,
 )
+from kvcluster.support.process.failed_checks import FailedChecks
 from kvcluster.support.process.loop_thread import Effect, effect_of
 
 Result = TypeVar("Result")
@@ -145,6 +146,7 @@ class ClusterCopy:
         await self.backend.restore(vary_snapshot(self.backend.baseline, number))
 
     def stop(self) -> None:
+        thread_of(self._kube).failed_checks = FailedChecks()  # the original cluster raises those of its copies
         self._kube.stop()
 
     def submit(self, function: Callable[[], Awaitable[Result]]) -> Future[Result]:

@@ -134,7 +134,11 @@ class KubeCluster(KubeMethods, SyncFacade):
     def stop(self) -> None:
         """Stops the cluster, and ends each `env()` that has no `with` block.
 
-        Does nothing if the cluster is not running, or in a process that was forked after its start.
+        Does nothing if the cluster is not running, or in a process that was forked after its start. Unlike the end of a
+        `with` block, it does not check whether each fault has had an effect.
+
+        Raises:
+            AssertionError: A check has failed in a callback. The cluster has stopped nevertheless.
         """
         try:
             if self._thread.is_running:

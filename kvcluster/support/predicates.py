@@ -1,10 +1,27 @@
-"""Interprets the result of a user's predicate, so that a mistake in it cannot pass for success."""
+"""Checks a user's callbacks and the results of predicates, so that a mistake in them cannot pass for success."""
 
 from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncIterator, Iterator
 from concurrent.futures import Future
+
+
+def check_synchronous(name: str, callback: object, *, may_yield: bool = False) -> None:
+    """Rejects a callback whose body would never run, because its caller neither awaits nor iterates the result.
+
+    Args:
+        name: The name of the argument, for the message.
+        callback: The callback, or None.
+        may_yield: Whether the caller iterates the result, so that the callback may be a generator function.
+
+    Raises:
+        TypeError: The callback is defined with `async def`, or has `yield`.
+    """
+    if inspect.iscoroutinefunction(callback) or inspect.isasyncgenfunction(callback):
+        raise TypeError(f"{name} must not be defined with `async def`: it is called, but never awaited")
+    if inspect.isgeneratorfunction(callback) and not may_yield:
+        raise TypeError(f"{name} must not be a generator function: it is called, but never iterated")
 
 
 def is_true(result: object) -> bool:

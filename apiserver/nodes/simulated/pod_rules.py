@@ -43,6 +43,7 @@ from apiserver.nodes.simulated.callbacks import ExecFunction, LogFunction
 from apiserver.nodes.simulated.command_outcomes import Exit, Inputs
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.support.faults.rules import MAX_NEAREST, FaultRules
+from kvcluster.support.predicates import check_synchronous
 from kvcluster.support.process.user_files import read_file
 
 RULES = (
@@ -359,8 +360,9 @@ class PodSelection:
             The rule, which applies until its `end` is called.
 
         Raises:
-            TypeError: `function` is not callable.
+            TypeError: `function` is not callable, or is defined with `async def`.
         """
+        check_synchronous("function", function, may_yield=True)
         return self._rules.add("on_logs", self, function, optional=optional)
 
     def on_exec(self, function: ExecFunction, *, optional: bool = False) -> PodRule:
@@ -375,8 +377,9 @@ class PodSelection:
             The rule, which applies until its `end` is called.
 
         Raises:
-            TypeError: `function` is not callable.
+            TypeError: `function` is not callable, is defined with `async def`, or is a generator function.
         """
+        check_synchronous("function", function)
         return self._rules.add("on_exec", self, function, optional=optional)
 
 

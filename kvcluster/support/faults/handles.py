@@ -113,10 +113,12 @@ def check_faults_and_stop(cluster: SyncFacade, error: object) -> None:
                 issue_warnings(cluster)
         elif isinstance(error, BaseException):
             failed_checks.add_to(error)
+            failed_checks.waive()  # a callback that fails again during `stop` must not replace the error
+    except BaseException:
+        failed_checks.waive()
+        raise
     finally:
         cluster.stop()
-    if error is None:
-        failed_checks.check()  # a callback may have failed while the cluster stopped
 
 
 def issue_warnings(cluster: SyncFacade) -> None:

@@ -53,14 +53,31 @@ def sync_callback_errors() -> tuple[type[Exception], ...]:
     return cast(tuple[type[Exception], ...], (*callback_errors(), asyncio.CancelledError))
 
 
+def _is_failed_check(error: BaseException) -> bool:
+    """Returns whether the error is that of a check in code that is not the cluster's own."""
+    modules = (str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_tb(error.__traceback__))
+    return isinstance(error, _check_errors()) and any(
+        module.partition(".")[0] not in _CLUSTER_PACKAGES for module in modules
+    )
+
+
 def _find_failed_check(error: BaseException | None) -> BaseException | None:
-    """Returns the error, or the first one in a group, if it is a failed check in code that is not the cluster's own."""
-    if isinstance(error, BaseExceptionGroup):
-        return next(filter(None, map(_find_failed_check, error.exceptions)), None)
-    if isinstance(error, _check_errors()):
-        for frame, _ in traceback.walk_tb(error.__traceback__):
-            if str(frame.f_globals.get("__name__")).partition(".")[0] not in _CLUSTER_PACKAGES:
-                return error
+    """Returns the first failed check among the error, the members of its groups, and the errors that they have replaced.
+
+    A `finally` block that fails or is cancelled replaces a failed check, which is then the context of the new error.
+    """
+    pending = [error]
+    seen: set[int] = set()  # after `raise group.exceptions[0]`, a group is the context of its own member
+    while pending:
+        if (candidate := pending.pop()) is None or id(candidate) in seen:
+            continue
+        seen.add(id(candidate))
+        if _is_failed_check(candidate):
+            return candidate
+        if not candidate.__suppress_context__:
+            pending.append(candidate.__context__)
+        if isinstance(candidate, BaseExceptionGroup):
+            pending += reversed(candidate.exceptions)
     return None
 
 

@@ -61,7 +61,7 @@ class LoopThread:
 
     Attributes:
         unstarted_calls: The calls whose results are still to be entered or awaited, of all facades that use this thread.
-        failed_checks: The failed assertions of the callbacks that the loop has called. Replace it only before the start.
+        failed_checks: The failed assertions of the callbacks that the loop has called. The loop keeps the one it started with.
     """
 
     def __init__(self, name: str, loop_factory: Callable[[], asyncio.AbstractEventLoop] = unpatched.EventLoop) -> None:
@@ -273,12 +273,19 @@ class SyncFacade(LoopCaller):
             raise
 
     def stop(self) -> None:
-        """Stops the cluster. Does nothing if it is not running, or in a process that was forked after its start."""
+        """Stops the cluster. Does nothing if it is not running, or in a process that was forked after its start.
+
+        Unlike the end of a `with` block, it does not check whether each fault has had an effect.
+
+        Raises:
+            AssertionError: A check has failed in a callback. The cluster has stopped nevertheless.
+        """
         if self._thread.is_running:
             try:
                 self._thread.run(self._inner.stop)
             finally:
                 self._thread.stop()
+            self._thread.failed_checks.check()
 
     def _check_not_started(self) -> None:
         check_real_files()

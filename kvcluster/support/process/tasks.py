@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextvars import Context
 from typing import Any, TypeVar
 
-from kvcluster.support.process.failed_checks import callback_errors
+from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
 
 T = TypeVar("T")
 
@@ -71,6 +71,7 @@ async def run_in_task(work: Awaitable[T], context: Context | None = None) -> T:
     try:
         await task
     except asyncio.CancelledError as cause:
+        report_failed_check(cause)
         if not is_cancelled():
             raise StrayCancellationError from cause
     except callback_errors():

@@ -122,6 +122,18 @@ async def test_a_handler_that_raises_does_not_affect_others(client, informer, se
     assert log.lines == ["add a"] and "a handler of v1/configmaps raised" in caplog.text
 
 
+@pytest.mark.parametrize("event", ["on_add", "on_update", "on_delete", "on_change"])
+async def test_a_handler_whose_body_would_never_run_is_rejected(informer, event: str):
+    async def coroutine_function(*_: object) -> None: ...
+
+    def generator_function(*objects: object) -> object:
+        yield objects
+
+    for handler in (coroutine_function, generator_function):
+        with pytest.raises(TypeError, match=f"{event} must not be"):
+            informer.add_handler(**{event: handler})
+
+
 async def test_a_factory_shares_watches_and_stops_them_after_its_last_user(client, api, clock, settle):
     factory = InformerFactory(client, clock)
     first = factory.informer("configmaps")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
@@ -70,6 +71,14 @@ async def run_a_failing_child() -> None:
         group.create_task(fail())
 
 
+async def unwrap_a_failing_child() -> None:
+    """The error and its group then refer to each other."""
+    try:
+        await run_a_failing_child()
+    except ExceptionGroup as group:
+        raise group.exceptions[0]  # noqa: B904 - the implicit context is the point
+
+
 def build_scheduler(**methods: Callable[..., object]) -> SchedulerConfig:
     """Returns a scheduler with a plugin that has these methods."""
     return SchedulerConfig(plugins=[type("Caller", (), {"name": "Caller"} | methods)()])
@@ -122,7 +131,7 @@ async def test_a_cluster_stops_while_a_callback_waits(place: str, wait: Callback
     assert asyncio.all_tasks() == earlier_tasks
 
 
-@pytest.mark.parametrize("fail", [await_a_cancelled_task, run_a_failing_child])
+@pytest.mark.parametrize("fail", [await_a_cancelled_task, run_a_failing_child, unwrap_a_failing_child])
 @pytest.mark.parametrize("place", PLACES)
 async def test_a_failure_that_looks_like_a_cancellation_is_retried(place: str, fail: Callback):
     failures, is_retried = [fail], asyncio.Event()
@@ -190,6 +199,34 @@ def test_the_cluster_outlives_an_error_that_is_no_exception(place: str, error_ty
         kube.wait("deployment/web", "Available", timeout_s=WAIT_S)
     assert not errors
     assert "the first call fails" in caplog.text
+
+
+async def fail_at_once() -> None:
+    raise OSError("the cleanup has failed")
+
+
+async def wait_forever() -> None:
+    await asyncio.Event().wait()
+
+
+@pytest.mark.parametrize("clean_up", [fail_at_once, wait_forever])
+@pytest.mark.parametrize("place", ["reconcile", "pre_bind"])
+def test_stop_raises_a_failed_check_that_a_finally_block_has_replaced(place: str, clean_up: Callback):
+    has_failed = threading.Event()
+
+    async def callback() -> None:
+        try:
+            raise AssertionError("the check of the test")
+        finally:
+            has_failed.set()
+            await clean_up()
+
+    kube = LocalCluster(**build_options(place, callback))
+    kube.start()
+    kube.apply(POD)
+    has_failed.wait(WAIT_S)
+    with pytest.raises(AssertionError, match="the check of the test"):
+        kube.stop()
 
 
 async def test_the_methods_of_a_binding_share_their_context_variables():

@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from apiserver import ApiServerConfig, LocalCluster
+from apiserver import ApiServerConfig, LocalCluster, StatusError
 from apiserver.explore.cluster_copy import ClusterCopy
 from kvcluster.support.errors import UnusedFaultError
 from tests.builders import deployment
@@ -95,6 +95,18 @@ def test_a_handler_that_matches_no_pod_in_any_run_is_unused(kube: LocalCluster):
         copy.submit(partial(read_log_in_run, copy, 0)).result()
     with pytest.raises(UnusedFaultError):
         rule.end()
+
+
+def test_a_failed_check_in_a_run_is_raised_by_the_original_cluster():
+    def fail(*_: object) -> str:
+        raise AssertionError("the check of the test")
+
+    with LocalCluster() as kube:
+        kube.pods().on_logs(fail)
+        with start_copy(kube) as copy, pytest.raises(StatusError):
+            copy.submit(partial(read_log_in_run, copy, 0)).result()
+        with pytest.raises(AssertionError, match="the check of the test"):
+            kube.stop()
 
 
 def test_roles_are_aggregated_in_each_run_and_not_beyond_it(kube: LocalCluster):

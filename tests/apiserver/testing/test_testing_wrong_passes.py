@@ -90,6 +90,12 @@ def test_a_handler_must_be_called_unless_it_is_optional(kube: LocalCluster, meth
         add_handler(**RULES[method]).end()
 
 
+@pytest.mark.parametrize("method", HANDLERS)
+def test_an_async_handler_is_rejected(kube: LocalCluster, method: str):
+    with pytest.raises(TypeError, match="function must not be defined with `async def`"):
+        getattr(kube.pods(), method)(is_never_ready)
+
+
 def test_a_rule_for_the_start_of_a_running_pod_has_no_effect(kube: LocalCluster):
     kube.create(pod("web"))
     kube.wait("pod/web", "Ready")

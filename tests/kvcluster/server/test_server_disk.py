@@ -118,8 +118,10 @@ async def test_member_that_has_lost_files_does_not_start_with_less(start: StartS
     """Its snapshot stays, because it may be all that is left, and can be restored."""
     data, restored = tmp_path / "data", tmp_path / "restored"
     server = await start(data_dir=str(data), snapshot_count=20)
-    for number in range(60):
-        await client_of(server).put(b"%d" % number, b"v")
+    keys: list[bytes] = []
+    while len(keys) < 60 or not find_files(data, "*.snapshot"):  # snapshots are written in the background
+        keys.append(b"%06d" % len(keys))
+        await client_of(server).put(keys[-1], b"v")
     await server.stop()
     snapshots = find_files(data, "*.snapshot")
     for file in find_files(data, lost):
@@ -131,7 +133,8 @@ async def test_member_that_has_lost_files_does_not_start_with_less(start: StartS
     assert find_files(data, "*.snapshot") == snapshots
     restore_snapshot(ServerConfig(data_dir=str(restored)), extract_database(snapshots[-1].read_bytes()))
     found = await client_of(await start(data_dir=str(restored))).range(b"\0", b"\0")
-    assert 20 <= len(found.kvs) <= 60
+    last_index = int(snapshots[-1].name.partition("-")[0], 16)
+    assert [kv.key for kv in found.kvs] == keys[: last_index - 2]  # the first two entries of the log are no puts
 
 
 def find_files(directory: Path, pattern: str) -> list[Path]:

@@ -213,7 +213,8 @@ class Resource:
     row: Callable[[Object, float], list[Any]] = ONLY_NAME.row
     earlier_table: tuple[str, Table] | None = None  # a name in features/changes.py, and the table before that change
     field_labels: Mapping[str, Callable[[Object], str]] = field(default_factory=dict)
-    later_field_labels: Mapping[str, str] = field(default_factory=dict)  # each with its name in features/changes.py
+    # The labels that older versions lack, each with the name of the change in features/changes.py that has added it.
+    later_field_labels: Mapping[str, str] = field(default_factory=dict)
     default_status: Callable[[Object], Object] | None = None
     validate_change: Callable[[Object, Object], Causes] | None = None
     default_stored: Callable[[Object], None] | None = None

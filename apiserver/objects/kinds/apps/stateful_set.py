@@ -148,7 +148,7 @@ _warnings_for_template = warnings_for_template()
 def _warn(stateful_set: Object, old: Object | None) -> list[str]:
     """Only the warnings about the pod template depend on a change of the spec."""
     warnings, spec = _warnings_for_template(stateful_set, old), stateful_set.get("spec") or {}
-    suffix = "" if old is None else ".Spec"  # a quirk of kube-apiserver 1.34.3
+    suffix = "" if old is None else ".Spec"  # kube-apiserver 1.34.3 names another path in an update
     for index, claim in enumerate(spec.get("volumeClaimTemplates") or ()):
         warnings += warnings_for_claim_spec(claim.get("spec") or {}, f"spec.volumeClaimTemplates[{index}]{suffix}")
     if spec.get("revisionHistoryLimit", 0) < 0:

@@ -8,6 +8,8 @@ guard           the child's side of `child`, and an init process for executables
 inspection      the identity, state, CPU time, memory and sockets of processes
 fast_exit       a fast exit for processes with a large heap
 tasks           background tasks that are cancelled together
+lifecycle       the start and the stop of a cluster or a server, which no cancellation ends halfway
+user_code       finds the user's callbacks in the stacks of tasks and threads
 loop_thread     an event loop in a thread, with synchronous facades
 unstarted_calls the calls of those facades that a test has forgotten to enter or to await
 thread_pool     a thread pool without idle threads

@@ -22,8 +22,7 @@ import threading
 import traceback
 from typing import Any, cast
 
-_CLUSTER_PACKAGES = ("apiserver", "kvcluster", "aiohttp", "asyncio", "concurrent", "contextlib")
-"""An error whose whole traceback lies in these packages does not come from a callback of the test."""
+from kvcluster.support.process.user_code import is_user_frame
 
 
 def _check_errors() -> tuple[type[BaseException], ...]:
@@ -55,10 +54,8 @@ def sync_callback_errors() -> tuple[type[Exception], ...]:
 
 def _is_failed_check(error: BaseException) -> bool:
     """Returns whether the error is that of a check in code that is not the cluster's own."""
-    modules = (str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_tb(error.__traceback__))
-    return isinstance(error, _check_errors()) and any(
-        module.partition(".")[0] not in _CLUSTER_PACKAGES for module in modules
-    )
+    frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
+    return isinstance(error, _check_errors()) and any(map(is_user_frame, frames))
 
 
 def _find_failed_check(error: BaseException | None) -> BaseException | None:

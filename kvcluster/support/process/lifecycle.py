@@ -1,0 +1,227 @@
+"""The start and the stop of everything that `async with` runs, such as a cluster or a server.
+
+    class Server:
+        def __init__(self) -> None:
+            self._lifecycle = Lifecycle("the server", [self._close_connections, self._close_wal, self._unlock])
+
+        async def start(self) -> None:
+            await self._lifecycle.start(self._open)
+
+        async def stop(self) -> None:
+            await self._lifecycle.stop()
+
+The stop runs in a task of its own, which callers only await. So a cancellation, such as that of an `asyncio.timeout`
+around the `async with` block, cannot end the stop halfway. The cancelled caller still waits for the end of the stop,
+because `asyncio.run` would otherwise cancel the stop next. That wait is bounded, because the stop has a deadline.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import math
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
+from typing import Any, TypeVar
+
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.user_code import name_cancelled_callbacks
+
+T = TypeVar("T")
+
+STOP_TIMEOUT_S = 25.0
+"""The default deadline of a stop. With RELEASE_S, a stop ends within 30 s, the grace period that Kubernetes gives a pod."""
+RELEASE_S = 3.0
+"""How long the remaining steps may take together after the deadline. Closing connections takes up to a second."""
+
+Step = Callable[[], object]
+"""One part of a stop: a function or a coroutine function. It must also work after a start that has ended at any point."""
+
+
+def check_stop_timeout(stop_timeout_s: float) -> None:
+    """Raises ValueError unless the argument `stop_timeout_s` is a deadline."""
+    if not 0 < stop_timeout_s < math.inf:
+        raise ValueError(f"stop_timeout_s {stop_timeout_s!r}: it must be a number of seconds above 0")
+
+
+def build_stop_timeout(name: str, timeout_s: float, callbacks: Sequence[str], fallback: str) -> TimeoutError:
+    """Returns the error of a stop whose deadline has passed. `fallback` is the reason if no callback is to blame."""
+    if not callbacks:
+        reason = fallback
+    elif len(callbacks) == 1:
+        reason = f"the callback {callbacks[0]} is still running"
+    else:
+        reason = f"these callbacks are still running: {', '.join(callbacks)}"
+    return TimeoutError(f"{name} has not stopped within {timeout_s:g} s: {reason}")
+
+
+class Lifecycle:
+    """Starts an object once, and stops it once, whatever happens to the tasks that ask for it.
+
+    Args:
+        name: What is started, for error messages, such as "the cluster".
+        steps: The parts of the stop, in their order. Each runs even if an earlier one has failed or has not ended.
+        timeout_s: The deadline of the stop, in seconds from its beginning.
+
+    Raises:
+        ValueError: `timeout_s` is not above 0.
+    """
+
+    def __init__(self, name: str, steps: Sequence[Step], timeout_s: float = STOP_TIMEOUT_S) -> None:
+        check_stop_timeout(timeout_s)
+        self.name = name
+        self.steps = list(steps)
+        self.timeout_s = timeout_s
+        self._starting: asyncio.Task[None] | None = None
+        self._stopping: asyncio.Task[None] | None = None
+        self._waiting: set[asyncio.Task[Any]] = set()  # the tasks that await the stop
+
+    @property
+    def was_started(self) -> bool:
+        """Whether `start` has been called."""
+        return self._starting is not None
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the stop has begun."""
+        return self._stopping is not None
+
+    def check_new(self) -> None:
+        """Raises RuntimeError if the object has been started or stopped before."""
+        if self.was_started or self.is_stopped:
+            raise RuntimeError(f"{self.name} can be started only once; create another one")
+
+    async def start(self, begin: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Calls `begin`. If that fails or is cancelled, the object is stopped before the error is raised.
+
+        Raises:
+            RuntimeError: The object has been started before, or another task has stopped it during the start.
+        """
+        self.check_new()
+        starting = self._starting = asyncio.create_task(begin(), name=f"start {self.name}")
+        try:
+            await asyncio.wait([starting])
+            if self.is_stopped:
+                raise RuntimeError(f"{self.name} was stopped during its start")
+            starting.result()
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def stop(self, first: Step | None = None) -> None:
+        """Stops the object, or waits for the stop that has already begun. Returns at once if that stop has ended.
+
+        Args:
+            first: A further step, before all others. It is ignored if the stop has already begun.
+
+        Raises:
+            asyncio.CancelledError: The caller was cancelled. The stop has ended nevertheless.
+            TimeoutError: The deadline has passed. The remaining steps have run nevertheless.
+            Exception: The first error of a step. The other steps have run nevertheless.
+        """
+        # `asyncio.run` cancels all tasks at its end. A task that had not begun by then has done nothing.
+        if self._stopping is None or self._stopping.cancelled():
+            steps = [self._cancel_start, *self.steps]
+            if first is not None:
+                steps.insert(0, first)
+            stop = run_stop_steps(self.name, steps, self.timeout_s, self._waiting)
+            self._stopping = asyncio.create_task(stop, name=f"stop {self.name}")
+        elif self._stopping.done():
+            return
+        caller = asyncio.current_task()
+        assert caller is not None
+        self._waiting.add(caller)
+        try:
+            await finish(self._stopping)
+        finally:
+            self._waiting.discard(caller)
+            if self._stopping.cancelled():
+                await self.stop(first)
+
+    async def _cancel_start(self) -> None:
+        """Ends a start that is in progress, because that start would open what the other steps close."""
+        if self._starting is not None:
+            await cancel_tasks([self._starting])
+
+
+async def finish(work: Awaitable[T]) -> T:
+    """Runs `work` to its end and returns its result, even if the caller is cancelled meanwhile.
+
+    Raises:
+        asyncio.CancelledError: The caller was cancelled, and `work` has ended since. If `work` has failed, the exception
+            handler of the event loop gets its error.
+    """
+    future = asyncio.ensure_future(work)
+    cancellation = await _wait_until(future, deadline_s=None)
+    if cancellation is None:
+        return future.result()
+    if not future.cancelled() and (error := future.exception()) is not None:
+        context = {"message": "a stop has failed while its caller was being cancelled", "exception": error}
+        future.get_loop().call_exception_handler(context)
+    raise cancellation
+
+
+async def _wait_until(future: asyncio.Future[Any], deadline_s: float | None) -> asyncio.CancelledError | None:
+    """Waits until a future is done, or the time of the loop is `deadline_s`. Returns a cancellation instead of raising it."""
+    loop = future.get_loop()
+    cancellation = None
+    while not future.done():
+        try:
+            await asyncio.wait([future], timeout=None if deadline_s is None else deadline_s - loop.time())
+            break
+        except asyncio.CancelledError as error:
+            cancellation = error
+    return cancellation
+
+
+async def run_stop_steps(
+    name: str, steps: Sequence[Step], timeout_s: float, waiting: Collection[asyncio.Task[Any]] = ()
+) -> None:
+    """Runs the steps of a stop in their order, and then raises the first error. Cancellations are ignored.
+
+    The step that is running at the deadline is cancelled and left behind, because it may never end.
+
+    Args:
+        name: What is stopped, for the error message.
+        steps: The steps.
+        timeout_s: The deadline, in seconds from now.
+        waiting: The tasks that await this stop. The error message does not blame them.
+
+    Raises:
+        TimeoutError: The deadline has passed. The message names the user's callbacks that are still running.
+    """
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + timeout_s
+    is_overdue = False
+    errors: list[BaseException] = []
+    for step in steps:
+        try:
+            result = step()
+        except BaseException as error:  # such as that of `pytest.fail`
+            errors.append(error)
+            continue
+        if not inspect.isawaitable(result):
+            continue
+
+        limit_s = deadline_s
+        if (
+            is_overdue
+        ):  # a step gets half of the time that is left, so that another hang leaves some for the later steps
+            limit_s = (loop.time() + deadline_s) / 2
+        running = asyncio.ensure_future(result)
+        await _wait_until(running, limit_s)
+        if running.done():
+            if not running.cancelled() and (failure := running.exception()) is not None:
+                errors.append(failure)
+            continue
+
+        if not is_overdue:
+            is_overdue = True
+            fallback = f"its step {getattr(step, '__qualname__', step)} is still running"
+            errors.append(build_stop_timeout(name, timeout_s, name_cancelled_callbacks(waiting), fallback))
+            deadline_s = loop.time() + RELEASE_S
+        running.cancel()
+
+    if errors:
+        for later_error in errors[1:]:
+            errors[0].add_note(f"Later in the stop: {later_error!r}")
+        raise errors[0]

@@ -18,6 +18,9 @@ from kvcluster.support.errors import ConfigError
 KUBERNETES_VERSION = RELEASES[DEFAULT_VERSION]
 """The Kubernetes release that is served by default. A test checks that the documentation names it."""
 
+CERT_DIR_WAY_OUT = "name another directory for certificates with --cert-dir"
+"""The advice for a certificate directory that fails the owner check."""
+
 AUDIT_LOG_MB = 100
 """The default size at which the audit log is rotated.
 

@@ -11,8 +11,10 @@ import itertools
 import math
 import os
 import signal
+import tempfile
 from collections.abc import Generator, Iterator
 from functools import cache
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -70,6 +72,14 @@ def small_heap() -> Iterator[None]:
     gc.freeze()
     yield
     gc.unfreeze()
+
+
+@pytest.fixture
+def public_dir() -> Iterator[Path]:
+    """A temporary directory that other users can enter. Below `tmp_path`, which they cannot, every owner check passes."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:  # TMPDIR may be private too
+        os.chmod(directory, 0o755)
+        yield Path(directory).resolve()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

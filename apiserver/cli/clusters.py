@@ -43,7 +43,8 @@ def find_kubeconfig(explicit: Path | None = None) -> Path:
     background = open_dir(None).members()
     if any(map(is_running, background)):
         return Path(find_addresses(None).kubeconfig)
-    check_own_dir(KUBECONFIG.parent)  # a kubeconfig can name a command to run
+    # A kubeconfig can name a command to run.
+    check_own_dir(KUBECONFIG.parent, way_out="name a kubeconfig with --kubeconfig")
     running = [path for path in sorted(KUBECONFIG.parent.glob(f"{KUBECONFIG.name}*")) if is_locked(path)]
     if len(running) > 1:
         raise ClusterError(

@@ -352,7 +352,7 @@ def run_cluster(
             requested = options.kubeconfig or (Path(private) / "kubeconfig" if options.json else KUBECONFIG)
             kubeconfig = requested.absolute()
             if requested == KUBECONFIG:
-                make_own_dir(kubeconfig.parent)
+                make_own_dir(kubeconfig.parent, way_out="name another file with --kubeconfig")
                 await lock_names(kubeconfig.parent, name_lock)
                 kubeconfig = find_free_kubeconfig(kubeconfig)
                 check_not_link(kubeconfig)

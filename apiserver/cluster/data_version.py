@@ -10,7 +10,7 @@ from pathlib import Path
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, KubernetesVersion
 from kvcluster.support.errors import ConfigError
-from kvcluster.support.process.own_dir import check_own_dir, read_own_file
+from kvcluster.support.process.own_dir import read_own_file
 from kvcluster.support.process.private_dir import write_private_file
 
 VERSION_FILE = "kubernetes-version"
@@ -24,7 +24,6 @@ def choose_version(data_dir: Path, requested: KubernetesVersion | None) -> Kuber
         OSError: The directory cannot be read.
     """
     file, versions = data_dir / VERSION_FILE, list(RELEASES)
-    check_own_dir(data_dir)
     if not file.exists():
         return requested or DEFAULT_VERSION
     recorded = read_own_file(file).decode(errors="replace").strip()

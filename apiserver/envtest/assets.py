@@ -79,7 +79,7 @@ def build_python_script(command: Sequence[str], prologue: str = "") -> str:
 
 def write_scripts(directory: Path, scripts: Mapping[str, str]) -> None:
     """Writes the scripts that are missing or damaged. Raises OSError, also if another user could replace them."""
-    make_own_dir(directory, checks_parents=True)
+    make_own_dir(directory, checks_parents=True, way_out="name another directory with --bin-dir")
     for name, text in scripts.items():
         path, content = directory / name, os.fsencode(text)
         if not path.is_symlink() and os.access(path, os.X_OK) and read_file(path) == content:

@@ -4,7 +4,8 @@
     anything else        is forwarded to the Unix socket of that store, so that etcd's clients work too
 
 The process replaces itself with `kvcluster serve` if a placeholder is not enough: if it has other flags than envtest's
-defaults, if its directory holds the data of a real member, or if a client other than our API server connects first.
+defaults, if its directory holds the data of a real member or is open to other users, or if a client other than our API
+server connects first.
 
 It starts for each Go package, so it runs without site-packages, and imports only a few small modules.
 """
@@ -21,7 +22,7 @@ from contextlib import suppress
 
 from kvcluster.support.process.guard import exit_with_parent_id
 from kvcluster.support.process.interpreter import python_command
-from kvcluster.support.process.own_dir import make_own_dir
+from kvcluster.support.process.own_dir import find_data_dir_warning, make_own_dir
 
 DATA_DIR_HEADER = b"X-Kvcluster-Data-Dir"
 """The response header with the path of the data directory, in hexadecimal."""
@@ -79,6 +80,8 @@ def main() -> None:
 
 
 def _can_hold_store(data_dir: str) -> bool:
+    if find_data_dir_warning(data_dir):  # another user could replace the socket, which a real member does not need
+        return False
     names = os.listdir(data_dir) if os.path.isdir(data_dir) else []
     has_member = any(name not in (SOCKET_FILE, SNAPSHOT_FILE) and not name.startswith(".") for name in names)
     return not has_member and len(os.fsencode(data_dir)) <= MAX_DATA_DIR_BYTES

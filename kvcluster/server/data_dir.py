@@ -9,6 +9,7 @@ Upstream: server/storage/datadir.
 from __future__ import annotations
 
 import json
+import logging
 from pathlib import Path
 from typing import Any
 
@@ -16,8 +17,10 @@ from kvcluster.config import MEMBER_FILE, ServerConfig
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.member import MemberConfig, MemberRecord
 from kvcluster.server.joining import common_fields
-from kvcluster.support.process.own_dir import read_own_file
-from kvcluster.wal import DirFiles, DiskStorage
+from kvcluster.support.process.own_dir import find_data_dir_warning, read_own_file
+from kvcluster.wal import LOCK_FILE, DirFiles, DiskStorage
+
+log = logging.getLogger(__name__)
 
 
 def find_peer_url(directory: Path) -> str:
@@ -54,6 +57,8 @@ class DataDir:
                 "or name the directory of one member in it"
             )
         self._files = DirFiles(directory, is_synced=not config.unsafe_no_fsync)
+        if warning := find_data_dir_warning(directory):
+            log.warning("%s", warning)
         self._member: dict[str, Any] = {}
         if MEMBER_FILE in self._files.names():
             try:
@@ -92,8 +97,8 @@ class DataDir:
         voters = [] if member.joins_cluster_id else [record.id for record in member.members]
         is_new = not self._member
         try:
-            log = DiskStorage(self._files, voters, snapshot_entries=member.snapshot_entries, must_exist=not is_new)
-            if is_new and log.initial_state()[0].term:
+            storage = DiskStorage(self._files, voters, snapshot_entries=member.snapshot_entries, must_exist=not is_new)
+            if is_new and storage.initial_state()[0].term:
                 raise CorruptLogError(MEMBER_FILE, "is missing")
         except CorruptLogError as error:
             path = Path(self._config.data_dir).absolute() / error.name
@@ -106,11 +111,19 @@ class DataDir:
                 "members": [[record.id, record.name, record.peer_urls, record.is_learner] for record in member.members],
             }
             self._files.write(MEMBER_FILE, [json.dumps(self._member, indent=2).encode()])
-        return log
+        return storage
 
     def rename(self, path: Path) -> None:
         """Renames the directory within its parent. Raises OSError."""
         self._files.rename(path)
+
+    def move_to_parent(self) -> None:
+        """Moves the member's files into the parent directory. Raises OSError.
+
+        member.json moves first. After a crash, a member then reports that files are missing, and does not start empty.
+        """
+        others = [name for name in self._files.names() if name not in (MEMBER_FILE, LOCK_FILE)]
+        self._files.move_to_parent([MEMBER_FILE, *others])
 
     def close(self) -> None:
         self._files.close()

@@ -16,11 +16,15 @@ from kvcluster.member.restore import convert_backup, export_snapshot
 from kvcluster.raft import ConfState, HardState, Snapshot
 from kvcluster.server.data_dir import DataDir
 from kvcluster.server.server import build_member_config
+from kvcluster.support.process.own_dir import check_not_link, make_data_dir
+from kvcluster.support.process.private_dir import hide_from_pods
 from kvcluster.wal import find_snapshot
 
 HASH_BYTES = 32
 SECTOR_BYTES = 512
 """The size of a database is a multiple of this, so extra bytes at the end of a file are its hash."""
+UNFINISHED_DIR = ".restoring"
+"""The subdirectory of an existing data directory in which the files are written."""
 
 
 def extract_database(file: bytes, *, skip: bool = False) -> bytes:
@@ -51,11 +55,17 @@ def restore_snapshot(config: ServerConfig, database: bytes, *, bump_revision: in
     """
     config.validate()
     target = Path(config.data_dir)
-    if target.exists() and any(target.iterdir()):
+    is_new = not target.exists()
+    if is_new:
+        unfinished = target.with_name(f"{target.name}.unfinished")
+    else:
+        # An existing directory keeps its owner and mode. It may be a mount point, which cannot be replaced at all.
+        make_data_dir(target)
+        unfinished = target / UNFINISHED_DIR
+    if not is_new and any(path != unfinished for path in target.iterdir()):
         raise ConfigError(f"--data-dir: {target} is not empty")
     member = build_member_config(config, (), int.from_bytes(os.urandom(8), "big") >> 1)
     state = convert_backup(database, member.members, bump_revision)
-    unfinished = target.with_name(f"{target.name}.unfinished")
     _remove(unfinished)
     directory = DataDir(replace(config, data_dir=str(unfinished)))
     try:
@@ -63,7 +73,11 @@ def restore_snapshot(config: ServerConfig, database: bytes, *, bump_revision: in
         log.apply_snapshot(Snapshot(1, 1, ConfState(tuple(sorted(record.id for record in member.members))), state))
         log.set_hard_state(HardState(term=1, commit=1))
         log.sync()
-        directory.rename(target)
+        if is_new:
+            directory.rename(target)
+        else:
+            hide_from_pods(target)
+            directory.move_to_parent()
     finally:
         directory.close()
         _remove(unfinished)
@@ -71,6 +85,7 @@ def restore_snapshot(config: ServerConfig, database: bytes, *, bump_revision: in
 
 def _remove(directory: Path) -> None:
     """Removes the data of a member, if it exists."""
+    check_not_link(directory)  # other users may be able to write to its parent
     if directory.exists():
         for file in directory.iterdir():
             file.unlink()

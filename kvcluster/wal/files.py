@@ -14,11 +14,12 @@ from typing import Protocol
 
 from kvcluster.errors import ConfigError
 from kvcluster.support.process.file_locks import acquire_lock_file
-from kvcluster.support.process.own_dir import make_own_dir, open_without_link
+from kvcluster.support.process.own_dir import make_data_dir, open_without_link
 
 if sys.platform == "darwin":
     import fcntl
 
+LOCK_FILE = "lock"
 _UNFINISHED = ".unfinished"
 _WRITE = os.O_WRONLY | getattr(os, "O_BINARY", 0)
 """The flags for opening a file to write. Without O_BINARY, Windows would translate newlines."""
@@ -125,12 +126,12 @@ class DirFiles:
         self._sync = _sync if is_synced else _do_not_sync
         new = [path for path in (directory, *directory.parents) if not path.exists()]
         _hide_from_pods(directory)
-        make_own_dir(directory)
+        make_data_dir(directory)
         for path in new:
             self._sync_parent_dir(path)
         self._open_files: dict[str, _OpenFile] = {}
         try:
-            self._unlock = acquire_lock_file(directory / "lock")
+            self._unlock = acquire_lock_file(directory / LOCK_FILE)
         except BlockingIOError:
             raise ConfigError(
                 f"{directory} is in use by another process; every member needs its own data directory"
@@ -149,6 +150,13 @@ class DirFiles:
         _hide_from_pods(directory)
         self._directory = self._directory.replace(directory)
         self._sync_parent_dir(directory)
+
+    def move_to_parent(self, names: Iterable[str]) -> None:
+        """Moves files into the parent directory, durably and in this order."""
+        for name in names:
+            self._close_file(name)
+            (self._directory / name).replace(self._directory.parent / name)
+            self._sync_dir(self._directory.parent)
 
     def names(self) -> list[str]:
         return sorted(entry.name for entry in os.scandir(self._directory) if entry.is_file())

@@ -80,7 +80,7 @@ class Clusters:
 
         Without it, a command that has stopped one cluster could clear the directory that the next one has just claimed.
         """
-        make_own_dir(self._path, checks_parents=True)
+        make_own_dir(self._path, checks_parents=True, way_out="set XDG_STATE_HOME, and run `apiserver kind` again")
         return locked(self._path)
 
     def find(self, name: str) -> ClusterInfo | None:

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from apiserver.config import AccessConfig
+from apiserver.config import CERT_DIR_WAY_OUT, AccessConfig
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object, merge_patch
 from apiserver.server.admission import Plugin, certificates, devices, node_credentials, roles
@@ -183,7 +183,7 @@ class AccessControl:
         signing = config.service_account_signing_key_file
         if not signing and not config.service_account_key_files and config.cert_dir:
             directory = Path(config.cert_dir)
-            make_own_dir(directory)
+            make_own_dir(directory, way_out=CERT_DIR_WAY_OUT)
             path = directory / "sa.key"
             if not path.exists():
                 from kvcluster.support.security.pki import make_key_file

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from apiserver.config import CERT_DIR_WAY_OUT
 from kvcluster.support.process.own_dir import check_own_dir, make_own_dir
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.security.pki import (
@@ -39,7 +40,7 @@ class CertDir:
     """Reads a certificate directory and generates missing files. Methods raise OSError, or PkiError for invalid files."""
 
     def __init__(self, path: Path) -> None:
-        check_own_dir(path)  # whoever can put a CA there is an administrator
+        check_own_dir(path, way_out=CERT_DIR_WAY_OUT)  # whoever can put a CA there is an administrator
         self._path = path
 
     def ca_files(self, name: str = CLUSTER_CA) -> tuple[Path, Path]:
@@ -97,7 +98,7 @@ class CertDir:
         return pair
 
     def _write(self, name: str, pair: KeyPair) -> KeyPair:
-        make_own_dir(self._path)
+        make_own_dir(self._path, way_out=CERT_DIR_WAY_OUT)
         write_pair(self._path, name, pair)
         return pair
 

@@ -9,6 +9,7 @@ directory may itself be such a member directory. Both layouts are detected too.
 from __future__ import annotations
 
 import json
+import logging
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -17,8 +18,10 @@ from typing import NamedTuple
 
 from kvcluster.cluster.processes.state import ClusterError, locked
 from kvcluster.config import MEMBER_FILE
-from kvcluster.support.process.own_dir import UnsafePathError, make_own_dir, read_own_file
+from kvcluster.support.process.own_dir import UnsafePathError, find_data_dir_warning, make_data_dir, read_own_file
 from kvcluster.support.process.private_dir import open_private_file
+
+log = logging.getLogger(__name__)
 
 MEMBERS = "members.json"
 
@@ -41,9 +44,11 @@ class MemberSpec(NamedTuple):
 def lock_data_dir(data_dir: Path) -> Iterator[None]:
     """Creates and locks the data directory, so that no other process starts a cluster in it. Raises ClusterError."""
     try:
-        make_own_dir(data_dir)
+        make_data_dir(data_dir)
     except UnsafePathError as cause:
         raise ClusterError(f"data directory: {cause}") from cause
+    if warning := find_data_dir_warning(data_dir):
+        log.warning("%s", warning)
     with ExitStack() as held:
         try:
             held.enter_context(locked(data_dir, waits=False))
@@ -56,7 +61,12 @@ def read_member_specs(data_dir: Path) -> list[MemberSpec]:
     """Reads the members from members.json, or none if it is missing. Raises ClusterError for a corrupt file."""
     file = data_dir / MEMBERS
     try:
-        return [MemberSpec(**row) for row in json.loads(read_own_file(file))]
+        specs = [MemberSpec(**row) for row in json.loads(read_own_file(file))]
+        for spec in specs:
+            # Other users may be able to write this file, and a member's directory is deleted when the member is replaced.
+            if spec.name in ("", ".", "..") or os.path.basename(spec.name) != spec.name:
+                raise ValueError(f"{spec.name!r} is not the name of a member")
+        return specs
     except FileNotFoundError:
         return []
     except (OSError, ValueError, TypeError) as cause:

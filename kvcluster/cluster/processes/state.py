@@ -41,6 +41,8 @@ SECRET_BYTES = 32
 MEMBER_LOGS = ("m[0-9].log", "m[0-9][0-9].log", "m[0-9][0-9][0-9].log")
 LOGS = (*MEMBER_LOGS, "proxy.log", "apiserver.log")
 """Patterns of the logs that clusters write. The directory may contain logs of other applications."""
+WAY_OUT = "choose another directory with --state-dir or XDG_STATE_HOME"
+"""The advice for a state directory that fails the owner check."""
 
 
 log = logging.getLogger(__name__)
@@ -106,7 +108,7 @@ class StateDir:
                 directory. Or the directory is not this user's own.
         """
         try:
-            make_own_dir(self.path, checks_parents=True)
+            make_own_dir(self.path, checks_parents=True, way_out=WAY_OUT)
             hide_from_pods(self.path)
             with self.locked():
                 return self._claim_file(data_dir)
@@ -190,7 +192,7 @@ class StateDir:
 
     def _read(self) -> dict[str, Any]:
         try:
-            check_own_dir(self.path, checks_parents=True)  # the file says which processes get signals
+            check_own_dir(self.path, checks_parents=True, way_out=WAY_OUT)  # the file says which processes get signals
             state = json.loads(read_own_file(self._file))
         except FileNotFoundError:
             return {}

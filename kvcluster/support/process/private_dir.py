@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from kvcluster.support.process.file_locks import HAS_FLOCK, flock
-from kvcluster.support.process.own_dir import UnsafePathError, check_own_dir
+from kvcluster.support.process.own_dir import check_private_dir
 from kvcluster.support.timing import unpatched
 
 PARENT = "kvcluster-{}~"
@@ -110,10 +110,7 @@ def _temporary_dir(directory: Path | None = None) -> Path:
     """Creates and returns the parent of this user's temporary directories. Raises PermissionError if it is not private."""
     directory = directory or _parent_path()
     directory.mkdir(mode=0o700, exist_ok=True)
-    try:
-        check_own_dir(directory, is_private=True)
-    except UnsafePathError as error:
-        raise UnsafePathError(f"{error}; remove it, or set TMPDIR") from None
+    check_private_dir(directory, way_out="set TMPDIR")
     return directory
 
 

@@ -161,6 +161,17 @@ async def test_etcd_works_without_an_api_server(directory: Path):
             assert (await store.get(b"/registry/namespaces/default")).kv is not None
 
 
+@pytest.mark.integration
+def test_etcd_puts_no_socket_into_a_data_directory_that_others_can_write_to(public_dir: Path):
+    with new_environment(public_dir) as environment:
+        (volume := public_dir / "volume").mkdir()
+        volume.chmod(0o777)
+        environment.start_etcd(f"--data-dir={volume}")
+        with urllib.request.urlopen(f"{environment.store_url}/health") as response:
+            assert "X-Kvcluster-Data-Dir" not in response.headers
+        assert (volume / "member.json").exists()
+
+
 OPTIONS = ("--controllers=garbage-collector", "--nodes=2", "--test-api", "--time=manual")
 
 

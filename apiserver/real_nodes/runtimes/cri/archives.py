@@ -60,6 +60,10 @@ class StoredImage(NamedTuple):
     changed_s: float
 
 
+WAY_OUT = "choose another directory with XDG_DATA_HOME"
+"""The advice if a directory below `default_dir` fails the owner check."""
+
+
 def default_dir() -> Path:
     """Returns $XDG_DATA_HOME/kvcluster, where images persist across clusters."""
     return Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share") / "kvcluster"
@@ -78,7 +82,7 @@ class ImageArchives:
     def add(self, file: Path) -> list[str]:
         """Stores a copy of the archive for each image in it. Returns the image names. Raises ArchiveError and OSError."""
         names = [full_name(name) for name in read_names(file)]
-        make_own_dir(self._directory, checks_parents=True)
+        make_own_dir(self._directory, checks_parents=True, way_out=WAY_OUT)
         for name in names:
             temporary = self.path(name).with_suffix(f".{os.getpid()}")
             try:
@@ -89,7 +93,7 @@ class ImageArchives:
         return names
 
     def list(self) -> list[StoredImage]:
-        check_own_dir(self._directory, checks_parents=True)  # nodes run these images
+        check_own_dir(self._directory, checks_parents=True, way_out=WAY_OUT)  # nodes run these images
         archives = [(path, path.stat()) for path in sorted(self._directory.glob("*" + _SUFFIX))]
         return [StoredImage(unquote(path.stem), stat.st_size, stat.st_mtime) for path, stat in archives]
 

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from apiserver.nodes.runtime import RuntimeFailure, full_name
 from apiserver.real_nodes.runtimes.cri.archives import (
+    WAY_OUT,
     ArchiveError,
     ImageArchives,
     copy_for_containerd,
@@ -114,7 +115,7 @@ def lock_dir() -> Iterator[Path]:
     for number in itertools.count():
         directory = default_dir() / f"containerd-{number}"
         hide_from_pods(directory)
-        make_own_dir(directory, checks_parents=True)
+        make_own_dir(directory, checks_parents=True, way_out=WAY_OUT)
         lock = os.open(directory, os.O_RDONLY)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -686,7 +686,8 @@ def nodes(runtime: RuntimeOptions, first: int | None, **values: Any) -> None:
     """Run only nodes, for an existing API server."""
     from apiserver.cli.nodes import run_nodes
 
-    sys.exit(run_nodes(number=first, runtime=runtime.name, extra_mounts=runtime.extra_mounts, **values))
+    values.update(extra_mounts=runtime.extra_mounts, allow_host_namespaces=runtime.allow_host_namespaces)
+    sys.exit(run_nodes(number=first, runtime=runtime.name, **values))
 
 
 @app.command(name="kubeconfig")

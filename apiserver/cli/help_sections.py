@@ -45,7 +45,9 @@ _API_SERVER = {
 
 UP = {
     "Common options": "nodes apply detach kubernetes-version runtime kubeconfig port log-level help",
-    "Nodes, scheduler and controllers": "devices runtime-socket extra-mount scheduler-plugin scheduler-config controllers cloud",
+    "Nodes, scheduler and controllers": """
+        devices runtime-socket extra-mount allow-host-namespaces scheduler-plugin scheduler-config controllers cloud
+    """,
     "Data and processes": "data-dir from-snapshot members processes state-dir",
     "Tests and scripts": "test-api time delays seed json ready-file exit-with-stdin",
     "Addresses": "host store-port",
@@ -71,7 +73,7 @@ SERVE = {
 NODES = {
     "Common options": "kubeconfig count first runtime log-level help",
     "Simulated nodes": "rules devices delays assume-success",
-    "Real nodes": "runtime-socket extra-mount host",
+    "Real nodes": "runtime-socket extra-mount allow-host-namespaces host",
     "The cluster": "feature-gates control-socket",
 }
 

@@ -41,6 +41,7 @@ def run_nodes(
     devices: Sequence[str], control_socket: Path | None, log_level: str,
     *,
     extra_mounts: Sequence[str] = (),
+    allow_host_namespaces: bool = False,
     assume_success: bool = True,
     feature_gates: str = "",
     delays: Delays = "fast",
@@ -107,6 +108,7 @@ def run_nodes(
                     first=first,
                     host=LOOPBACK if host is None else host,
                     extra_mounts=mounts,
+                    allow_host_namespaces=allow_host_namespaces,
                 )
                 control = NodeControl(nodes)
                 running = nodes.run()

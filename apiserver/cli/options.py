@@ -39,6 +39,9 @@ class RuntimeOptions(NamedTuple):
             metavar="HOST_PATH[:NODE_PATH][:ro]",
         ),
     ] = ()
+    allow_host_namespaces: Annotated[
+        bool, Flag("With --runtime cri: start pods with hostPID or hostIPC, which can reach your processes and files.")
+    ] = False
 
     @property
     def name(self) -> str:

@@ -131,6 +131,7 @@ def _build_cluster(
             access=access, controllers=options.controllers or None, cloud=options.cloud, time=clock or "real",
             seed=options.seed, server=server._replace(access=access),
             extra_mounts=options.runtime.extra_mounts, snapshot=options.from_snapshot, tune_gc=True,
+            allow_host_namespaces=options.runtime.allow_host_namespaces,
         )  # fmt: skip
         cluster.name_nodes(options.node_names)
         add_extra_mounts(cluster, options.node_mounts)
@@ -142,6 +143,7 @@ def _build_cluster(
         devices=options.devices,
         runtime=runtime,
         extra_mounts=options.runtime.extra_mounts,
+        allow_host_namespaces=options.runtime.allow_host_namespaces,
         members=options.members,
         port=port,
         store_port=options.store_port,

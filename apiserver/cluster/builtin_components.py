@@ -73,6 +73,7 @@ class ComponentSettings(NamedTuple):
     node_names: Sequence[str] = ()
     """The names of the nodes, if they are not node-0, node-1, and so on."""
     extra_mounts: Sequence[ExtraMount] = ()
+    allow_host_namespaces: bool = False
     assume_success: bool = True
     """Whether a simulated pod that runs to completion succeeds if its outcome is unknown."""
 
@@ -370,6 +371,7 @@ class BuiltinComponents:
             features=self.server.registry.features,
             names=self.settings.node_names,
             extra_mounts=self.settings.extra_mounts,
+            allow_host_namespaces=self.settings.allow_host_namespaces,
             is_restored=self._is_restored,
         )
         return self.real_nodes

@@ -71,6 +71,7 @@ class CreateRealNodes(Protocol):
         features: FeatureSet,
         names: Sequence[str],
         extra_mounts: Sequence[ExtraMount],
+        allow_host_namespaces: bool,
         is_restored: bool,
     ) -> RealNodes:
         """Returns `count` nodes that do not run yet.

@@ -137,6 +137,7 @@ class SupervisedCluster:
         devices: Sequence[str] = (),
         runtime: str = "simulated",
         extra_mounts: Sequence[str] = (),
+        allow_host_namespaces: bool = False,
         members: int,
         port: int,
         socket_dir: Path,
@@ -156,6 +157,7 @@ class SupervisedCluster:
         self._devices = devices
         self._runtime = check_runtime(runtime)
         self._extra_mounts = parse_extra_mounts(extra_mounts, runtime)
+        self._allow_host_namespaces = allow_host_namespaces
         self._port = port
         self._scheduler_args = scheduler_args
         self._controllers = ",".join(map(str, add_implied_controllers(controllers, nodes, runtime, server.access)))
@@ -246,6 +248,8 @@ class SupervisedCluster:
                 nodes += ["--host="]  # no TCP address: the API server uses the kubelets' Unix sockets
                 nodes += [f"--devices={source}" for source in self._devices]
                 nodes += [f"--extra-mount={mount.argument}" for mount in self._extra_mounts]
+                if self._allow_host_namespaces:
+                    nodes.append("--allow-host-namespaces")
                 if not self._assume_success:
                     nodes.append("--no-assume-success")
                 self._supervise("nodes", *nodes, f"--control-socket={self._socket('nodes')}")

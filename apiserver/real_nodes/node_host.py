@@ -44,10 +44,13 @@ class NodeHost(NamedTuple):
 
 
 @asynccontextmanager
-async def open_node_host(runtime: str, clock: Clock = SystemClock()) -> AsyncIterator[NodeHost]:
+async def open_node_host(
+    runtime: str, clock: Clock = SystemClock(), *, allow_host_namespaces: bool = False
+) -> AsyncIterator[NodeHost]:
     """Starts the pod network and the container runtimes.
 
     `runtime` is an internal runtime name (see `RUNTIMES` in cluster/runtimes.py). `clock` is the clock of the kubelets.
+    `allow_host_namespaces` is for CriRuntime; the runtime `process` never shares them with a pod.
     Raises NamespacesRejectedError or RuntimeFailure.
     """
     kind, _, socket = runtime.partition(":")
@@ -63,8 +66,9 @@ async def open_node_host(runtime: str, clock: Clock = SystemClock()) -> AsyncIte
             "Pods have the network of their container runtime: there are no Services and no cluster DNS."
         )
         await bare_node.start()
+        new_runtime = partial(CriRuntime, socket, allow_host_namespaces=allow_host_namespaces)
         try:
-            yield NodeHost(bare_node, lambda name, address: opened(CriRuntime(socket, name, address=address)))
+            yield NodeHost(bare_node, lambda name, address: opened(new_runtime(name, address=address)))
         finally:
             await bare_node.close()
     else:
@@ -73,7 +77,8 @@ async def open_node_host(runtime: str, clock: Clock = SystemClock()) -> AsyncIte
             try:
                 containerd = Containerd(node, directory, Path(sockets), ImageArchives(), is_rootless=os.getuid() != 0)
                 await containerd.start()
-                yield NodeHost(node, lambda name, address: opened(containerd.runtime(name, address)), directory)
+                runtime_of = partial(containerd.runtime, allow_host_namespaces=allow_host_namespaces)
+                yield NodeHost(node, lambda name, address: opened(runtime_of(name, address)), directory)
             finally:
                 await node.close()
 

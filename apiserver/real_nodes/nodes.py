@@ -25,7 +25,8 @@ from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.pods import ClusterDns
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.real_nodes.node_files import PROVISIONED_VOLUMES
-from apiserver.real_nodes.node_host import NodeHost, open_node_host
+from apiserver.real_nodes.node_host import NodeHost
+from apiserver.real_nodes.node_host import open_node_host as open_real_host
 from apiserver.real_nodes.proxy import ServiceNetwork, ServiceProxy
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace
 from kvcluster.support.process.private_dir import PrivateDir
@@ -53,8 +54,9 @@ class RealNodes:
         names: The names of the nodes, instead of numbered ones.
         host: The address at which the kubelets listen for API servers that cannot use Unix sockets; "" disables it.
         extra_mounts: The paths of the host that hostPath volumes can reach.
+        allow_host_namespaces: Whether the runtime `cri` starts pods with hostPID or hostIPC.
         is_restored: Whether the cluster has had nodes before. Its default StorageClass is then not created again.
-        open_node_host: Opens the nodes' network and runtimes. Tests can inject fakes.
+        open_node_host: Replaces the function that opens the nodes' network and runtimes, for tests.
     """
 
     def __init__(
@@ -69,10 +71,11 @@ class RealNodes:
         names: Sequence[str] = (),
         host: str = "",
         extra_mounts: Sequence[ExtraMount] = (),
+        allow_host_namespaces: bool = False,
         is_restored: bool = False,
-        open_node_host: Callable[[str, TimerClock], AbstractAsyncContextManager[NodeHost]] = open_node_host,
+        open_node_host: Callable[[str, TimerClock], AbstractAsyncContextManager[NodeHost]] | None = None,
     ) -> None:
-        self._open_node_host = open_node_host
+        self._open_node_host = open_node_host or partial(open_real_host, allow_host_namespaces=allow_host_namespaces)
         self._runtime = runtime
         self._features = features
         self._client = client

@@ -148,6 +148,7 @@ class LocalBackend:
         runtime: Runtime = "simulated",
         runtime_socket: str | Path | None = None,
         extra_mounts: Sequence[str] = (),
+        allow_host_namespaces: bool = False,
         members: int = 1,
         host: str = "127.0.0.1",
         port: int = 0,
@@ -190,6 +191,8 @@ class LocalBackend:
                 containerd.
             extra_mounts: The files and directories of the host that real nodes have, each as `HOST_PATH[:NODE_PATH][:ro]`,
                 such as `["./src:/src:ro"]`. All other paths of hostPath volumes belong to the node, and start empty.
+            allow_host_namespaces: Whether pods with `hostPID` or `hostIPC` start with the runtime "cri". They can reach
+                your processes and files.
             members: The number of store members, 1 or 3.
             host: The address that the API server listens on.
             port: The port of the API server; 0 picks a free port.
@@ -262,6 +265,7 @@ class LocalBackend:
             devices=DeviceSource(devices),
             runtime=check_runtime(runtime_name(runtime, runtime_socket)),
             extra_mounts=parse_extra_mounts(extra_mounts, runtime),
+            allow_host_namespaces=allow_host_namespaces,
             seed=seed,
             has_cloud=check_cloud(cloud, nodes, runtime),
             signs_certificates=not access.tls_cert_file,

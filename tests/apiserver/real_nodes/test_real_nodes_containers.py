@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
+import sys
 
 import pytest
 
 from apiserver import LocalCluster
 from apiserver.real_nodes.runtimes.cri import ImageArchives
 from apiserver.real_nodes.runtimes.requirements import missing_packages
+from tests import builders
 from tests.apiserver.real_nodes.runtimes.containers import write_busybox
-from tests.processes import kubectl_command
+from tests.processes import find_binary, kubectl_command
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration
@@ -56,3 +59,17 @@ def test_a_deployment_runs_containers_from_an_image(tmp_path, monkeypatch):
         read = ["exec", pods[0]["metadata"]["name"], "--", "busybox", "wget", "-qO-", "http://web.default:8080/page"]
         ran = subprocess.run([*kubectl, *read], capture_output=True, text=True, timeout=WAIT_S)
         assert ran.stdout == "hello", ran.stderr
+
+
+@pytest.mark.skipif(bool(missing_packages("cri")), reason=f"not installed: {' '.join(missing_packages('cri'))}")
+def test_the_flag_for_host_namespaces_reaches_the_process_of_the_nodes(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    write_busybox(tmp_path / "true.tar", "true:1", ["sh", "-c", "exit 0"])
+    ImageArchives().add(tmp_path / "true.tar")
+    pod = builders.pod("exporter", containers=[builders.container(image="true:1")], restartPolicy="Never", hostPID=True)
+    (tmp_path / "pod.json").write_text(json.dumps(pod))
+    flags = ["--processes", "--nodes=1", "--runtime=cri", "--allow-host-namespaces", "--apply=pod.json"]
+    wait = ["wait", "pod/exporter", "--for=jsonpath={.status.phase}=Succeeded", f"--timeout={WAIT_S / 2}s"]
+    command = [sys.executable, "-m", "apiserver", "run", *flags, "--", find_binary("kubectl"), *wait]
+    ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=WAIT_S)
+    assert ran.returncode == 0, ran.stderr

@@ -1,7 +1,8 @@
-"""hostPath and local volumes on every kind of real node: they reach the host's files only through extra mounts."""
+"""hostPath volumes and host namespaces on every kind of real node: pods reach the host only as far as the user allows."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import subprocess
@@ -21,6 +22,7 @@ from apiserver.real_nodes.runtimes.cri import ImageArchives
 from apiserver.real_nodes.runtimes.node_network import BareNode
 from apiserver.real_nodes.runtimes.requirements import missing_packages
 from tests import builders
+from tests.apiserver.changes import until
 from tests.apiserver.real_nodes.runtimes.containers import write_busybox
 from tests.apiserver.real_nodes.test_real_nodes_end_to_end import allows_user_namespaces
 from tests.processes import kubectl_command
@@ -115,6 +117,48 @@ def test_a_host_path_is_a_directory_of_the_node_that_starts_empty(cluster: Local
     assert run(cluster, append, volume) == "x\nx"
     assert run(cluster, append, volume, "node-1") == "x"
     assert (home / "private/file").read_text() == "private"
+
+
+def start_pod(cluster: LocalCluster, name: str, **spec: object) -> None:
+    container = builders.container(image="busybox:1", command=["sh", "-c", "exit 0"])
+    cluster.apply(builders.pod(name, containers=[container], restartPolicy="Never", **spec))
+
+
+async def wait_for_rejection(cluster: LocalCluster, name: str) -> str:
+    """Returns the message of the event which says that a pod gets no sandbox."""
+
+    def find(events: list[Object]) -> list[Object]:
+        own = [event for event in events if event["involvedObject"]["name"] == name]
+        return [event for event in own if event["reason"] == "FailedCreatePodSandBox"]
+
+    event, *_ = await until(cluster.client(), "events", find, "default")
+    assert cluster.get(f"pod/{name}")["status"]["phase"] == "Pending"
+    cluster.delete(f"pod/{name}", timeout_s=WAIT_S)
+    return event["message"]
+
+
+@pytest.mark.parametrize("field", ["hostPID", "hostIPC"])
+async def test_host_namespaces_need_a_flag_where_they_reach_the_host(cluster: LocalCluster, runtime: str, field: str):
+    start_pod(cluster, field.lower(), **{field: True})
+    if runtime == "cri":
+        message = await wait_for_rejection(cluster, field.lower())
+        assert field in message and "--allow-host-namespaces" in message
+    else:
+        cluster.wait(f"pod/{field.lower()}", "Succeeded", timeout_s=WAIT_S)
+
+
+def test_the_network_of_the_node_needs_no_flag(cluster: LocalCluster):
+    start_pod(cluster, "network", hostNetwork=True)
+    cluster.wait("pod/network", "Succeeded", timeout_s=WAIT_S)
+
+
+async def test_a_pod_sets_only_the_sysctls_of_its_own_namespaces(cluster: LocalCluster):
+    unchanged = (await asyncio.to_thread(Path("/proc/sys/vm/swappiness").read_text)).strip()
+    start_pod(cluster, "host-wide", securityContext={"sysctls": [{"name": "vm/swappiness", "value": unchanged}]})
+    own = [{"name": "net.core.somaxconn", "value": "1024"}, {"name": "kernel.shm_rmid_forced", "value": "0"}]
+    start_pod(cluster, "namespaced", securityContext={"sysctls": own})
+    assert 'sysctl "vm.swappiness" is not' in await wait_for_rejection(cluster, "host-wide")
+    cluster.wait("pod/namespaced", "Succeeded", timeout_s=WAIT_S)
 
 
 def test_a_persistent_volume_of_a_user_is_a_directory_of_the_node(cluster: LocalCluster, home: Path):

@@ -52,7 +52,7 @@ def own_kind(tmp_path: Path) -> Iterator[Kind]:
 
 
 def create_cluster(kind: Kind) -> None:
-    succeed(kind("create cluster", KVCLUSTER_KIND_OPTIONS="--runtime cri"))
+    succeed(kind("create cluster", KVCLUSTER_KIND_OPTIONS="--runtime cri --allow-host-namespaces"))
 
 
 def succeed(result: subprocess.CompletedProcess[str]) -> None:
@@ -72,11 +72,18 @@ def use_private_podman(kind: Kind) -> dict[str, str]:
     return {"CONTAINERS_STORAGE_CONF": str(config)}
 
 
-def run_pod(kind: Kind, name: str, image: str) -> str:
+def run_pod(kind: Kind, name: str, image: str, flags: str = "") -> str:
     """Runs an image to completion, and returns what it has printed."""
-    kind.kubectl(f"run {name} --image={image} --restart=Never")
+    kind.kubectl(f"run {name} --image={image} --restart=Never {flags}")
     kind.kubectl(f"wait pod/{name} --for=jsonpath={{.status.phase}}=Succeeded --timeout={WAIT_S}s")
     return kind.kubectl(f"logs {name}").strip()
+
+
+def test_a_flag_allows_host_namespaces(kind: Kind) -> None:
+    write_image(kind, "exporter:1", "started")
+    succeed(kind("load image-archive image.tar"))
+    overrides = '{"spec":{"hostPID":true,"hostIPC":true}}'
+    assert run_pod(kind, "exporter", "exporter:1", f"--overrides={overrides}") == "started"
 
 
 @charts.needs_helm

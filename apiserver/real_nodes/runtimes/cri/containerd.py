@@ -245,7 +245,7 @@ class Containerd:
             with contextlib.suppress(RuntimeFailure):
                 running = await self._run(proxy)
 
-    def runtime(self, name: str, address: str) -> CriRuntime:
+    def runtime(self, name: str, address: str, *, allow_host_namespaces: bool = False) -> CriRuntime:
         """Returns a runtime for the kubelet of the node with this name and address. The caller must open it."""
         return CriRuntime(
             self.socket,
@@ -256,6 +256,7 @@ class Containerd:
             mount_image=self.mount_image,
             reach_registry=self.reach_registry,
             is_rootless=self._is_rootless,
+            allow_host_namespaces=allow_host_namespaces,
         )
 
     def _write_configs(self) -> None:

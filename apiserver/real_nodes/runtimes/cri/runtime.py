@@ -75,6 +75,25 @@ containerd must first record the exit, so they grow like DELAYS_AFTER_EVENT_S. A
 """
 
 
+def _reject_host_namespaces(config: SandboxConfig) -> None:
+    """Raises RuntimeFailure for a pod with hostPID or hostIPC.
+
+    A node of kind is a container, so these fields reach only that container. Our nodes have the host's files: their
+    processes lead to them through /proc, and the runtime gives a pod with hostIPC the host's /dev/shm. A runtime that
+    the user has started also has the host's own PID and IPC namespaces.
+    """
+    reasons = []
+    if config.host_pid:
+        reasons.append("hostPID would let the pod reach processes of the host, and your files through them")
+    if config.host_ipc:
+        reasons.append("hostIPC would let the pod change the shared memory of your processes, such as /dev/shm")
+    if reasons:
+        way_out = (
+            "To allow that, start the cluster with --allow-host-namespaces (in Python: allow_host_namespaces=True)"
+        )
+        raise RuntimeFailure("CreatePodSandboxError", f"{'; '.join(reasons)}. {way_out}")
+
+
 class CriRuntime:
     """A CRI client that implements `Runtime`. Call `open` first and `close` last; the containers keep running.
 
@@ -89,6 +108,7 @@ class CriRuntime:
         reach_registry: Returns a context manager for an image name, in which the runtime can reach that image's registry.
         is_rootless: Whether root in a pod is an unprivileged host user. This process then enforces memory limits,
             because the runtime cannot.
+        allow_host_namespaces: Whether pods with hostPID or hostIPC start.
     """
 
     def __init__(
@@ -102,6 +122,7 @@ class CriRuntime:
         mount_image: Callable[[str, str], Awaitable[None]] | None = None,
         reach_registry: Callable[[str], contextlib.AbstractAsyncContextManager[object]] = contextlib.nullcontext,
         is_rootless: bool = False,
+        allow_host_namespaces: bool = False,
     ) -> None:
         self.on_change: Callable[[str], None] = lambda sandbox_id: None
         self._path = path
@@ -112,6 +133,7 @@ class CriRuntime:
         self._new_socket: NewSocket = network.new_socket if network is not None else new_local_socket
         self._load_image, self._mount_image = load_image, mount_image
         self._is_rootless = is_rootless
+        self._allow_host_namespaces = allow_host_namespaces
         self._pids: dict[str, int] = {}
         self._limits: dict[str, Limits] = {}
         self._sub_paths: dict[str, SubPathMounts] = {}
@@ -233,6 +255,8 @@ class CriRuntime:
     # Sandboxes --------------------------------------------------------------------------------------------------------
 
     async def run_sandbox(self, config: SandboxConfig) -> Sandbox:
+        if not self._allow_host_namespaces:
+            _reject_host_namespaces(config)
         if config.needs_user_namespace and not self._is_rootless:
             raise RuntimeFailure(
                 "CreatePodSandboxError", "can't set `spec.hostUsers: false`, runtime does not support user namespaces"

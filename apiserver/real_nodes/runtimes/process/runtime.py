@@ -48,6 +48,8 @@ from kvcluster.support.timing.clock import Clock, SystemClock
 
 _PAUSE_COMMAND = ["sh", "-c", "trap '' CHLD; exec sleep infinity"]
 """The command of PID 1 in pods with a shared PID namespace. It ignores SIGCHLD, so that no zombies remain."""
+_POD_SYSCTLS = ("net.", "kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue.", "kernel.hostname", "kernel.domainname")
+"""The prefixes of the sysctls that belong to a pod's network, IPC and UTS namespaces. Root could set all others for the host."""
 LAST_OUTPUT_S = 2.0
 """How long to wait for the remaining output after a container with a shared PID namespace has exited.
 
@@ -133,6 +135,10 @@ class ProcessRuntime:
         return await asyncio.shield(asyncio.create_task(self._run_sandbox(config)))
 
     async def _run_sandbox(self, config: SandboxConfig) -> Sandbox:
+        for name in config.sysctls:
+            if not name.startswith(_POD_SYSCTLS):
+                message = f'the sysctl "{name}" is not namespaced: it would change the host, so no pod may set it'
+                raise RuntimeFailure("CreatePodSandboxError", message)
         sandbox_id, host_ports = secrets.token_hex(16), HostPorts(config.ports, self._node, self._address)
         try:
             address = await self._node.add_pod(

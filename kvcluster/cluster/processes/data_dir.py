@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from kvcluster.cluster.processes.state import ClusterError, locked
 from kvcluster.config import MEMBER_FILE
-from kvcluster.support.process.own_dir import UnsafePathError, find_data_dir_warning, make_data_dir, read_own_file
+from kvcluster.support.process.own_dir import find_data_dir_warning, make_data_dir, read_own_file
 from kvcluster.support.process.private_dir import open_private_file
 
 log = logging.getLogger(__name__)
@@ -45,7 +45,7 @@ def lock_data_dir(data_dir: Path) -> Iterator[None]:
     """Creates and locks the data directory, so that no other process starts a cluster in it. Raises ClusterError."""
     try:
         make_data_dir(data_dir)
-    except UnsafePathError as cause:
+    except PermissionError as cause:
         raise ClusterError(f"data directory: {cause}") from cause
     if warning := find_data_dir_warning(data_dir):
         log.warning("%s", warning)

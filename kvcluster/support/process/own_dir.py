@@ -99,11 +99,18 @@ def make_data_dir(path: str | os.PathLike[str]) -> None:
     Raises:
         UnsafePathError: The path is another user's symlink to a directory that is not theirs. That user would choose
             which directory gets the files.
-        OSError: The directory cannot be created.
+        OSError: The directory cannot be created, or this user cannot write to it.
     """
     path = os.path.abspath(path)
     _make_dirs(path)
-    if not hasattr(os, "geteuid") or not os.path.islink(path) or _is_out_of_reach(path):
+    if not hasattr(os, "geteuid"):
+        return
+    if not os.access(path, os.W_OK | os.X_OK, effective_ids=os.access in os.supports_effective_ids):
+        raise PermissionError(
+            f"UID {os.geteuid()} cannot write to {path}; name another directory with --data-dir, or make this one "
+            "writable, in a pod for example with fsGroup"
+        )
+    if not os.path.islink(path) or _is_out_of_reach(path):
         return
     if os.lstat(path).st_uid not in (os.geteuid(), ROOT, os.stat(path).st_uid):
         raise UnsafePathError(f"{path} is a symlink of another user; remove it, or name the directory that it leads to")

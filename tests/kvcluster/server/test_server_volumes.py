@@ -15,7 +15,7 @@ from kvcluster import AsyncCluster, ProcessCluster, connect
 from kvcluster.cluster import ClusterError
 from kvcluster.config import ServerConfig
 from kvcluster.server import extract_database, restore_snapshot
-from kvcluster.support.process.own_dir import UnsafePathError
+from kvcluster.support.process.own_dir import UnsafePathError, make_data_dir
 from tests.waiting import WAIT_S
 
 from .conftest import StartServer
@@ -67,6 +67,16 @@ async def test_a_member_starts_on_a_volume_with_a_warning(
     assert caplog.text.count(WARNING) == warnings
     assert stat.S_IMODE(volume.stat().st_mode) == mode
     assert {stat.S_IMODE(file.stat().st_mode) for file in volume.iterdir()} == {0o600}
+
+
+def test_a_volume_that_is_not_writable_is_rejected_with_a_way_out(public_dir: Path):
+    volume, user = make_volume(public_dir, 0o555), os.geteuid()
+    os.seteuid(user or NOBODY)  # root can write anywhere
+    try:
+        with pytest.raises(PermissionError, match="cannot write to .*volume; name another directory with --data-dir"):
+            make_data_dir(volume)
+    finally:
+        os.seteuid(user)
 
 
 async def test_a_restore_keeps_the_volume(start: StartServer, public_dir: Path):

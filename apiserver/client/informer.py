@@ -25,7 +25,7 @@ from apiserver.client.client import Client, Named, Object, Objects
 from apiserver.client.objects import key_of
 from apiserver.client.reflector import ListOptions, Reflector
 from apiserver.client.resources import resource_name
-from kvcluster.support.predicates import check_synchronous
+from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import report_failed_check, sync_callback_errors
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
@@ -84,7 +84,16 @@ class Indexer:
         return [self._objects[key] for key in keys] if keys else []
 
     def add_index(self, name: str, function: IndexFunction) -> None:
-        """Adds an index over existing and future objects. Adding a name again changes nothing."""
+        """Adds an index over existing and future objects. Adding a name again changes nothing.
+
+        Args:
+            name: The name of the index, for `by_index`.
+            function: Called with an object. It returns the values under which the object is found.
+
+        Raises:
+            TypeError: `function` has other parameters, or is defined with `async def`.
+        """
+        check_callback("function", function, ["obj"], may_yield=True)
         if name in self._functions:
             return
         self._functions[name] = function
@@ -159,6 +168,7 @@ class Informer:
         random: Callable[[], float] = Random(0).random,
         **selection: Unpack[ListOptions],
     ) -> None:
+        check_callback("random", random, [])
         self.resource = resource_name(resource)
         self.store = Indexer()
         self._on_add: Handlers = []
@@ -214,11 +224,12 @@ class Informer:
             on_change: Called with the new object in place of `on_add` or `on_update`, if either is omitted.
 
         Raises:
-            TypeError: A handler is defined with `async def`, or is a generator function.
+            TypeError: A handler has other parameters, is defined with `async def`, or is a generator function.
         """
-        handlers = {"on_add": on_add, "on_update": on_update, "on_delete": on_delete, "on_change": on_change}
-        for name, handler in handlers.items():
-            check_synchronous(name, handler)
+        check_callback("on_add", on_add, ["obj"], is_optional=True)
+        check_callback("on_update", on_update, ["old", "new"], is_optional=True)
+        check_callback("on_delete", on_delete, ["obj"], is_optional=True)
+        check_callback("on_change", on_change, ["obj"], is_optional=True)
         if on_change is not None:
             changed = on_change
             on_add = on_add or changed

@@ -18,6 +18,7 @@ from collections.abc import Awaitable, Callable
 from apiserver.client.client import Client, Object
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import format_micro_time
+from kvcluster.support.predicates import check_callback
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
@@ -62,7 +63,11 @@ class LeaderElector:
         Args:
             lead: The leader's work. It is cancelled before another candidate can take over. If it exits by itself, the
                 lease is released immediately.
+
+        Raises:
+            TypeError: `lead` needs arguments.
         """
+        check_callback("lead", lead, [], is_awaited=True)
         while not await self._try_acquire():
             await self._clock.sleep(RETRY_PERIOD_S)
         self.is_leader = True

@@ -19,6 +19,7 @@ from collections.abc import Awaitable, Callable, Hashable
 from typing import Generic, TypeVar
 
 from apiserver.errors import ServerUnreachableError, StatusError
+from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
 from kvcluster.support.process.tasks import StrayCancellationError, track_cancellation
 from kvcluster.support.timing.clock import backoff_s
@@ -176,7 +177,12 @@ class WorkQueue(Generic[Key]):
             workers: The maximum number of concurrent calls of `handle`. A worker starts only when all others are busy.
             handle: Processes one key. If it raises, the key is retried with backoff.
             report: Called with the key and the exception of each failure.
+
+        Raises:
+            TypeError: `handle` or `report` has other parameters, or `report` is defined with `async def`.
         """
+        check_callback("handle", handle, ["key"], is_awaited=True)
+        check_callback("report", report, ["key", "error"])
         is_cancelled = track_cancellation()  # `run_in_task` would cost a task for each key
         started = 0
 

@@ -10,6 +10,7 @@ from functools import partial
 from importlib import import_module
 
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
+from kvcluster.support.predicates import check_callback
 
 Factory = Callable[[ControllerContext], Controller]
 CLOUD_AGENT = "cloud-controller-manager/kvcluster"
@@ -100,11 +101,12 @@ def choose_controllers(names: Iterable[str | type[Controller]]) -> dict[str, Fac
 
     Raises:
         ValueError: A controller name is unknown.
-        TypeError: An entry is neither a string nor a subclass of `Controller`.
+        TypeError: An entry is neither a string nor a subclass of `Controller` that takes a context.
     """
     wanted, classes = [], {}
     for name in names:
         if isinstance(name, type) and issubclass(name, Controller):
+            check_callback(name.__name__, name, ["context"])
             classes[name.__name__] = name
             continue
         if not isinstance(name, str):

@@ -28,6 +28,7 @@ from apiserver.client import (
 from apiserver.errors import ignoring
 from apiserver.features.delays import Delays
 from apiserver.objects.meta import build_conditions_patch, format_time
+from kvcluster.support.predicates import check_callback
 
 
 class Resumption(NamedTuple):
@@ -81,6 +82,9 @@ class Controller(ABC):
         queue: The keys to reconcile.
         workers: The maximum number of keys that are reconciled concurrently.
 
+    Raises:
+        TypeError: `reconcile` has other parameters.
+
     Example:
 
         class PodPrinter(Controller):
@@ -99,6 +103,7 @@ class Controller(ABC):
     workers = 5
 
     def __init__(self, context: ControllerContext, **delays_s: float) -> None:
+        check_callback(f"{type(self).__name__}.reconcile", self.reconcile, ["key"], is_awaited=True)
         self.queue: WorkQueue[str] = WorkQueue(context.clock, **delays_s)
         self._client = context.client
         self._clock = context.clock
@@ -152,6 +157,8 @@ class ObjectController(Controller):
 
     def __init__(self, context: ControllerContext, **delays_s: float) -> None:
         super().__init__(context, **delays_s)
+        name = f"{type(self).__name__}.reconcile_object"
+        check_callback(name, self.reconcile_object, ["key", "obj"], is_awaited=True)
         self._objects = context.informers.informer(self.resource)
         self._objects.add_handler(on_change=self._changed)
 

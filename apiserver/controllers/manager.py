@@ -34,6 +34,7 @@ from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.features.delays import Delays
 from kvcluster.support.configuration.argument_types import check_choice, checked
+from kvcluster.support.predicates import check_callback
 
 log = logging.getLogger(__name__)
 
@@ -58,7 +59,8 @@ class ControllerManager:
 
     Raises:
         ValueError: A controller name is unknown.
-        TypeError: An entry of `names` is neither a string nor a subclass of `Controller`.
+        TypeError: An entry of `names` is neither a string nor a subclass of `Controller`, or a callback has other
+            parameters.
         ConfigError: The version or a feature gate is unknown.
 
     Example:
@@ -85,6 +87,10 @@ class ControllerManager:
         delays: Delays = "fast",
     ) -> None:
         check_choice("delays", delays, Delays)
+        check_callback("signing", signing, [], is_optional=True)
+        check_callback("sign_account_token", sign_account_token, ["account", "secret_name"], is_optional=True)
+        for name, build in others.items():
+            check_callback(f"others[{name!r}]", build, ["context"])
         clock = clock if clock is not None else LoopClock()
         self._informers = InformerFactory(client, clock)
         self._client = client
@@ -108,6 +114,7 @@ class ControllerManager:
 
     def resume(self, name: str, build: Factory, resumption: Resumption) -> list[Informer]:
         """Adds a controller that was dormant, even while the manager runs. Returns the informers that it needs."""
+        check_callback("build", build, ["context"])
         with using_features(self._features), self._informers.adding_consumer() as informers:
             self.controllers[name] = self._build(name, build, resumption)
         self._added.put_nowait((name, informers))

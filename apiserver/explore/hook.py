@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import os
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import wait
@@ -27,6 +26,7 @@ from apiserver.testing.access import LocalCluster, backend_of, thread_of
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.pod.operator_pod import describe_limitations
 from apiserver.testing.operator.supervisor import build_command
+from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing.unpatched import monotonic
 
@@ -68,8 +68,7 @@ def explore_cluster(
     # Check all arguments first: the references take seconds, and a typo should not cost them.
     if scenario is None and not samples:
         raise TypeError("explore needs samples, a scenario, or both")
-    if scenario is not None and (not callable(scenario) or inspect.iscoroutinefunction(scenario)):
-        raise TypeError("the scenario must be a plain function that takes the cluster, and not a coroutine function")
+    check_callback("scenario", scenario, ["kube"], is_optional=True)
     if scenario is not None and samples and faults is not None and not faults:
         raise ValueError("a scenario is run only with faults, but none is selected")
     backend = backend_of(kube)

@@ -11,6 +11,7 @@ from typing import Any, get_args
 from apiserver.scheduler.extension_points import OptionalExtension, Plugin
 from apiserver.scheduler.plugin_results import ClusterPlugin
 from kvcluster.support.configuration.argument_types import find_mismatch
+from kvcluster.support.predicates import find_parameter_mismatch
 
 
 def _declared_methods(protocols: object) -> dict[str, Callable[..., Any]]:
@@ -63,6 +64,21 @@ def find_problems(plugin: object) -> Iterator[str]:
         yield "has a method 'pre_score', which is never called together with 'sign'; remove one of them"
     if EXTENSION_POINTS.keys().isdisjoint(present) and not isinstance(plugin, ClusterPlugin):
         yield f"implements no extension point; expected one of: {', '.join(EXTENSION_POINTS)}"
+    for name in present:
+        for arguments in _list_calls(plugin, name):
+            if mismatch := find_parameter_mismatch(getattr(plugin, name), arguments):
+                yield f"has a method {name!r}, which {mismatch}"
+
+
+def _list_calls(plugin: object, name: str) -> Iterator[Sequence[str]]:
+    """Yields the names of the arguments for each way in which the scheduler calls a method."""
+    if name != "queueing_hint":
+        _self, *arguments = inspect.signature(METHODS[name]).parameters
+        yield arguments
+        return
+    for event in getattr(plugin, "events", ()):
+        if RESOURCE_EVENT.fullmatch(event):
+            yield ["event", "old", "new"] if event.endswith("/Update") else ["event", "obj"]
 
 
 def _find_attribute_problems(plugin: object) -> Iterator[str]:

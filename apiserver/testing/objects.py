@@ -7,7 +7,6 @@ as soon as their CRD is established.
 from __future__ import annotations
 
 import builtins
-import inspect
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -32,6 +31,7 @@ from apiserver.testing.pod_logs import find_newest_pod, read_log
 from apiserver.testing.served_resources import ServedResources, ignoring_absence
 from apiserver.testing.states import Until
 from apiserver.testing.webhooks import WebhookEndpoint, prepare_webhooks
+from kvcluster.support.predicates import check_callback
 
 WAIT_S = 30.0
 """The default timeout of waits, which is that of `kubectl wait`. Then they raise TimeoutError."""
@@ -501,12 +501,13 @@ class ObjectCommands:
 
         Raises:
             TimeoutError: The state was not reached. The message describes the object and what blocks it.
-            TypeError: `until` is a coroutine function, or returns something that is always true, such as a coroutine.
+            TypeError: A predicate has other parameters or is defined with `async def`. Or it returns something that is
+                always true, such as a coroutine.
             ValueError: The reference or `count` is invalid, `until` is "deleted" and the resource is unknown, or
                 `until` is "rolled out" and the object has no rollouts.
         """
-        if inspect.iscoroutinefunction(until):
-            raise TypeError("until must not be a coroutine function: its result would always be true")
+        if not isinstance(until, str):
+            check_callback("until", until, ["obj"])
         if count < 1 or (count > 1 and (label_selector is None or until == "deleted")):
             raise ValueError(
                 f"count {count}: it must be at least 1, and a count above 1 needs label_selector "

@@ -28,6 +28,7 @@ from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workers import STOP_S, BenchRun, OnProgress, Worker
 from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import ConfigError
+from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.tasks import Tasks
 
 CONNECT_TIMEOUT_S = 10
@@ -120,7 +121,9 @@ async def run_on_dask(
     Raises:
         ConfigError: The `distributed` package is not installed.
         LoadError: The scheduler is unreachable, the cluster has too few free threads, or a worker cannot start.
+        TypeError: `on_progress` has other parameters, or is defined with `async def`.
     """
+    check_callback("on_progress", on_progress, ["progress"])
     try:
         from distributed import Client, Queue  # noqa: PLC0415 - Dask is optional
     except ImportError as error:

@@ -36,6 +36,7 @@ from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workloads import clock_of, count_processes
 from kvcluster.errors import KvClusterError
+from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.event_loop import new_fastest_loop
 from kvcluster.support.process.gc_tuning import GcTuner
 from kvcluster.support.process.pool import Connection, WorkerPool, WorkerProcess
@@ -100,7 +101,9 @@ async def run_plan(plan: Plan, on_progress: OnProgress | None = None, *, stop: a
 
     Raises:
         LoadError: The run cannot start, or was stopped before it started.
+        TypeError: `on_progress` has other parameters, or is defined with `async def`.
     """
+    check_callback("on_progress", on_progress, ["progress"], is_optional=True)
     async with prepared(await target_leader(plan)) as prepared_plan:
         run = BenchRun(prepared_plan, on_progress or (lambda progress: None), stop)
         workers: list[_ProcessWorker] = []

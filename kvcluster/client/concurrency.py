@@ -29,6 +29,7 @@ from kvcluster.client.interface import Client, Compare, DeleteOp, KeyValue, PutO
 from kvcluster.client.keepalive import KeepAlive, keep_alive
 from kvcluster.errors import CompactedError, KvClusterError
 from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.predicates import check_callback
 
 log = logging.getLogger(__name__)
 
@@ -421,7 +422,11 @@ async def run_stm(client: Client, transaction: Callable[[Stm], Awaitable[T]]) ->
 
     Returns:
         The result of the run that was committed.
+
+    Raises:
+        TypeError: `transaction` has other parameters.
     """
+    check_callback("transaction", transaction, ["stm"], is_awaited=True)
     while True:
         stm = Stm(client)
         result = await transaction(stm)

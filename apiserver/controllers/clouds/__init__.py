@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import partial
 
 from apiserver.controllers import Controller, ControllerContext
-from apiserver.controllers.clouds.interface import Cloud, CloudRoute, Instance
+from apiserver.controllers.clouds.interface import METHOD_ARGUMENTS, Cloud, CloudRoute, Instance
 from apiserver.controllers.clouds.load_balancers import LoadBalancerController
 from apiserver.controllers.clouds.local import SCHEME as LOCAL_SCHEME
 from apiserver.controllers.clouds.local import LocalCloud, LocalInstanceController
@@ -27,12 +27,20 @@ from apiserver.controllers.clouds.node_controllers import (
 )
 from apiserver.controllers.clouds.routes import RouteController
 from apiserver.controllers.clouds.simulated import simulated_cloud
+from kvcluster.support.predicates import check_callback
 
 __all__ = ["Cloud", "CloudRoute", "Instance", "cloud_controllers"]
 
 
 def cloud_controllers(cloud: Cloud) -> dict[str, Callable[[ControllerContext], Controller]]:
-    """Returns the cloud-controller-manager's controllers by their upstream names, for `ControllerManager`."""
+    """Returns the cloud-controller-manager's controllers by their upstream names, for `ControllerManager`.
+
+    Raises:
+        TypeError: A method of the cloud has other parameters than in `Cloud`.
+    """
+    for name, arguments in METHOD_ARGUMENTS.items():
+        method = getattr(cloud, name, None)
+        check_callback(f"{type(cloud).__name__}.{name}", method, arguments, is_optional=True, is_awaited=True)
     return {
         "cloud-node-controller": partial(CloudNodeController, cloud=cloud),
         "cloud-node-lifecycle-controller": partial(CloudNodeLifecycleController, cloud=cloud),

@@ -65,3 +65,14 @@ class Cloud(Protocol):
     async def delete_route(self, route: CloudRoute) -> None:
         """Deletes a route that `list_routes` returned."""
         return
+
+
+METHOD_ARGUMENTS = {
+    "find_instance": ["node"],
+    "ensure_load_balancer": ["service", "nodes"],
+    "delete_load_balancer": ["service"],
+    "list_routes": [],
+    "create_route": ["route"],
+    "delete_route": ["route"],
+}
+"""The arguments with which the controllers call each method of a `Cloud`."""

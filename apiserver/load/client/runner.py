@@ -37,6 +37,7 @@ from kvcluster.bench import (
     parse_slo,
     run_sweep,
 )
+from kvcluster.support.predicates import check_callback
 
 WEBHOOK_CONFIGURATIONS = (
     "mutatingwebhookconfigurations.admissionregistration.k8s.io",
@@ -68,7 +69,9 @@ async def run_client_load(
     Raises:
         PlanError: The setup or the sample is rejected, or the command cannot be started.
         LoadError: The client does not watch the objects. Or it exits, or `stop` is set, before the changes begin.
+        TypeError: `on_progress` has other parameters, or is defined with `async def`.
     """
+    check_callback("on_progress", on_progress, ["sentence"], is_optional=True)
     async with _open_session(load, on_progress, stop, tune_gc=tune_gc) as session:
         return await session.measure(session.plan)
 
@@ -99,7 +102,10 @@ async def sweep_client_load(
     Raises:
         PlanError: As for `run_client_load`; or the sweep does not vary the rate.
         LoadError: As for `run_client_load`.
+        TypeError: A callback has other parameters, or is defined with `async def`.
     """
+    check_callback("on_step", on_step, ["step"], is_optional=True)
+    check_callback("on_progress", on_progress, ["sentence"], is_optional=True)
     if sweep.vary != "rate":
         raise PlanError(f"a sweep of a client can vary only the rate, not {sweep.vary}")
     # This rejects invalid limits before the cluster starts.

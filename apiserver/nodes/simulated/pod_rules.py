@@ -43,7 +43,7 @@ from apiserver.nodes.simulated.callbacks import ExecFunction, LogFunction
 from apiserver.nodes.simulated.command_outcomes import Exit, Inputs
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.support.faults.rules import MAX_NEAREST, FaultRules
-from kvcluster.support.predicates import check_synchronous
+from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.user_files import read_file
 
 RULES = (
@@ -360,9 +360,9 @@ class PodSelection:
             The rule, which applies until its `end` is called.
 
         Raises:
-            TypeError: `function` is not callable, or is defined with `async def`.
+            TypeError: `function` has other parameters, or is defined with `async def`.
         """
-        check_synchronous("function", function, may_yield=True)
+        check_callback("function", function, ["pod", "container"], may_yield=True)
         return self._rules.add("on_logs", self, function, optional=optional)
 
     def on_exec(self, function: ExecFunction, *, optional: bool = False) -> PodRule:
@@ -377,9 +377,9 @@ class PodSelection:
             The rule, which applies until its `end` is called.
 
         Raises:
-            TypeError: `function` is not callable, is defined with `async def`, or is a generator function.
+            TypeError: `function` has other parameters, is defined with `async def`, or is a generator function.
         """
-        check_synchronous("function", function)
+        check_callback("function", function, ["pod", "container", "command", "stdin"])
         return self._rules.add("on_exec", self, function, optional=optional)
 
 

@@ -17,6 +17,7 @@ from kvcluster.bench.sweep.settings import Sweep, build_search, build_step_plan,
 from kvcluster.bench.sweep.steps import Step, evaluate_step
 from kvcluster.bench.workers import run_plan
 from kvcluster.support.claims import Claim, Outcome, derive_outcome
+from kvcluster.support.predicates import check_callback
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -141,7 +142,10 @@ async def run_sweep(
     Raises:
         PlanError: The sweep does not fit the workload.
         LoadError: The first step cannot start.
+        TypeError: A callback has other parameters, or `on_step` is defined with `async def`.
     """
+    check_callback("on_step", on_step, ["step"], is_optional=True)
+    check_callback("run", run, ["plan"], is_awaited=True)
     search = build_search(plan, sweep)
     slo = [parse_slo(expression) for expression in sweep.slo]
     steps: list[Step] = []

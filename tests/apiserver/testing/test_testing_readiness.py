@@ -126,7 +126,7 @@ def test_a_coroutine_function_is_no_predicate(kube: LocalCluster):
     async def never(obj: object) -> bool:
         return False
 
-    with pytest.raises(TypeError, match="must not be a coroutine function"):
+    with pytest.raises(TypeError, match="until must not be defined with `async def`"):
         kube.wait("node/node-0", never)
 
 

@@ -54,6 +54,11 @@ def compare_generations(obj: Object, condition: Object | None = None) -> str:
     return ""
 
 
+def describe_cause(source: Object) -> str:
+    """Returns "REASON: MESSAGE" of a condition or an Event, or the one of both that it has; "" if it has neither."""
+    return ": ".join(str(source[field]) for field in ("reason", "message") if source.get(field))
+
+
 def describe_state(obj: Object | None) -> str:
     """Describes an object's phase and conditions; if it has neither, the scalar fields of its status."""
     if obj is None:
@@ -63,8 +68,11 @@ def describe_state(obj: Object | None) -> str:
         return "it has no status"
     details = [f"phase {status['phase']}"] if "phase" in status else []
     for condition in list_conditions(obj):
-        cause = f"{condition.get('reason', '')}: {condition.get('message', '')}"
-        stale = explain_staleness(obj, condition)
-        details.append(f"{condition['type']}={condition['status']} ({cause})" + (f", but {stale}" if stale else ""))
+        detail = f"{condition['type']}={condition['status']}"
+        if cause := describe_cause(condition):
+            detail += f" ({cause})"
+        if stale := explain_staleness(obj, condition):
+            detail += f", but {stale}"
+        details.append(detail)
     fields = ", ".join(f"{name}={value}" for name, value in status.items() if not isinstance(value, dict | list))
     return "; ".join(details) or f"it has no conditions and no phase; its status: {fields or ', '.join(status)}"

@@ -14,6 +14,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from apiserver.client import Object, controller_of, is_finished, is_ready
+from apiserver.client.conditions import describe_cause
 from apiserver.diagnosis.authors import author_name, find_author
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.differences import differences
@@ -54,7 +55,7 @@ def describe_change(change: ObjectChange) -> Activity | None:
     if new is None:
         return Activity(author, "deletes", name)
     if old is None:
-        detail = f"{new.get('reason')}: {new.get('message')}" if kind == "Event" else ""
+        detail = describe_cause(new) if kind == "Event" else ""
         return Activity(author or _author_of(kind, new, "spec"), "creates", name, detail)
     if "deletionTimestamp" in new["metadata"] and "deletionTimestamp" not in old["metadata"]:
         return Activity(author, "terminates", name)

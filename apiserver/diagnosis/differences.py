@@ -14,6 +14,7 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
+from apiserver.client.conditions import describe_cause
 from apiserver.objects.meta import equal_json
 from kvcluster.support.terminal import sanitize_line
 
@@ -178,7 +179,7 @@ def _format_value(value: Any) -> str | None:
         explanation = ": ".join(filter(None, (code, details.get("reason"), details.get("message"))))
         return truncate(f"{state} ({explanation})" if explanation else state)
     if _is_condition(value):
-        explanation = ": ".join(filter(None, (value.get("reason"), value.get("message"))))
+        explanation = describe_cause(value)
         return sanitize_line(f"{value['status']} ({explanation})" if explanation else str(value["status"]))
     return truncate(_serialize(value))
 

@@ -43,7 +43,9 @@ def describe_unready_state(kind: str, obj: Object) -> str:
         return "" if status.get("phase") == "Bound" else str(status.get("phase", "Pending"))
     if kind == "Job":
         if is_condition_true(obj, "Failed"):
-            return f"failed: {(find_condition(obj, 'Failed') or {}).get('message', '')}"
+            failure = find_condition(obj, "Failed") or {}
+            cause = failure.get("message") or failure.get("reason")
+            return f"failed: {cause}" if cause else "failed"
         return "" if spec.get("suspend") or is_condition_true(obj, "Complete") else "not complete"
     if kind not in SCALED:
         return ""

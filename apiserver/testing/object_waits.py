@@ -15,7 +15,7 @@ from apiserver.client import Client, Object, ServedResource, is_deleting, wait_f
 from apiserver.client.conditions import describe_state
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.testing.served_resources import POLL_S, ServedResources, ignoring_absence, is_unserved
-from apiserver.testing.states import Until, format_wait_target, is_in_state
+from apiserver.testing.states import Until, format_wait_target, is_in_state, names_status
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
 
@@ -186,7 +186,7 @@ class ObjectWait:
         if obj is None and (elsewhere := await self._find_elsewhere(resource, field_selector=f"metadata.name={name}")):
             return f"it is not in the namespace {self.namespace}, but in {elsewhere}"
         until = self.until
-        if obj is None or (until == "deleted" and not is_deleting(obj)) or (isinstance(until, str) and "=" in until):
+        if obj is None or (until == "deleted" and not is_deleting(obj)) or names_status(until):
             return describe_state(obj)
         with suppress(StatusError, ServerUnreachableError):
             verdict, lines, _ = await report_object(self.client, resource.kind, obj)

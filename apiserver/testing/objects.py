@@ -29,9 +29,8 @@ from apiserver.testing.object_waits import ObjectWait, outage_timeout
 from apiserver.testing.packages import has_chart, reject_bundles, render_charts
 from apiserver.testing.pod_logs import find_newest_pod, read_log
 from apiserver.testing.served_resources import ServedResources, ignoring_absence
-from apiserver.testing.states import Until
+from apiserver.testing.states import Until, check_wait_target
 from apiserver.testing.webhooks import WebhookEndpoint, prepare_webhooks
-from kvcluster.support.predicates import check_callback
 
 WAIT_S = 30.0
 """The default timeout of waits, which is that of `kubectl wait`. Then they raise TimeoutError."""
@@ -488,7 +487,8 @@ class ObjectCommands:
                 with another status ("Ready=False"), a phase ("Running", "Succeeded"), "exists", "deleted", or a
                 predicate that takes the object. Conditions and phases are case-insensitive. After a change of a
                 Deployment, StatefulSet or DaemonSet, use "rolled out", which waits like `kubectl rollout status`:
-                a Deployment is "Available" while its old pods still serve.
+                a Deployment is "Available" while its old pods still serve. A condition may also be written as for
+                kubectl: "condition=Ready" or "condition=Ready=False".
             label_selector: Waits until all objects that match, such as "app=web", are in the state; "" matches all.
                 Only "deleted" is reached if none matches.
             count: The minimum number of objects that must match `label_selector`. Set it if a controller may still be
@@ -503,11 +503,10 @@ class ObjectCommands:
             TimeoutError: The state was not reached. The message describes the object and what blocks it.
             TypeError: A predicate has other parameters or is defined with `async def`. Or it returns something that is
                 always true, such as a coroutine.
-            ValueError: The reference or `count` is invalid, `until` is "deleted" and the resource is unknown, or
-                `until` is "rolled out" and the object has no rollouts.
+            ValueError: The reference, `until` or `count` is invalid, `until` is "deleted" and the resource is unknown,
+                or `until` is "rolled out" and the object has no rollouts.
         """
-        if not isinstance(until, str):
-            check_callback("until", until, ["obj"])
+        check_wait_target(until)
         if count < 1 or (count > 1 and (label_selector is None or until == "deleted")):
             raise ValueError(
                 f"count {count}: it must be at least 1, and a count above 1 needs label_selector "

@@ -7,17 +7,52 @@ from collections.abc import Callable
 
 from apiserver.client import Object
 from apiserver.client.conditions import explain_staleness, match_condition, status_of
-from kvcluster.support.predicates import is_true
+from kvcluster.support.predicates import check_callback, is_true
 
 ROLLED_OUT = "rolled out"
 
+CONDITION_PREFIX = "condition="
+"""As in `kubectl wait --for=condition=Ready`. What follows is a condition, and never a phase or another state."""
+
+KUBECTL_STATES = {"create": "exists", "delete": "deleted"}
+"""The other values of kubectl's `--for`, and our names for them."""
+
 Until = str | Callable[[Object], object]
+
+
+def check_wait_target(until: Until) -> None:
+    """Rejects what would be taken for a condition that no object has, and so would only time out.
+
+    Raises:
+        TypeError: A predicate has other parameters, or is defined with `async def`.
+        ValueError: The state is a form of kubectl that is not supported, or a name or a status is missing.
+    """
+    if not isinstance(until, str):
+        check_callback("until", until, ["obj"])
+        return
+    if until in KUBECTL_STATES:
+        raise ValueError(f'until "{until}": use "{KUBECTL_STATES[until]}"')
+    if until.lower().startswith("jsonpath="):
+        raise ValueError(f'until "{until}": JSONPath is not supported; pass a function that takes the object')
+    if "" in _without_prefix(until).split("="):
+        raise ValueError(f'until "{until}": expected a state such as "Ready", "Ready=False" or "condition=Ready"')
+
+
+def names_status(until: Until) -> bool:
+    """Returns whether the state is a condition with a status of the caller's choice, such as "Ready=False"."""
+    return isinstance(until, str) and "=" in _without_prefix(until)
+
+
+def _without_prefix(until: str) -> str:
+    if until.lower().startswith(CONDITION_PREFIX):
+        return until[len(CONDITION_PREFIX) :]
+    return until
 
 
 def format_wait_target(until: Until) -> str:
     """Returns the state itself if it is a string; otherwise the name of a function, or the source line of a lambda."""
     if isinstance(until, str):
-        return until
+        return _without_prefix(until)
     name = getattr(until, "__name__", "as wanted")
     if name != "<lambda>":
         return name
@@ -37,7 +72,7 @@ def is_in_state(kind: str, obj: Object | None, until: Until) -> bool:
         return True
     if until.lower() == ROLLED_OUT:
         return _is_rolled_out(kind, obj)
-    name, equals, value = until.lower().partition("=")
+    name, equals, value = _without_prefix(until).lower().partition("=")
     condition = match_condition(obj, name)
     if condition is not None:
         return condition["status"].lower() == (value if equals else "true") and not explain_staleness(obj, condition)

@@ -44,6 +44,7 @@ TAINT = {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "timeAd
          "changes secret/web data.key: changed"),
         ("Event", None, {"metadata": {"name": "web.1"}, "reason": "Killing", "message": "Stopping container c"},
          "creates event/web.1 Killing: Stopping container c"),
+        ("Event", None, {"metadata": {"name": "web.1"}, "message": "Backed up"}, "creates event/web.1 Backed up"),
     ],
 )  # fmt: skip
 def test_details_are_in_the_words_of_kubectl(kind, old, new, line):

@@ -86,6 +86,41 @@ def test_a_custom_kind_with_a_built_in_name_is_judged_by_its_conditions(kube: Lo
     assert kube.why(reference) == "not Ready: no route"
 
 
+def test_a_condition_may_be_written_as_for_kubectl(kube: LocalCluster):
+    reference = apply_custom_object(kube, {**ready(status="False"), "phase": "Running"})
+    for until in ("condition=Ready=False", "Condition=ready=false", "Ready=False", "Running", "exists"):
+        kube.wait(reference, until, timeout_s=0)
+    for name in ("Ready", "Ready=True", "Running", "exists"):
+        with pytest.raises(TimeoutError, match=f" is not {name} after"):
+            kube.wait(reference, f"condition={name}", timeout_s=0)
+    assert kube.wait("nodes", "condition=Ready", label_selector="", timeout_s=0)
+
+
+@pytest.mark.parametrize(
+    "until", ["", "condition=", "condition=Ready=", "delete", "create", "jsonpath={.status.phase}=Done"]
+)
+def test_a_state_that_would_only_time_out_is_rejected(kube: LocalCluster, until: str):
+    with pytest.raises(ValueError, match='until "'):
+        kube.wait("node/node-0", until, timeout_s=0)
+
+
+@pytest.mark.parametrize(
+    ("fields", "shown"),
+    [
+        ({}, "Ready=True"),
+        ({"reason": "", "message": None}, "Ready=True"),
+        ({"reason": "Up"}, "Ready=True (Up)"),
+        ({"message": "it serves"}, "Ready=True (it serves)"),
+        ({"reason": "Up", "message": "it serves"}, "Ready=True (Up: it serves)"),
+    ],
+)
+def test_a_timeout_shows_only_the_fields_that_a_condition_has(kube: LocalCluster, fields: dict[str, Any], shown: str):
+    reference = apply_custom_object(kube, ready(**fields))
+    with pytest.raises(TimeoutError) as raised:
+        kube.wait(reference, "Ready=False", timeout_s=0)
+    assert f" s: {shown}; with time=" in str(raised.value)
+
+
 def test_the_timeout_for_a_missing_condition_shows_the_status(kube: LocalCluster):
     kube.apply(workload("StatefulSet", namespace=None, image="nginx:1"))
     kube.advance(seconds=5)

@@ -14,6 +14,7 @@ from apiserver.client import Client
 from apiserver.features import DEFAULT_VERSION, RELEASES, KubernetesVersion, find_features, using_features
 from apiserver.objects.meta import load_config_file
 from apiserver.scheduler import PluginError, Scheduler, SchedulerConfig, check_config, parse_config
+from apiserver.scheduler.profile import PluginNotFoundError
 from kvcluster.cli.running import UsageError
 from kvcluster.support.process.user_files import read_file
 
@@ -27,12 +28,21 @@ def load_scheduler_config(options: SchedulerOptions, version: KubernetesVersion)
         try:
             return _load_config(options, version)
         except ValueError as error:
-            if not isinstance(error.__cause__, ModuleNotFoundError) or os.getcwd() in sys.path:
+            if not _is_plugin_missing(error) or os.getcwd() in sys.path:
                 raise
         sys.path.append(os.getcwd())  # last, so that a file such as secrets.py hides no module of the standard library
         return _load_config(options, version)
     except (ValueError, OSError) as cause:
         raise UsageError(str(cause)) from cause
+
+
+def _is_plugin_missing(error: BaseException | None) -> bool:
+    """Searches all causes, because each caller that adds its context, such as the profile's name, raises a new error."""
+    while error is not None:
+        if isinstance(error, PluginNotFoundError):
+            return True
+        error = error.__cause__
+    return False
 
 
 def _load_config(options: SchedulerOptions, version: KubernetesVersion) -> SchedulerConfig:

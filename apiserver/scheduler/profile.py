@@ -28,6 +28,10 @@ class PluginError(ValueError):
     """A plugin cannot be loaded or used. The message names the plugin and the reason."""
 
 
+class PluginNotFoundError(PluginError):
+    """The module of a plugin is not on `sys.path`."""
+
+
 class WeightedPlugin(NamedTuple):
     """A plugin with the weight of its score.
 
@@ -226,6 +230,9 @@ def load_plugin(spec: str, args: dict[str, Any] | None = None) -> WeightedPlugin
     try:
         factory = getattr(importlib.import_module(module_name), class_name)
     except ImportError as cause:
+        # The missing module may also be one that the plugin imports.
+        if isinstance(cause, ModuleNotFoundError) and f"{module_name}.".startswith(f"{cause.name}."):
+            raise PluginNotFoundError(f'plugin "{spec}": {cause}') from cause
         raise PluginError(f'plugin "{spec}": {cause}') from cause
     except AttributeError:
         raise PluginError(f'plugin "{spec}": module {module_name} has no {class_name}') from None

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -91,6 +93,52 @@ def test_the_command_places_bound_pods_only_with_reschedule(tmp_path: Path):
 def test_the_command_ignores_no_flag(dump: str, before: list[str], after: list[str], message: str):
     result = CliRunner().invoke(app, ["scheduler", *before, "simulate", "--nodes", dump, *after])
     assert result.exit_code == 2 and message in result.output
+
+
+PLUGIN = """
+class Flat:
+    name = "Flat"
+
+    def score(self, state, pod, node):
+        return 0
+"""
+
+
+@pytest.fixture
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """A working directory that is not on `sys.path`, as for the installed command. `python -m` would put it there."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", [entry for entry in sys.path if entry not in ("", ".")])
+    yield tmp_path
+    for name in [name for name in sys.modules if name.startswith("my_")]:
+        del sys.modules[name]
+
+
+@pytest.mark.parametrize("module", ["my_plugin", "my_package.plugin"])
+@pytest.mark.parametrize("flag", ["--scheduler-plugin", "--scheduler-config"])
+def test_the_command_finds_a_plugin_in_the_working_directory(project: Path, dump: str, module: str, flag: str):
+    source = project / f"{module.replace('.', '/')}.py"
+    source.parent.mkdir(exist_ok=True)
+    source.write_text(PLUGIN)
+    config = {
+        "apiVersion": "kubescheduler.config.k8s.io/v1",
+        "kind": "KubeSchedulerConfiguration",
+        "profiles": [{"plugins": {"multiPoint": {"enabled": [{"name": f"{module}:Flat"}]}}}],
+    }
+    (project / "config.yaml").write_text(yaml.safe_dump(config))
+    value = f"{module}:Flat" if flag == "--scheduler-plugin" else "config.yaml"
+    result = CliRunner().invoke(app, ["scheduler", "simulate", "--nodes", dump, flag, value])
+    assert "default/a" in result.output
+
+
+def test_an_installed_plugin_does_not_import_from_the_working_directory(project: Path, dump: str):
+    installed = project / "site-packages"
+    installed.mkdir()
+    (installed / "my_plugin.py").write_text(f"import my_dependency\n{PLUGIN}")
+    (project / "my_dependency.py").touch()
+    sys.path.append(str(installed))
+    result = CliRunner().invoke(app, ["scheduler", "simulate", "--nodes", dump, "--scheduler-plugin", "my_plugin:Flat"])
+    assert result.exit_code == 2 and "No module named 'my_dependency'" in result.output
 
 
 def test_the_command_prints_placements_and_the_usage_of_nodes(dump: str):

@@ -69,6 +69,7 @@ nav:
       - embedding.md
       - watching.md
       - client.md
+      - raft.md
       - store-service.md
       - scheduler.md
       - trace-replay.md

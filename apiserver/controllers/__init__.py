@@ -83,8 +83,6 @@ __all__ = [
     "ControllerContext",
     "ControllerManager",
     "ObjectController",
-    "delete_object",
-    "set_finalizer",
 ]
 
 

@@ -155,7 +155,6 @@ __all__ = [
     "InformerFactory",
     "InformerPlugin",
     "LabelSelector",
-    "NamedPlugin",
     "NodeInfo",
     "NodeToStatus",
     "Nomination",

@@ -64,7 +64,6 @@ from kvcluster.raft.types import (
 )
 
 __all__ = [
-    "COMMIT_ONLY",
     "NO_MEMBER",
     "ConfState",
     "Config",
@@ -87,24 +86,16 @@ __all__ = [
     "Ready",
     "Role",
     "Snapshot",
-    "SnapshotData",
     "SnapshotSource",
     "SnapshotUnavailable",
     "Status",
     "StepRejected",
     "build_conf_state",
     "build_entries",
-    "check_message",
     "chunks_of",
     "decode_message",
-    "decode_snapshot",
-    "decode_snapshot_header",
     "encode_message",
-    "encode_message_chunks",
-    "encode_snapshot",
-    "encode_snapshot_header",
     "limit_size",
-    "payload_size",
 ]
 
 

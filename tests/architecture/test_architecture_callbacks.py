@@ -39,7 +39,7 @@ def wrong(one: object, two: object, three: object, four: object, five: object) -
 
 @pytest.fixture
 async def kube() -> AsyncIterator[apiserver.AsyncLocalCluster]:
-    async with apiserver.AsyncLocalCluster(nodes=0) as cluster:
+    async with apiserver.AsyncLocalCluster(nodes=1) as cluster:
         yield cluster
 
 

@@ -249,12 +249,14 @@ def test_the_installed_package_is_complete(package, directory: Path):
 def test_the_distributions_contain_both_packages_and_their_data_but_no_findings():
     with tarfile.open(ROOT / f"dist/kvcluster-{kvcluster.__version__}.tar.gz") as sdist:
         sources = {name.split("/")[1] for name in sdist.getnames() if "/" in name}
-    assert {"kvcluster", "apiserver", "LICENSE"} <= sources and "findings" not in sources
+    assert {"kvcluster", "apiserver", "LICENSE", "NOTICE"} <= sources and "findings" not in sources
     (wheel,) = ROOT.glob(f"dist/kvcluster-{apiserver.__version__}-*.whl")
     with zipfile.ZipFile(wheel) as archive:
         names = archive.namelist()
     tops = {name.split("/")[0] for name in names if ".dist-info/" not in name}
     assert tops == {"kvcluster", "apiserver"}
+    licenses = {name.partition(".dist-info/licenses/")[2] for name in names}
+    assert {"LICENSE", "NOTICE"} <= licenses and "apiserver/dashboard/static/lib/LICENSES" in names
     assert "kvcluster/pb/descriptors.binpb" in names
     assert any(name.startswith("apiserver/objects/kinds/") and name.endswith(".json") for name in names)
 

@@ -86,7 +86,7 @@ def test_the_compiled_build_passes_a_sample_of_the_tests(tmp_path: Path):
     source, installed = tmp_path / "source", tmp_path / "installed"
     for package in ("kvcluster", "apiserver"):
         shutil.copytree(ROOT / package, source / package, ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("setup.py", "pyproject.toml", "README.md", "LICENSE"):
+    for name in ("setup.py", "pyproject.toml", "README.md", "LICENSE", "NOTICE"):
         shutil.copy(ROOT / name, source)
 
     def run_python(*arguments: str | Path, **variables: str) -> str:

@@ -33,7 +33,7 @@ _ENTRY_TYPES: Final = {int(type): int(type) for type in EntryType}
 
 
 def encode_message(m: Message) -> bytes:
-    """Encodes a message for the transport. Raises ValueError, like `encode_message_chunks`."""
+    """Encodes a message for the transport. Raises ValueError if a field does not fit, such as a negative index."""
     return b"".join(encode_message_chunks(m))
 
 

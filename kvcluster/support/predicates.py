@@ -6,7 +6,7 @@ import inspect
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import Future
 from functools import partial
-from types import FunctionType, MethodType
+from types import BuiltinMethodType, FunctionType, MethodType
 
 
 def check_callback(
@@ -52,7 +52,7 @@ def find_parameter_mismatch(callback: Callable[..., object], arguments: Sequence
 
     A callback without a signature, such as some builtins, passes.
     """
-    if _takes_exactly(callback, len(arguments)):
+    if _surely_accepts(callback, len(arguments)):
         return ""
     try:
         # A decorator may add or remove arguments, as `mock.patch` does. So only the parameters of its wrapper count.
@@ -68,14 +68,21 @@ def find_parameter_mismatch(callback: Callable[..., object], arguments: Sequence
     return ""
 
 
-def _takes_exactly(callback: object, count: int) -> bool:
-    """Decides the usual case without `inspect.signature`, which is slow: the built-in controllers have over 100 handlers."""
+def _surely_accepts(callback: object, count: int) -> bool:
+    """Decides the usual cases without `inspect.signature`, which is slow: the built-in controllers have over 100 handlers."""
+    if type(callback) is partial and not callback.keywords:
+        count += len(callback.args)
+        callback = callback.func
     if type(callback) is MethodType:
         callback = callback.__func__
         count += 1
-    if type(callback) is not FunctionType:
+    if type(callback) is BuiltinMethodType:  # such as `Random().random`, which each informer gets
+        return count == 0 and getattr(callback, "__text_signature__", None) == "($self, /)"
+    if type(callback) is not FunctionType or callback.__code__.co_kwonlyargcount:
         return False
-    return callback.__code__.co_argcount == count and callback.__code__.co_kwonlyargcount == 0
+    if callback.__code__.co_flags & inspect.CO_VARARGS:
+        return count >= callback.__code__.co_argcount
+    return count == callback.__code__.co_argcount
 
 
 def _format_parameters(signature: inspect.Signature) -> str:

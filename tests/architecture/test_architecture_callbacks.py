@@ -18,6 +18,7 @@ from apiserver.controllers.clouds import Cloud, cloud_controllers
 from apiserver.scheduler.plugin_checks import METHODS
 from kvcluster import bench
 from tests.architecture.test_architecture_arguments import list_public_callables, read_hints
+from tests.builders import workload
 
 pytestmark = pytest.mark.integration
 
@@ -148,6 +149,16 @@ def test_a_cluster_does_not_start_with_a_wrong_controller(base: type, members: d
         pass
 
 
+@pytest.mark.pure
+def test_the_built_in_components_do_not_pay_for_the_check():
+    """`inspect.signature` takes as long as tens of the quick checks, and each test has a new cluster."""
+    spy = mock.patch.object(inspect, "signature", wraps=inspect.signature)
+    with spy as signature, apiserver.LocalCluster(nodes=1) as kube:
+        kube.apply(workload("Deployment", namespace=None, image="nginx:1"))
+        kube.wait("deployment/web", "Available")
+    assert [call for call in signature.call_args_list if call.kwargs == {"follow_wrapped": False}] == []
+
+
 class Recorder:
     def __call__(self, obj: object) -> None: ...
     def record(self, obj: object) -> None: ...
@@ -190,6 +201,8 @@ def test_ordinary_callbacks_pass():
     [
         (lambda: None, r"on_add is called with \(obj\), but its parameters are \(\): too many positional arguments"),
         (lambda obj, *, extra: None, "missing a required .*argument: 'extra'"),
+        (lambda obj, other, *more: None, "missing a required argument: 'other'"),
+        ([].clear, "too many positional arguments"),
         (Recorder.record, r"its parameters are \(self, obj\)"),
         (functools.partial(plain, {}), "too many positional arguments"),
         (AsyncRecorder(), "must not be defined with `async def`"),

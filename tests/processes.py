@@ -56,6 +56,19 @@ def run_process(command: Sequence[str], **options: Any) -> Iterator[subprocess.P
             process.kill()
 
 
+@contextmanager
+def holding_lock(path: Path) -> Iterator[None]:
+    """Holds the lock of an existing file or directory, as another process would."""
+    import fcntl  # Unix only
+
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
+
+
 def kill_and_wait(pid: int) -> None:
     """Kills a process that need not be a child of this one. Unlike `os.kill`, it returns only when the process has exited."""
     identity = find_identity(pid)

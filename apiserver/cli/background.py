@@ -7,14 +7,17 @@ the same format as that of `kvcluster up` (kvcluster/cluster/processes/state.py)
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from kvcluster.cli.running import run_command
 from kvcluster.cluster import MemberProcess
-from kvcluster.cluster.processes.state import StateDir, default_state_dir, terminate_cluster
+from kvcluster.cluster.processes.state import NoClusterError, StateDir, default_state_dir, terminate_cluster
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.child import Child
-from kvcluster.support.process.inspection import find_identity
+from kvcluster.support.process.daemon import start_daemon
+from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.terminal import echo
 
 LOG_NAME = "apiserver.log"
@@ -43,10 +46,41 @@ def open_dir(state_dir: Path | None) -> StateDir:
     return StateDir(state_dir, "apiserver up --detach", "apiserver down")
 
 
-def record_process(directory: StateDir, child: Child) -> None:
-    """Records the process of a cluster in a directory that this process has claimed. Its log is LOG_NAME there."""
+async def start_process(directory: StateDir, spawn: Callable[[int], Child], data_dir: Path | None = None) -> Child:
+    """Claims a state directory, starts the process of a cluster, and records it. Raises as `StateDir.claim` does.
+
+    The directory is not locked while the process gets ready, so another command can stop a start that hangs. The caller
+    must finish with `detach_process` or `abandon_process`.
+
+    Args:
+        spawn: As for `start_daemon`. The log of the process is LOG_NAME in the directory.
+        data_dir: The data directory of the cluster; None if its data is in memory.
+    """
     log = directory.path / LOG_NAME
-    directory.write([MemberProcess("apiserver", child.pid, find_identity(child.pid), "", "", str(log))])
+    async with directory.claim(data_dir):
+        log.unlink(missing_ok=True)  # that of a cluster that has crashed
+        child, holder = start_daemon("apiserver", str(log), spawn)
+        directory.write([MemberProcess("apiserver", holder.pid, holder.started, "", "", str(log))])
+    return child
+
+
+async def detach_process(directory: StateDir, child: Child, ready_line: bytes) -> None:
+    """Saves what a cluster has printed when it was ready, and lets it outlive this process.
+
+    Raises:
+        NoClusterError: Another command has stopped the cluster.
+    """
+    async with directory.locked():
+        write_private_file(directory.ready_file, ready_line)  # it contains credentials, such as the URL of the test API
+        child.detach()
+
+
+async def abandon_process(directory: StateDir, child: Child) -> None:
+    """Stops a cluster whose start has failed, and reverts its claim unless another command has freed the directory."""
+    await child.stop(STOP_S)
+    with suppress(NoClusterError):
+        async with directory.locked():
+            await directory.give_up()
 
 
 def run_down(state_dir: Path | None) -> int:

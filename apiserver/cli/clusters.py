@@ -40,8 +40,8 @@ def find_kubeconfig(explicit: Path | None = None) -> Path:
         return explicit
     if run_dir := find_run_dir():
         return run_dir / "kubeconfig"
-    background = open_dir(None).members()
-    if any(map(is_running, background)):
+    background = open_dir(None)
+    if background.list_running():
         return Path(find_addresses(None).kubeconfig)
     # A kubeconfig can name a command to run.
     check_own_dir(KUBECONFIG.parent, way_out="name a kubeconfig with --kubeconfig")
@@ -50,7 +50,7 @@ def find_kubeconfig(explicit: Path | None = None) -> Path:
         raise ClusterError(
             f"{len(running)} clusters run in this directory; name one with --kubeconfig: {', '.join(map(str, running))}"
         )
-    if not running and background:
+    if not running and background.members():
         return Path(find_addresses(None).kubeconfig)  # reports that it has exited
     if not running:
         raise ClusterError("no cluster is running here; start one with `apiserver up`, or name one with --kubeconfig")

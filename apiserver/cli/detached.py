@@ -12,13 +12,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from apiserver.cli.addresses import parse_addresses
-from apiserver.cli.background import LOG_NAME, STOP_S, open_dir, record_process
+from apiserver.cli.background import LOG_NAME, STOP_S, abandon_process, detach_process, open_dir, start_process
 from apiserver.cli.clients import KNOWN_ERRORS, connect
 from apiserver.cli.clusters import find_addresses, wait_for_health
 from apiserver.client import is_ready
 from kvcluster.cli.running import run_command
 from kvcluster.support.process.child import Child, child_command, read_log
-from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.terminal import echo
 
 
@@ -30,29 +29,28 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
 
     async def command() -> int:
         directory = open_dir(state_dir)
-        directory.claim(data_dir)
-        log, child, is_detached = directory.path / LOG_NAME, None, False
+        log = directory.path / LOG_NAME
+        up = ["up", *arguments, "--json"]
+        if not any(argument.partition("=")[0] == "--kubeconfig" for argument in arguments):
+            up.append(f"--kubeconfig={directory.kubeconfig_file}")
+
+        def spawn(lock: int) -> Child:
+            return Child(child_command("apiserver", *up), log=log, pipes_stdout=True, locks=[lock])
+
+        child = await start_process(directory, spawn, data_dir)
+        is_detached = False
         try:
-            log.unlink(missing_ok=True)  # that of a cluster that has crashed
-            up = ["up", *arguments, "--json"]
-            if not any(argument.partition("=")[0] == "--kubeconfig" for argument in arguments):
-                up.append(f"--kubeconfig={directory.kubeconfig_file}")
-            child = Child(child_command("apiserver", *up), log=log, pipes_stdout=True)
-            record_process(directory, child)
             assert child.stdout is not None
             line = (await asyncio.to_thread(child.stdout.readline)).decode()
             for message in read_log(log):  # the error, or warnings about missing binaries
                 echo(message, file=sys.stderr)
             if not line:
                 return await child.wait() or 1
-            write_private_file(directory.ready_file, line)  # the URL of the test API is a secret
-            child.detach()
+            await detach_process(directory, child, line.encode())
             is_detached = True
         finally:
             if not is_detached:
-                if child is not None:
-                    await child.stop(STOP_S)
-                directory.give_up()
+                await abandon_process(directory, child)
         if as_json:
             echo(line, end="")
         else:

@@ -43,6 +43,7 @@ from kvcluster.cluster.status.members import describe_alarms, describe_disks
 from kvcluster.support.configuration.settings import arguments_of
 from kvcluster.support.process.child import Child, child_command, read_log
 from kvcluster.support.process.daemon import wait_paused
+from kvcluster.support.process.file_locks import list_kept_locks
 from kvcluster.support.process.inspection import find_identity, is_paused
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
@@ -78,7 +79,7 @@ class Component(Child):
 
     def __init__(self, name: str, arguments: Sequence[str], log: Path) -> None:
         log.unlink(missing_ok=True)  # that of the component's previous process
-        super().__init__(child_command("apiserver", *arguments), log=log)
+        super().__init__(child_command("apiserver", *arguments), log=log, locks=list_kept_locks())
         self.name = name
         self.log = log
         self.is_paused = False

@@ -348,8 +348,9 @@ def _print_usage(cluster: ProcessCluster, state_dir: Path | None) -> None:
 
 def _should_resume(directory: StateDir, *, names_data_dir: bool) -> bool:
     """Returns whether `up` starts the exited members of the recorded cluster, instead of a cluster with its own flags."""
+    is_starting = directory.is_starting()  # `start` waits for that command, or cleans up after it
     running = [is_running(member) for member in directory.members()]
-    if all(running):  # or there is no cluster
+    if is_starting or all(running):  # or there is no cluster
         return False
     if any(running):
         return True
@@ -375,6 +376,8 @@ def _find_conflict(running: ProcessCluster, layout: Layout, flags: Mapping[str, 
 
 def _describe_started(replaced: Mapping[str, bool]) -> str:
     """Describes the started members. `replaced` maps each name to whether the member was replaced."""
+    if not replaced:
+        return "another command has started the members"
     lost = [name for name, is_new in replaced.items() if is_new]
     message = f"started {', '.join(replaced)}"
     if lost:

@@ -5,6 +5,7 @@ All processes of a test have the same HOME, by which the test finds them even af
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 import signal
@@ -22,7 +23,7 @@ from kvcluster import Cluster
 from kvcluster.client.sync import connect
 from kvcluster.cluster.processes.state import StateDir
 from tests.ports import free_ports
-from tests.processes import run_process
+from tests.processes import kill_and_wait, run_process
 from tests.waiting import WAIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.skipif(sys.platform != "linux", reason="reads environments")]
@@ -206,7 +207,52 @@ def test_a_daemon_that_is_not_ready_exits_with_its_command(user: User, name: str
         user.wait_until_nothing_runs()
 
 
+@pytest.mark.parametrize(("name", "damage"), [("apiserver up --detach", "rm"), ("kind", "truncate -s 20")])
+def test_a_daemon_without_its_record_is_neither_replaced_nor_forgotten(user: User, name: str, damage: str):
+    start, _, stop = DAEMONS[name]
+    user.succeed(f"{start} && {damage} $(find ~/.local/state -name cluster.json)")
+    running = user.list_processes()
+    assert "already" in user.run(start).stderr
+    assert user.list_processes() == running
+    user.succeed(stop)
+    assert not user.list_processes()
+    assert not list(user.home.rglob("cluster.json"))
+
+
+@pytest.mark.parametrize("name", ["apiserver up --detach", "kind"])
+def test_a_start_that_hangs_can_be_stopped_by_another_command(user: User, name: str):
+    start, _, stop = DAEMONS[name]
+    (user.home / "sitecustomize.py").write_text(HOLD_THE_START)
+    with user.start(f"export PYTHONPATH=$HOME PARENT=$$; exec {start}") as parent:
+        wait_until((user.home / "held").exists)
+        user.succeed(stop)
+        assert parent.wait(WAIT_S) != 0
+    assert not user.list_processes()
+    assert not list(user.home.rglob("cluster.json"))
+
+
+def test_a_cluster_runs_until_the_components_of_its_killed_supervisor_have_exited(user: User):
+    supervisor = json.loads(user.succeed("apiserver up --detach --processes --nodes 0 --json"))["pid"]
+    # While this test has a copy of its lifeline, a component outlives its supervisor, like one that is slow to stop.
+    (member,) = [each for each in psutil.Process(supervisor).children() if "kvcluster" in each.cmdline()]
+    with open(f"/proc/{member.pid}/fd/0", "wb"):
+        kill_and_wait(supervisor)
+        wait_until(lambda: user.list_processes() == [member])
+        assert StateDir(user.home / ".local/state/kvcluster/apiserver").list_running()
+    user.succeed("apiserver down")
+    assert not user.list_processes()
+
+
 # -- after a crash of all processes, as at a reboot ---------------------------------------------------------------------
+
+
+DIE_AT_THE_SECOND_MEMBER = """
+import os, signal, sys
+def die(event, arguments):
+    if event == "subprocess.Popen" and "--name=m1" in arguments[1]:
+        os.kill(os.getpid(), signal.SIGKILL)
+sys.addaudithook(die)
+"""
 
 
 def crash(user: User) -> None:
@@ -236,6 +282,18 @@ def test_up_starts_the_recorded_store_with_its_data_and_its_flags(user: User):
     assert "in memory only" in user.succeed(f"kvcluster down && kvcluster up --members 1 --port 0 --timeout {WAIT_S}")
     crash(user)
     assert "this cluster is new" in user.run(f"kvcluster up --members 1 --port 0 --timeout {WAIT_S}").stderr
+
+
+def test_up_starts_all_members_after_an_up_that_was_killed_halfway(user: User):
+    """The record of that command has only the first member."""
+    up = f"kvcluster up --members 2 --port 0 --timeout {WAIT_S} --data-dir ~/data"
+    (user.home / "sitecustomize.py").write_text(DIE_AT_THE_SECOND_MEMBER)
+    assert user.run(f"PYTHONPATH=$HOME exec {up}").returncode == -signal.SIGKILL
+    assert "was killed; run `kvcluster up` again" in user.run("kvcluster start m0").stderr
+    assert f"kvcluster up --data-dir {user.home / 'data'}" in user.run("kvcluster up").stderr
+    user.succeed(up)
+    assert user.succeed("kvcluster down") == "stopped 2 members\n"
+    assert not user.list_processes()
 
 
 def test_up_detach_names_the_data_directory_of_a_cluster_that_has_crashed(user: User):

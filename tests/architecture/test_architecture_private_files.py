@@ -30,6 +30,7 @@ OTHERS = {
     "kvcluster/wal/": "the data directory: created with mode 0600, and synced",
     "kvcluster/support/process/child.py open_log": "the logs of processes: created with mode 0600",
     "kvcluster/support/process/child.py Child.__init__": "nothing: it is a pipe",
+    "kvcluster/support/process/daemon.py start_daemon": "the PID of a daemon: created with mode 0600",
     "kvcluster/support/process/file_locks.py acquire_lock_file": "nothing: the file stays empty",
     "kvcluster/support/process/private_dir.py open_private_file": "what all others use",
 }

@@ -36,6 +36,7 @@ from apiserver.cli.kind.config import (
     find_version,
 )
 from apiserver.cli.kind.kubeconfig import rename_entries
+from apiserver.cli.kind.launcher import receive_lock
 from apiserver.cli.kind.state import ClusterInfo, Order
 from apiserver.cli.options import UpOptions
 from apiserver.cli.up import RunningCluster, run_cluster
@@ -129,6 +130,7 @@ def _main() -> int:
     if not message:  # the command has died before it has recorded this process
         return 1
     log_path, ((name, nodes, flags, unsupported), own_options, wait_s) = json.loads(message)
+    receive_lock()
     exit_with_stdin(STOP_S)  # until the command has seen that the cluster is ready
     with open_log(log_path) as log:
         os.dup2(log.fileno(), sys.stderr.fileno())

@@ -1,7 +1,7 @@
 """Starts, finds and stops the processes of the stand-in's clusters.
 
 Each cluster has a state directory like that of `apiserver up --detach`, which only one process can claim. A cluster exists
-while its process runs. Its data is in memory, so a cluster whose process has died is gone, and its name is free again.
+while its process holds its lock. Its data is in memory, so a cluster whose process has died is gone, and its name is free again.
 """
 
 from __future__ import annotations
@@ -9,22 +9,22 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
-from contextlib import AbstractContextManager
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from apiserver.cli.background import LOG_NAME, STOP_S, record_process
+from apiserver.cli.background import LOG_NAME, STOP_S, abandon_process, detach_process, start_process
 from apiserver.cli.kind.config import ClusterConfig, KindError, check_name
 from apiserver.cli.kind.launcher import Launcher
-from kvcluster.cluster.processes.state import StateDir, locked, terminate_cluster
-from kvcluster.support.process.child import open_log, read_log
-from kvcluster.support.process.daemon import is_running
-from kvcluster.support.process.own_dir import make_own_dir, read_own_file
-from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.cluster.processes.state import AlreadyRunningError, NoClusterError, StateDir, terminate_cluster
+from kvcluster.support.process.child import read_log
+from kvcluster.support.process.own_dir import read_own_file
 from kvcluster.support.terminal import echo
 
 PREFIX = "kind-"
 """The prefix of the name of each state directory. Without it, the valid cluster name ".." would name the parent."""
+WAY_OUT = "set XDG_STATE_HOME, and run `apiserver kind` again"
+"""The advice for a state directory that fails the owner check."""
 
 
 class Order(NamedTuple):
@@ -66,26 +66,15 @@ class Clusters:
 
     def _open(self, name: str) -> StateDir:
         check_name(name)
-        return StateDir(self._path / f"{PREFIX}{name}", "kind create cluster", "kind delete cluster")
+        return StateDir(self._path / f"{PREFIX}{name}", "kind create cluster", "kind delete cluster", WAY_OUT)
 
     def list_names(self) -> list[str]:
         """Returns the name of each state directory, including those of clusters that are starting or have died."""
         return sorted(path.name.removeprefix(PREFIX) for path in self._path.glob(f"{PREFIX}*"))
 
-    def _is_running(self, name: str) -> bool:
-        return any(map(is_running, self._open(name).members()))
-
-    def _locked(self) -> AbstractContextManager[None]:
-        """Returns the lock that a command holds while it starts or stops a process.
-
-        Without it, a command that has stopped one cluster could clear the directory that the next one has just claimed.
-        """
-        make_own_dir(self._path, checks_parents=True, way_out="set XDG_STATE_HOME, and run `apiserver kind` again")
-        return locked(self._path)
-
     def find(self, name: str) -> ClusterInfo | None:
         """Returns a cluster if it runs and is ready."""
-        if not self._is_running(name):
+        if not self._open(name).list_running():
             return None
         try:
             return ClusterInfo(*json.loads(read_own_file(self._open(name).ready_file)))
@@ -94,25 +83,21 @@ class Clusters:
 
     def find_log(self, name: str) -> Path | None:
         """Returns the log of a cluster, even if the cluster has died."""
-        return next((Path(process.log) for process in self._open(name).members()), None)
+        log = self._open(name).path / LOG_NAME
+        return log if log.exists() else None
 
     def start(self, order: Order) -> ClusterInfo:
         """Starts a cluster in the background, and waits until it is ready. Raises KindError, and then leaves nothing."""
         name = order.config.name
         directory = self._open(name)
         log = directory.path / LOG_NAME
-        with self._locked():
-            if self._is_running(name):
-                raise KindError(f'node(s) already exist for a cluster with the name "{name}"')
-            directory.claim()
-            log.unlink(missing_ok=True)  # that of a cluster that has died
-            # Its lock shows that the cluster is running, until the process has opened the log too.
-            opened_log = open_log(log)
-            child = self._launcher.take()
-            record_process(directory, child)
+        try:
+            child = asyncio.run(start_process(directory, self._launcher.take))
+        except AlreadyRunningError:
+            raise KindError(f'node(s) already exist for a cluster with the name "{name}"') from None
         assert child.stdout is not None
         try:
-            with opened_log, child.stdout:
+            with child.stdout:
                 child.tell(json.dumps([str(log), order]).encode() + b"\n")
                 line = child.stdout.readline()
             messages = "\n".join(read_log(log)).rstrip()
@@ -120,20 +105,13 @@ class Clusters:
                 raise KindError(messages.removeprefix("apiserver: ") or f"its process exited with {child.join()}")
             if messages:  # warnings, for example about ignored fields
                 echo(messages, file=sys.stderr)
-            write_private_file(directory.ready_file, line)
-            child.detach()
+            asyncio.run(detach_process(directory, child, line))
         except BaseException:
-            self.stop(name, pid=child.pid)
+            asyncio.run(abandon_process(directory, child))
             raise
         return ClusterInfo(*json.loads(line))
 
-    def stop(self, name: str, *, pid: int | None = None) -> None:
-        """Stops a cluster, and removes its state directory. Does nothing if there is no such cluster.
-
-        Args:
-            pid: Stop the cluster only if this is its process, because another command may have taken the name since.
-        """
-        directory = self._open(name)
-        with self._locked():
-            if any(pid in (None, process.pid) for process in directory.members()):
-                asyncio.run(terminate_cluster(directory, STOP_S))
+    def stop(self, name: str) -> None:
+        """Stops a cluster, and removes its state directory. Does nothing if there is no such cluster."""
+        with suppress(NoClusterError):
+            asyncio.run(terminate_cluster(self._open(name), STOP_S))

@@ -3,7 +3,7 @@
 cluster       ProcessCluster: starts, stops and replaces members
 layout        how many members the user has asked for, and where they listen
 member_specs  the names, ports and flags of the members
-state         the state directory, with PIDs and logs; stopping a cluster from another process
+state         the state directory, with the record, locks and logs; stopping a cluster from another process
 data_dir      the data directory
 children      starts the processes
 readiness     waits until they serve, or reports why they do not

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from kvcluster.cluster.processes.state import MemberProcess
 from kvcluster.support.process.child import Child, child_command
-from kvcluster.support.process.inspection import find_identity
+from kvcluster.support.process.daemon import start_daemon
+from kvcluster.support.process.file_locks import list_kept_locks
 
 
 class Children:
@@ -14,9 +15,16 @@ class Children:
         self._by_name: dict[str, Child] = {}
 
     def run(self, process: MemberProcess, module: str, *arguments: str) -> MemberProcess:
-        """Starts one of our modules, with output to the log of `process`. Returns `process` with its PID and identity."""
-        child = self._by_name[process.name] = Child(child_command(module, *arguments), log=process.log)
-        return process._replace(pid=child.pid, started=find_identity(child.pid))
+        """Starts one of our modules, with output to the log of `process`. Returns `process` with its PID and identity.
+
+        Raises ClusterError if a process with that name is running.
+        """
+
+        def spawn(lock: int) -> Child:
+            return Child(child_command(module, *arguments), log=process.log, locks=[lock, *list_kept_locks()])
+
+        self._by_name[process.name], holder = start_daemon(process.name, process.log, spawn)
+        return process._replace(pid=holder.pid, started=holder.started)
 
     def detach_all(self) -> None:
         """Lets the processes outlive this one. They must be recorded in the state directory."""
@@ -29,6 +37,8 @@ class Children:
 
     async def kill_all(self) -> None:
         """Kills the processes that are left, such as one that could not be recorded, and waits until all have exited."""
-        for child in self._by_name.values():
+        children = list(self._by_name.values())
+        for child in children:
             child.kill()
+        for child in children:
             await child.wait()

@@ -5,7 +5,8 @@
     stop:  SIGTERM --> GRACE_S --> SIGKILL --> empty the directory
 
 The state directory (state.py) belongs to one cluster at a time: while any of its processes runs, another `start` is
-rejected. It lists the members, so several processes can manage one cluster through `ProcessCluster.attach`.
+rejected. It lists the members, so several processes can manage one cluster through `ProcessCluster.attach`. A method that
+starts or removes a member holds the lock of that directory, from its check of the member until it has recorded the change.
 
 With a data directory, members restart with their data and identity. Without one, a member that exits loses its log and
 its vote, and its peers reject its old identity. `start_member` then replaces it with a new member.
@@ -16,8 +17,8 @@ Upstream: etcd's tests/framework/e2e.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import asynccontextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Self
 
@@ -38,7 +39,14 @@ from kvcluster.cluster.processes.readiness import (
     wait_unless_exited,
     wait_while_learner,
 )
-from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir, default_state_dir
+from kvcluster.cluster.processes.state import (
+    PROXY,
+    ClusterError,
+    MemberProcess,
+    NoClusterError,
+    StateDir,
+    default_state_dir,
+)
 from kvcluster.cluster.replacement import add_learner, find_member, promote, remove_member_at
 from kvcluster.cluster.roles import MemberRef, find_roles, name_of, resolve_roles
 from kvcluster.cluster.shortcuts import Shortcuts
@@ -46,7 +54,7 @@ from kvcluster.cluster.status.members import MemberStatus, cluster_status, etcdc
 from kvcluster.errors import ConfigError
 from kvcluster.links import Links
 from kvcluster.support.configuration.argument_types import checked, checked_except
-from kvcluster.support.process.daemon import POLL_S, is_running, kill_processes, terminate_processes
+from kvcluster.support.process.daemon import POLL_S, is_running, terminate_processes
 from kvcluster.support.process.loop_thread import DirectCaller, blocking
 from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.reprs import format_repr
@@ -74,7 +82,7 @@ class ProcessCluster(DirectCaller, ClusterMethods):
         members: The number of members, from 1 to 5. A new cluster has 3 by default.
         base_port: The client port of the first member, by default 2379. 0 means any free ports.
         host: The address that the members listen on, by default 127.0.0.1.
-        state_dir: The directory for PIDs and logs. Default: $XDG_STATE_HOME/kvcluster.
+        state_dir: The directory for lock files, PIDs and logs. Default: $XDG_STATE_HOME/kvcluster.
         data_dir: The data directory; None keeps the data in memory. If it already holds a cluster, or members from
             `kvcluster snapshot restore`, those are started, and `start` rejects `members`, `base_port` or `host` if
             they differ. Members whose directories are now empty are replaced, and a minority with corrupt files does
@@ -150,7 +158,7 @@ class ProcessCluster(DirectCaller, ClusterMethods):
             ClusterError: No cluster is running there.
         """
         cluster = cls(state_dir=state_dir, ready_s=ready_s, credentials=credentials)
-        first = cluster._directory.require_members()[0]
+        first = cluster._directory.attach()[0]
         cluster._owns_state_dir = True
         cluster._has_proxy = cluster._directory.proxy() is not None
         cluster._planner = MemberPlanner.from_member(cluster._directory, first)
@@ -245,20 +253,17 @@ class ProcessCluster(DirectCaller, ClusterMethods):
             ClusterError: The start failed. No process is left running. It also fails if the previous cluster of the state
                 directory has crashed and has another data directory, so that no empty cluster takes its place.
         """
-        stale_proxy = self._directory.claim(self.data_dir)
-        self._owns_state_dir = True
-        self._detaches = False  # if this process is killed during the start, it leaves no part of a cluster running
-        try:
-            if stale_proxy is not None:
-                await kill_processes([stale_proxy])
-            self._directory.write_secret()
-            with nullcontext() if self.data_dir is None else lock_data_dir(self.data_dir):
-                await self._try_start()
-        except BaseException:
-            await self._terminate_all()
-            self._directory.give_up()
-            self._owns_state_dir = False
-            raise
+        async with self._directory.claim(self.data_dir):
+            self._owns_state_dir = True
+            self._detaches = False  # if this process is killed during the start, it leaves no part of a cluster running
+            try:
+                self._directory.write_secret()
+                with nullcontext() if self.data_dir is None else lock_data_dir(self.data_dir, self._directory.path):
+                    await self._try_start()
+            except BaseException:
+                self._owns_state_dir = False
+                await self._terminate_all()
+                raise
         self._detaches = not exit_with_parent
         self._detach()
 
@@ -281,11 +286,21 @@ class ProcessCluster(DirectCaller, ClusterMethods):
                 await self._terminate_all()
 
     async def stop(self) -> None:
-        """Terminates all members, including those added later, and releases the state directory. Idempotent."""
-        if self._owns_state_dir:
-            await self._terminate_all()
-            self._directory.clear()
-            self._owns_state_dir = False
+        """Terminates all members, including those added later, and releases the state directory. Idempotent.
+
+        It first waits for a change of the members that is under way. If another command has stopped this cluster, a later
+        cluster in the same state directory is left alone.
+        """
+        if not self._owns_state_dir:
+            return
+        try:
+            with suppress(NoClusterError):
+                async with self._directory.locked():
+                    await self._terminate_all()
+                    self._directory.clear()
+        finally:
+            await self._children.kill_all()  # the state directory may be gone, or another command may keep its lock
+        self._owns_state_dir = False
 
     @property
     def data_dir(self) -> Path | None:
@@ -293,11 +308,16 @@ class ProcessCluster(DirectCaller, ClusterMethods):
         return self._planner.data_dir
 
     async def _terminate_all(self) -> None:
-        await terminate_processes(self.members)
-        proxy = self._directory.proxy()
-        if proxy is not None:  # after the members: leadership transfer goes through the proxy
-            await kill_processes([proxy])
+        await self._directory.terminate_all()
         await self._children.kill_all()
+
+    @asynccontextmanager
+    async def _changing_members(self) -> AsyncIterator[None]:
+        """Excludes other commands and tasks that start or remove members, or stop the cluster."""
+        async with self._directory.locked():
+            if self._directory.is_starting():
+                raise ClusterError("the command that was starting this cluster was killed; run `kvcluster up` again")
+            yield
 
     async def _start_members(self, specs: Sequence[MemberSpec]) -> None:
         self._directory.remove_old_logs()
@@ -336,7 +356,7 @@ class ProcessCluster(DirectCaller, ClusterMethods):
     def _spawn_proxy(self, links: Links, members: Sequence[MemberProcess]) -> MemberProcess:
         """Starts the peer proxy, and records it beside these members."""
         write_private_file(self._directory.wanted_links_file, links.to_json())
-        proxy = MemberProcess("proxy", 0, "", "", "", str(self._directory.path / "proxy.log"))
+        proxy = MemberProcess(PROXY, 0, "", "", "", str(self._directory.path / f"{PROXY}.log"))
         proxy = self._children.run(proxy, "kvcluster.peer.proxy", str(self._directory.path))
         self._directory.write(members, proxy)
         self._detach()
@@ -375,28 +395,41 @@ class ProcessCluster(DirectCaller, ClusterMethods):
             Whether the member was replaced.
         """
         (name,) = await self.resolve(member, down_state="exited")
-        process = self.member(name)
-        if is_responsive(process):
+        is_replaced = await self._start_if_exited(name)
+        if is_replaced is not None:
+            return is_replaced
+        if is_responsive(self.member(name)):
             raise ClusterError(f"member {name} is running")
-        if is_running(process):
-            raise ClusterError(f"member {name} is paused. To continue it: kvcluster resume {name}")
+        raise ClusterError(f"member {name} is paused. To continue it: kvcluster resume {name}")
+
+    async def _start_if_exited(self, name: str) -> bool | None:
+        """Like `start_member`, but returns None if the member is running."""
+        async with self._changing_members():
+            process = self.member(name)
+            if is_running(process):
+                return None
+            self._check_sole_member_has_data(process)
+            proxy, links = self._directory.proxy(), self.faults.links
+            if proxy is not None and links is not None and not is_running(proxy):  # for example after a reboot
+                await wait_applied(self._directory, self._spawn_proxy(links, self.members))
+            if self._must_replace(name):
+                learners = await find_learners(self.members)
+                self._check_replaceable(process, learners)
+                await self._replace(process, is_learner=name in learners)
+                return True
+            started = self._spawn(process)
+        # The lock is released first, because the member may need another one that a concurrent command is about to start.
+        if sum(map(is_running, self.members)) > len(self.members) // 2:  # otherwise there is no leader yet
+            await wait_ready([started], self._ready_s, self._children.wait_exited)
+        return False
+
+    def _check_sole_member_has_data(self, process: MemberProcess) -> None:
+        name = process.name
         if self.data_dir is not None and len(self.members) == 1 and not self._planner.has_data(name):
             raise ClusterError(
                 f"{name} is the only member, and its data in {process.flags['data-dir']} is gone. Put the directory back. "
                 "For a new cluster: kvcluster down, kvcluster up"
             )
-        proxy, links = self._directory.proxy(), self.faults.links
-        if proxy is not None and links is not None and not is_running(proxy):  # for example after a reboot
-            await wait_applied(self._directory, self._spawn_proxy(links, self.members))
-        if self._must_replace(name):
-            learners = await find_learners(self.members)
-            self._check_replaceable(process, learners)
-            await self._replace(process, is_learner=name in learners)
-            return True
-        started = self._spawn(process)
-        if sum(map(is_running, self.members)) > len(self.members) // 2:  # otherwise there is no leader yet
-            await wait_ready([started], self._ready_s, self.wait_exited)
-        return False
 
     @checked
     async def start_exited(self, *, exclude: Collection[MemberRef] = ()) -> dict[str, bool]:
@@ -406,12 +439,18 @@ class ProcessCluster(DirectCaller, ClusterMethods):
             exclude: The members to skip.
 
         Returns:
-            For each started member, by name, whether it was replaced.
+            For each started member, by name, whether it was replaced. Those that another command has started meanwhile
+            are left out.
         """
         skipped = [self.member(name).name for name in exclude]
         exited = [member.name for member in self.members if not is_running(member) and member.name not in skipped]
         exited.sort(key=self._must_replace)  # a replacement needs a quorum of the others
-        return {name: await self.start_member(name) for name in exited}
+        started = {}
+        for name in exited:
+            is_replaced = await self._start_if_exited(name)
+            if is_replaced is not None:
+                started[name] = is_replaced
+        return started
 
     def _must_replace(self, name: str) -> bool:
         """Whether an exited member must be replaced: its data is lost, and its peers still have its old identity."""
@@ -617,10 +656,11 @@ class ProcessCluster(DirectCaller, ClusterMethods):
             TooManyLearnersError: The cluster has reached its limit of learners.
         """
         await self.wait_leader()
-        for _ in range(PORT_ATTEMPTS - 1):
-            with suppress(PortInUseError):
-                return await self._try_add_member(is_learner=learner)
-        return await self._try_add_member(is_learner=learner)
+        async with self._changing_members():
+            for _ in range(PORT_ATTEMPTS - 1):
+                with suppress(PortInUseError):
+                    return await self._try_add_member(is_learner=learner)
+            return await self._try_add_member(is_learner=learner)
 
     async def _try_add_member(self, *, is_learner: bool) -> str:
         """Adds a member on ports that are free now. Raises PortInUseError if another process takes one of them first."""
@@ -670,13 +710,14 @@ class ProcessCluster(DirectCaller, ClusterMethods):
             member: The member's name or number.
         """
         (name,) = await self.resolve(member)
-        process = self.member(name)
-        if len(self.members) == 1:
-            raise ClusterError(f"member {name} is the only one")
-        if await self.wait_leader() == name:
-            await self.move_leader()
-        await self._remove_and_terminate(process)
-        await self._unregister(name)
+        async with self._changing_members():
+            process = self.member(name)
+            if len(self.members) == 1:
+                raise ClusterError(f"member {name} is the only one")
+            if await self.wait_leader() == name:
+                await self.move_leader()
+            await self._remove_and_terminate(process)
+            await self._unregister(name)
 
     async def _remove_and_terminate(self, member: MemberProcess) -> None:
         """Removes a member from the cluster, and terminates its process."""
@@ -687,7 +728,7 @@ class ProcessCluster(DirectCaller, ClusterMethods):
             raise ClusterError(
                 f"member {member.name} was not removed within {self._ready_s:g} s; this requires a quorum"
             ) from None
-        await terminate_processes([other for other in self.members if other.name == member.name])
+        await terminate_processes([other for other in self._directory.list_running() if other.name == member.name])
 
     async def _unregister(self, name: str) -> None:
         """Removes an exited member from the member lists of the state directory and the data directory."""

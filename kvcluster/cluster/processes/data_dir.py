@@ -12,11 +12,11 @@ import json
 import logging
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from kvcluster.cluster.processes.state import ClusterError, locked
+from kvcluster.cluster.processes.state import ClusterError, try_lock_dir, unlock_dir
 from kvcluster.config import MEMBER_FILE
 from kvcluster.support.process.own_dir import find_data_dir_warning, make_data_dir, read_own_file
 from kvcluster.support.process.private_dir import open_private_file
@@ -41,20 +41,27 @@ class MemberSpec(NamedTuple):
 
 
 @contextmanager
-def lock_data_dir(data_dir: Path) -> Iterator[None]:
-    """Creates and locks the data directory, so that no other process starts a cluster in it. Raises ClusterError."""
+def lock_data_dir(data_dir: Path, state_dir: Path) -> Iterator[None]:
+    """Creates and locks the data directory, so that no other process starts a cluster in it. Raises ClusterError.
+
+    The caller holds the lock of `state_dir`, which may be the same directory.
+    """
     try:
         make_data_dir(data_dir)
     except PermissionError as cause:
         raise ClusterError(f"data directory: {cause}") from cause
     if warning := find_data_dir_warning(data_dir):
         log.warning("%s", warning)
-    with ExitStack() as held:
-        try:
-            held.enter_context(locked(data_dir, waits=False))
-        except BlockingIOError:
-            raise ClusterError(f"another command is starting the cluster in {data_dir}") from None
+    if data_dir.samefile(state_dir):
         yield
+        return
+    lock = try_lock_dir(data_dir)
+    if lock is None:
+        raise ClusterError(f"another command is starting the cluster in {data_dir}")
+    try:
+        yield
+    finally:
+        unlock_dir(lock)
 
 
 def read_member_specs(data_dir: Path) -> list[MemberSpec]:

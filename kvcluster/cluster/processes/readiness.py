@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from urllib.parse import urlsplit
 
 from kvcluster.client import connect
-from kvcluster.cluster.processes.state import ClusterError, MemberProcess
+from kvcluster.cluster.processes.state import PROXY, ClusterError, MemberProcess
 from kvcluster.cluster.status.members import AUTH_ERRORS, QUERY_TIMEOUT_S, client_tls, query_members
 from kvcluster.config import find_socket_path
 from kvcluster.errors import KvClusterError, NoLeaderError
@@ -29,7 +29,7 @@ def build_process_error(process: MemberProcess, problem: str) -> ClusterError:
     lines = read_log(process.log)[-5:]
     details = "".join(f"\n  {line}" for line in lines)
     cls = PortInUseError if any("in use" in line for line in lines) else ClusterError
-    name = "the proxy between the members" if process.name == "proxy" else f"member {process.name}"
+    name = "the proxy between the members" if process.name == PROXY else f"member {process.name}"
     return cls(f"{name} {problem}{':' if details else ''}{details}")
 
 

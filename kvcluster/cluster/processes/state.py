@@ -1,10 +1,15 @@
-"""The state directory of a background cluster: its PIDs (cluster.json), peer secret, link faults and logs.
+"""The state directory of a background cluster: its record (cluster.json), lock files, peer secret, link faults and logs.
 
-    free --claim--> starting (contains the starter's PID) --write--> running (contains the members) --clear--> free
+    free --claim--> starting --the block of `claim` ends--> started --clear--> free
 
-The directory belongs to one cluster at a time: `claim` fails while a process
-listed in it is running (support/process/daemon.py). A file lock (`locked`) serializes concurrent commands. A free directory
-may contain the logs of the last cluster, until the next one starts.
+There are two kinds of locks, and the system releases both when their process exits:
+
+- Each process of the cluster holds its own lock file (support/process/daemon.py). These locks say what runs, even if
+  cluster.json is stale, missing or corrupt. While one is held, `claim` fails and `clear` removes nothing.
+- A command holds the lock of the directory from its check of what runs until it has recorded what it has started or
+  stopped (`claim`, `locked`). Commands that only read, or that only send a signal, do not wait for this lock.
+
+A free directory may contain the logs of the last cluster, until the next one starts.
 
 cluster.json also names the data directory. After a crash or a reboot, that record stays until `down`, so that no command
 starts an empty cluster in the place of the one that has the user's data.
@@ -13,20 +18,29 @@ starts an empty cluster in the place of the one that has the user's data.
 from __future__ import annotations
 
 import json
-import logging
 import os
 import shlex
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from kvcluster.support.errors import ClusterError
-from kvcluster.support.process.daemon import GRACE_S, is_running, kill_processes, terminate_processes
-from kvcluster.support.process.file_locks import HAS_FLOCK, flock
-from kvcluster.support.process.inspection import find_identity, is_alive
+from kvcluster.support.process.daemon import (
+    EXIT_TIMEOUT_S,
+    GRACE_S,
+    LOCK_SUFFIX,
+    POLL_S,
+    find_holder,
+    is_exiting,
+    is_running,
+    kill_processes,
+    terminate_processes,
+    wait_exited,
+)
+from kvcluster.support.process.file_locks import HAS_FLOCK, flock, unlock
 from kvcluster.support.process.own_dir import (
     UnsafePathError,
     check_not_link,
@@ -35,17 +49,36 @@ from kvcluster.support.process.own_dir import (
     read_own_file,
 )
 from kvcluster.support.process.private_dir import find_temp_files, hide_from_pods, write_private_file
+from kvcluster.support.timing import unpatched
 
 SECRET_BYTES = 32
 """The minimum that members accept (peer/secret.py)."""
+ID_BYTES = 8
+"""As many as etcd's cluster ID has."""
 MEMBER_LOGS = ("m[0-9].log", "m[0-9][0-9].log", "m[0-9][0-9][0-9].log")
 LOGS = (*MEMBER_LOGS, "proxy.log", "apiserver.log")
 """Patterns of the logs that clusters write. The directory may contain logs of other applications."""
 WAY_OUT = "choose another directory with --state-dir or XDG_STATE_HOME"
 """The advice for a state directory that fails the owner check."""
+PROXY = "proxy"
+"""The name of the peer proxy's process."""
+LOCK_TIMEOUT_S = 120.0
+"""How long a command waits for another one, before it fails.
+
+The longest ones take about a third of that by default: `apiserver down`, and a failed replacement of a member.
+"""
 
 
-log = logging.getLogger(__name__)
+class NoClusterError(ClusterError):
+    """The state directory has no cluster, or another one than that which the caller has started or attached to."""
+
+
+class AlreadyRunningError(ClusterError):
+    """A process of another cluster runs in the state directory."""
+
+
+class CorruptRecordError(ClusterError):
+    """cluster.json cannot be read or understood."""
 
 
 class MemberProcess(NamedTuple):
@@ -72,12 +105,20 @@ def default_state_dir() -> Path:
 
 
 class StateDir:
-    """The state directory of one cluster. `up` and `down` are the commands that error messages suggest."""
+    """The state directory of one cluster.
 
-    def __init__(self, path: Path, up: str = "kvcluster up", down: str = "kvcluster down") -> None:
+    `up` and `down` are the commands that error messages suggest. `way_out` is their advice if the owner check fails.
+    """
+
+    def __init__(
+        self, path: Path, up: str = "kvcluster up", down: str = "kvcluster down", way_out: str = WAY_OUT
+    ) -> None:
+        path = path.absolute()  # the record has paths, and the next command may have another working directory
         self.path = path
-        self._up, self._down = up, down
+        self._up, self._down, self._way_out = up, down, way_out
         self._file = path / "cluster.json"
+        self._cluster_id: str | None = None
+        """The random ID of the cluster that this object has claimed the directory for, or has attached to."""
         self._old_logs: list[Path] = []
         """The logs that the last cluster left. They outlast a start that is rejected."""
         self._crashed_state: dict[str, Any] = {}
@@ -94,69 +135,117 @@ class StateDir:
         self.wanted_links_file = path / "links.wanted.json"
         """The network faults that the proxy must apply next. `links_file` holds the faults in effect (links.py)."""
 
-    def claim(self, data_dir: Path | None = None) -> MemberProcess | None:
-        """Claims the directory for a new cluster.
+    # -- the lock of the directory ------------------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def claim(self, data_dir: Path | None = None) -> AsyncIterator[None]:
+        """Claims the directory for a new cluster, and holds its lock while the block starts the processes.
+
+        If the block raises, the processes are terminated and the claim is reverted.
 
         Args:
             data_dir: The data directory of the new cluster; None if its data is in memory.
 
-        Returns:
-            The peer proxy of the previous cluster if it has outlived all members, so that the caller can kill it.
+        Raises:
+            AlreadyRunningError: Another cluster runs in the directory.
+            ClusterError: Another cluster has exited and left its data in another data directory. Or the directory is not
+                this user's own.
+        """
+        async with self._lock(creates=True):
+            try:
+                await self._claim(data_dir)
+            except OSError as cause:
+                raise self._build_error(cause) from cause
+            try:
+                yield
+                self._update(is_starting=False)
+            except BaseException:
+                await self.give_up()
+                raise
+
+    @asynccontextmanager
+    async def locked(self) -> AsyncIterator[None]:
+        """Holds the lock of the directory, which excludes other commands and other tasks. It is not reentrant.
 
         Raises:
-            ClusterError: Another cluster runs in the directory, or has exited and left its data in another data
-                directory. Or the directory is not this user's own.
+            NoClusterError: There is no cluster, or another command has stopped the one of `claim` or `attach`.
+            ClusterError: Another command has held the lock for LOCK_TIMEOUT_S.
         """
-        try:
-            make_own_dir(self.path, checks_parents=True, way_out=WAY_OUT)
-            hide_from_pods(self.path)
-            with self.locked():
-                return self._claim_file(data_dir)
-        except OSError as cause:
-            raise ClusterError(f"state directory {self.path}: {cause.strerror}") from cause
+        async with self._lock(creates=False):
+            state = self._read_if_intact()
+            if not state and not self._find_lock_files():
+                self._read()  # raises for a file that is not ours
+                raise self._build_no_cluster_error()
+            if state and self._cluster_id not in (None, state.get("id")):
+                raise NoClusterError(f"the cluster was stopped, and another one has the state directory {self.path}")
+            yield
 
-    def _claim_file(self, data_dir: Path | None) -> MemberProcess | None:
-        for path in (*self._list_files(), *self._find_logs(), self.kubeconfig_file):
+    @asynccontextmanager
+    async def _lock(self, *, creates: bool) -> AsyncIterator[None]:
+        # The lock is polled, because its holder may be a task of the same event loop, and a wait must be cancellable.
+        deadline_s = unpatched.monotonic() + LOCK_TIMEOUT_S
+        while (lock := self._try_lock(creates=creates)) is None:
+            if unpatched.monotonic() > deadline_s:
+                raise ClusterError(
+                    f"another command has locked the state directory {self.path} for {LOCK_TIMEOUT_S:g} s; "
+                    "wait for that command, or stop it"
+                )
+            await unpatched.sleep(POLL_S)
+        try:
+            yield
+        finally:
+            unlock_dir(lock)
+
+    def _try_lock(self, *, creates: bool) -> int | None:
+        try:
+            if creates:
+                make_own_dir(self.path, checks_parents=True, way_out=self._way_out)
+            elif not self.path.exists():
+                raise self._build_no_cluster_error()
+            return try_lock_dir(self.path)
+        except OSError as cause:
+            raise self._build_error(cause) from cause
+
+    def _build_error(self, cause: OSError) -> ClusterError:
+        return ClusterError(f"state directory {self.path}: {cause.strerror}")
+
+    def _build_no_cluster_error(self) -> NoClusterError:
+        return NoClusterError(f"no cluster is running (state directory {self.path}); start one with: {self._up}")
+
+    # -- a new cluster ------------------------------------------------------------------------------------------------
+
+    async def _claim(self, data_dir: Path | None) -> None:
+        hide_from_pods(self.path)
+        for path in (*self._list_files(), *self._find_logs(), *self._find_lock_files(), self.kubeconfig_file):
             check_not_link(path)
-        stale_proxy: MemberProcess | None = None
+        await self._check_exited()
+        self._crashed_state = {}
         if self._file.exists():
-            stale_proxy = self._check_exited()
+            self.members()  # raises for a corrupt record, which must not be overwritten
             self._check_same_data(data_dir)
-            self.ready_file.unlink(missing_ok=True)
         else:
             self._check_unused()
             self._old_logs = [path for path in self._find_logs() if path.is_file()]
+        await self.terminate_all()  # a proxy may have outlived all members
+        self.ready_file.unlink(missing_ok=True)
+        self._write_new_record(data_dir)
+
+    def _write_new_record(self, data_dir: Path | None) -> None:
+        cluster_id = os.urandom(ID_BYTES).hex()
         self._write_state(
-            {
-                "starting": os.getpid(),
-                "started": find_identity(os.getpid()),
-                "members": [],
-                "data_dir": data_dir and str(data_dir.absolute()),
-            }
+            {"id": cluster_id, "is_starting": True, "members": [], "data_dir": data_dir and str(data_dir.absolute())}
         )
-        return stale_proxy
+        self._cluster_id = cluster_id
 
-    def _check_exited(self) -> MemberProcess | None:
-        """Raises ClusterError if the recorded cluster runs or is starting. Returns its proxy if only that is left."""
-        members, proxy = self.members(), self.proxy()
-        running = [member for member in members if is_running(member)]
-        if running:
-            pids = ", ".join(f"{member.name} pid {member.pid}" for member in running)
-            raise ClusterError(f"a cluster is already running ({pids}); stop it with: {self._down}")
-        if starter := self._find_starter():
-            raise ClusterError(f"a cluster is being started by pid {starter}")
-        if proxy is None or not is_running(proxy):
-            return None
-        if not members:  # another command is starting them
-            raise ClusterError(f"a cluster is already running (proxy pid {proxy.pid}); stop it with: {self._down}")
-        return proxy
-
-    def _find_starter(self) -> int:
-        """Returns the PID of another process that has claimed the directory, and has started nothing yet; or 0."""
-        state = self._read()
-        pid = int(state.get("starting", 0))
-        is_starting = pid not in (0, os.getpid()) and is_alive(pid, str(state.get("started", "")))
-        return pid if is_starting else 0
+    async def _check_exited(self) -> None:
+        """Raises AlreadyRunningError if the previous cluster runs. Waits for what a killed process has left behind."""
+        if self.is_starting():  # its command no longer has the lock of the directory, so it was killed
+            await self.terminate_all()
+        await wait_exited([process for process in self.list_running() if is_exiting(process)], EXIT_TIMEOUT_S)
+        if running := [process for process in self.list_running() if process.name != PROXY]:
+            raise AlreadyRunningError(
+                f"a cluster is already running ({_describe(running)}); stop it with: {self._down}"
+            )
 
     def _check_same_data(self, data_dir: Path | None) -> None:
         """Raises ClusterError if a new cluster would ignore or replace the data of the recorded one, which has exited."""
@@ -165,7 +254,7 @@ class StateDir:
             return
         problem = f"the previous cluster has exited, and its data is in {recorded}"
         if recorded.resolve() == self.restored_dir.resolve():
-            if self.members():  # otherwise, it was killed while it restored its snapshot
+            if not self.is_starting():  # otherwise, it was killed before it had any data but its snapshot
                 raise ClusterError(
                     f"{problem}. Start it again with a plain `{self._up}`. For a new cluster, first run `{self._down}`, "
                     "which deletes that data"
@@ -179,51 +268,81 @@ class StateDir:
         else:
             self._crashed_state = self._read()
 
-    def find_data_dir(self) -> Path | None:
-        """Returns the data directory of the recorded cluster; None if its data is in memory, or there is no cluster."""
-        recorded = self._read().get("data_dir")
-        return Path(recorded) if recorded else None
-
     def _check_unused(self) -> None:
         """Raises ClusterError if a foreign file in the directory has a name that a cluster would overwrite or remove."""
-        for path in (self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self.restored_dir):
+        # Lock files show that the files are those of a cluster whose record was lost. Its data is kept nevertheless.
+        files = [] if self._find_lock_files() else self._list_files()
+        for path in (*files, self.restored_dir):
             if path.exists():
                 raise ClusterError(f"{path} exists and belongs to no cluster; move it, or use a different --state-dir")
 
+    # -- what is recorded, and what runs ------------------------------------------------------------------------------
+
     def _read(self) -> dict[str, Any]:
         try:
-            check_own_dir(self.path, checks_parents=True, way_out=WAY_OUT)  # the file says which processes get signals
+            # Its files say which processes get signals.
+            check_own_dir(self.path, checks_parents=True, way_out=self._way_out)
             state = json.loads(read_own_file(self._file))
         except FileNotFoundError:
             return {}
         except UnsafePathError as cause:
             raise ClusterError(f"state directory {self.path}: {cause}") from cause
         except (OSError, ValueError) as cause:
-            raise ClusterError(f"{self._file} cannot be read ({cause}); remove it if no cluster is running") from cause
-        if not isinstance(state, dict) or (state and "members" not in state):
-            raise ClusterError(f"{self._file} is not a cluster state file; remove it if no cluster is running")
+            raise self._build_corrupt_error(f"cannot be read ({cause})") from cause
+        if not isinstance(state, dict) or (state and not _is_record(state)):
+            raise self._build_corrupt_error("is not a cluster state file")
         return state
+
+    def _read_if_intact(self) -> dict[str, Any]:
+        with suppress(CorruptRecordError):
+            return self._read()
+        return {}
+
+    def _build_corrupt_error(self, problem: str) -> CorruptRecordError:
+        if self._find_lock_files():
+            return CorruptRecordError(f"{self._file} {problem}; `{self._down}` stops the cluster and removes the file")
+        return CorruptRecordError(f"{self._file} {problem}; remove it if no cluster is running")
+
+    def find_data_dir(self) -> Path | None:
+        """Returns the data directory of the recorded cluster; None if its data is in memory, or there is no cluster."""
+        recorded = self._read().get("data_dir")
+        return Path(recorded) if recorded else None
+
+    def is_starting(self) -> bool:
+        """Returns whether the start of the cluster is under way or was interrupted. The record may then lack members."""
+        return bool(self._read_if_intact().get("is_starting"))
 
     def members(self) -> list[MemberProcess]:
         """Returns the members in cluster.json, or none if there is no cluster. Raises ClusterError for a corrupt file."""
-        try:
-            members = [MemberProcess(**row) for row in self._read().get("members", [])]
-        except TypeError:
-            members = None
-        if members is None or not all(isinstance(member.pid, int) for member in members):
-            raise ClusterError(f"{self._file} is not a cluster state file; remove it if no cluster is running")
-        return members
+        return [_load_process(row) for row in self._read().get("members", [])]
 
-    def is_abandoned(self) -> bool:
-        """Returns whether cluster.json names a data directory, and no command is about to start its members."""
-        return self.find_data_dir() is not None and not self._find_starter()
+    def list_running(self) -> list[MemberProcess]:
+        """Returns all processes that run, including the proxy. Those that cluster.json lacks have no URLs and no flags."""
+        state = self._read_if_intact()
+        rows = [*state.get("members", []), state.get("proxy")]
+        processes = {row["name"]: _load_process(row) for row in rows if row}
+        for path in self._find_lock_files():
+            name, log = path.stem, str(path.with_suffix(".log"))
+            # The holder takes precedence, because the paths in the record are stale if the directory was moved.
+            if holder := find_holder(log):
+                process = processes.get(name, MemberProcess(name, 0, "", "", "", log))
+                processes[name] = process._replace(pid=holder.pid, started=holder.started, log=log)
+        return [process for process in processes.values() if is_running(process)]
 
     def require_members(self) -> list[MemberProcess]:
-        """Returns the members. Raises ClusterError if there is no cluster."""
-        members = self.members()
-        if not members:
-            raise ClusterError(f"no cluster is running (state directory {self.path}); start one with: {self._up}")
-        return members
+        """Returns the members. Raises ClusterError if there is no cluster, or if its record is missing."""
+        if members := self.members():
+            return members
+        if self._file.exists() or not (running := self.list_running()):
+            raise self._build_no_cluster_error()
+        raise ClusterError(
+            f"a cluster is running ({_describe(running)}), but {self._file} is missing; stop it with: {self._down}"
+        )
+
+    def attach(self) -> list[MemberProcess]:
+        """Like `require_members`. From now on, `locked` fails if another cluster has taken the place of this one."""
+        self._cluster_id = self._read().get("id")
+        return self.require_members()
 
     def member_logs(self) -> dict[str, Path]:
         """Returns the log file of each member by name, including those of removed members."""
@@ -233,35 +352,28 @@ class StateDir:
     def proxy(self) -> MemberProcess | None:
         """Returns the peer proxy's process, or None."""
         row = self._read().get("proxy")
-        return MemberProcess(**row) if row else None
+        return _load_process(row) if row else None
+
+    # -- changes, which need the lock of the directory ----------------------------------------------------------------
 
     def write(self, members: Sequence[MemberProcess], proxy: MemberProcess | None = None) -> None:
         """Replaces the processes in cluster.json."""
-        self._write_state(
-            {
-                "members": [member._asdict() for member in members],
-                "proxy": proxy and proxy._asdict(),
-                "data_dir": self._read().get("data_dir"),
-            }
-        )
+        self._update(members=[member._asdict() for member in members], proxy=proxy and proxy._asdict())
+
+    def _update(self, **fields: object) -> None:
+        self._write_state({"members": [], **self._read(), **fields})
 
     def _write_state(self, state: Mapping[str, Any]) -> None:
         write_private_file(self._file, json.dumps(state, indent=2, default=dict) + "\n")
 
     def save(self, member: MemberProcess) -> None:
         """Adds a member to cluster.json, or replaces the entry with the same name."""
-        with self.locked():
-            members = {old.name: old for old in self.members()} | {member.name: member}
-            self.write(list(members.values()), self.proxy())
+        members = {old.name: old for old in self.members()} | {member.name: member}
+        self.write(list(members.values()), self.proxy())
 
     def remove(self, name: str) -> None:
         """Removes a member from cluster.json."""
-        with self.locked():
-            self.write([member for member in self.members() if member.name != name], self.proxy())
-
-    def locked(self) -> AbstractContextManager[None]:
-        """Returns the directory's file lock, which excludes other commands."""
-        return locked(self.path)
+        self.write([member for member in self.members() if member.name != name], self.proxy())
 
     def write_secret(self) -> None:
         """Writes a new random secret."""
@@ -275,24 +387,39 @@ class StateDir:
     def _find_logs(self) -> list[Path]:
         return [path for pattern in LOGS for path in self.path.glob(pattern)]
 
+    def _find_lock_files(self) -> list[Path]:
+        return sorted(self.path.glob(f"*{LOCK_SUFFIX}"))
+
     def _list_files(self) -> list[Path]:
-        """cluster.json is the last one, because it must be removed last: it proves the ownership of the rest."""
+        """cluster.json is the last one, because it must outlast the others: it proves their ownership."""
         return [self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self._file]
 
-    def give_up(self) -> None:
-        """Reverts `claim` after a start has failed, and its processes have exited."""
+    async def terminate_all(self, grace_s: float = GRACE_S) -> int:
+        """Terminates all processes, and returns how many members were running. Raises as `terminate_processes` does."""
+        running = self.list_running()
+        members = [process for process in running if process.name != PROXY]
+        await terminate_processes(members, grace_s)
+        # The proxy is the last one, because leadership transfer goes through it.
+        await kill_processes([process for process in running if process.name == PROXY])
+        return len(members)
+
+    async def give_up(self) -> None:
+        """Terminates the processes of a start that has failed, and reverts `claim`."""
+        await self.terminate_all()
         if self._crashed_state:
             self._write_state(self._crashed_state)
         else:
             self.clear()
 
     def clear(self, *, keep_logs: bool = False) -> None:
-        """Removes the files of the cluster, and the directory if it is then empty."""
+        """Removes the files of the cluster, and the directory if it is then empty. Raises ClusterError if a process runs."""
+        if running := self.list_running():
+            raise ClusterError(f"the cluster is still running ({_describe(running)}); stop it with: {self._down}")
         logs = [] if keep_logs else [path for path in self._find_logs() if path not in self._old_logs]
         files = self._list_files()
         temp_files = [temp_file for file in files for temp_file in find_temp_files(file)]
         shutil.rmtree(self.restored_dir, ignore_errors=True)
-        for path in (*logs, *temp_files, *files):
+        for path in (*logs, *temp_files, *files, *self._find_lock_files()):
             path.unlink(missing_ok=True)
         try:
             self.path.rmdir()
@@ -300,21 +427,55 @@ class StateDir:
             pass  # there are other files in the directory, or it does not exist
 
 
-@contextmanager
-def locked(directory: Path, *, waits: bool = True) -> Iterator[None]:
-    """Holds the file lock of a directory. With waits=False, raises BlockingIOError if another process holds it."""
+def _is_record(state: Mapping[str, Any]) -> bool:
+    """Returns whether the content of cluster.json has the form that `StateDir` writes."""
+    try:
+        processes = [MemberProcess(**row) for row in state["members"]]
+        if state.get("proxy"):
+            processes.append(MemberProcess(**state["proxy"]))
+    except (KeyError, TypeError):
+        return False
+    return all(isinstance(process.pid, int) and isinstance(process.log, str) and process.log for process in processes)
+
+
+def _load_process(row: Mapping[str, Any]) -> MemberProcess:
+    """Returns a process of cluster.json with the PID in its lock file, in case a command was killed before it recorded it."""
+    process = MemberProcess(**row)
+    holder = find_holder(process.log)
+    if holder is None or not holder.pid:
+        return process
+    return process._replace(pid=holder.pid, started=holder.started)
+
+
+def _describe(processes: Sequence[MemberProcess]) -> str:
+    return ", ".join(f"{process.name} pid {process.pid}" for process in processes)
+
+
+def try_lock_dir(directory: Path) -> int | None:
+    """Locks a directory. Returns the descriptor for `unlock_dir`; None if another command has the lock or has removed it."""
     if not HAS_FLOCK:
         raise ClusterError("a cluster of processes needs a Unix system; use `Cluster` or `kvcluster serve`")
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        flock(descriptor, waits=waits)
-        yield
-    finally:
-        os.close(descriptor)
+    with ExitStack() as on_failure, suppress(BlockingIOError, FileNotFoundError):
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+        on_failure.callback(os.close, descriptor)
+        flock(descriptor)
+        # The previous holder may have removed the directory. Its lock would not exclude those who create it again.
+        if os.path.samestat(os.fstat(descriptor), os.stat(directory)):
+            on_failure.pop_all()
+            return descriptor
+    return None
+
+
+def unlock_dir(descriptor: int) -> None:
+    """Releases the lock of `try_lock_dir`."""
+    unlock(descriptor)
+    os.close(descriptor)
 
 
 async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S, *, keep_logs: bool = False) -> int:
     """Terminates a cluster that another process started, and frees its state directory.
+
+    It first waits for a command that is starting or changing the cluster.
 
     Args:
         grace_s: The seconds between SIGTERM and SIGKILL.
@@ -326,16 +487,7 @@ async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S, *, ke
     Raises:
         ClusterError: There is no cluster, or a process cannot be terminated, or its identity is unknown.
     """
-    members = directory.members() if directory.is_abandoned() else directory.require_members()
-    running = [member for member in members if is_running(member)]
-    for member in members:
-        if member not in running and not member.started and is_alive(member.pid, ""):
-            log.warning(
-                "no signal is sent to pid %d, whose identity is unknown; %s has exited", member.pid, member.name
-            )
-    proxy = directory.proxy()
-    await terminate_processes(running, grace_s)
-    if proxy is not None:  # after the members: leadership transfer goes through the proxy
-        await kill_processes([proxy])
-    directory.clear(keep_logs=keep_logs)
-    return len(running)
+    async with directory.locked():
+        count = await directory.terminate_all(grace_s)
+        directory.clear(keep_logs=keep_logs)
+    return count

@@ -1,7 +1,7 @@
 """Operating system helpers: processes, threads, sockets, files and memory. Each module can be used on its own.
 
 child           a process that exits with this one
-daemon          a process that outlives this one, and that a later command stops
+daemon          a process that outlives this one, and that a later command finds by its lock
 pool            worker processes
 interpreter     the command line of every Python process
 guard           the child's side of `child`, and an init process for executables that cannot exit with their parent

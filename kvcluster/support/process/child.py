@@ -18,7 +18,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import IO, TYPE_CHECKING
 
-from kvcluster.support.process.file_locks import HAS_FLOCK, flock
+from kvcluster.support.process.file_locks import LOCKS_VARIABLE
 from kvcluster.support.process.guard import DETACH
 from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.process.own_dir import open_without_link, read_own_file
@@ -41,16 +41,8 @@ def find_child(pid: int) -> Child | None:
 
 
 def open_log(path: str | Path) -> IO[bytes]:
-    """Opens the log of a process for appending. Raises OSError, also if the path is a symlink.
-
-    The file has a shared lock for as long as any process has it open. So the lock shows that a process still runs, even
-    where the system does not tell which process has a PID.
-    """
-    log = open(path, "ab", opener=open_without_link)  # noqa: SIM115 - the caller closes it
-    if HAS_FLOCK:
-        with suppress(OSError):  # some file systems have no locks
-            flock(log.fileno(), waits=True, is_shared=True)
-    return log
+    """Opens the log of a process for appending. Raises OSError, also if the path is a symlink."""
+    return open(path, "ab", opener=open_without_link)
 
 
 def read_log(path: str | Path) -> list[str]:
@@ -70,6 +62,7 @@ class Child:
         pipes_stdout: Its stdout is the pipe `stdout`, and only its stderr goes to the log.
         env: Its whole environment; by default that of this process.
         pass_fds: The descriptors that it inherits.
+        locks: Descriptors with file locks that it holds until it exits. This needs a command of `child_command`.
         is_foreground: It shares the session, the stdin and all inheritable files of this process, as the command of a
             shell does. The number of the lifeline's descriptor is then appended to its arguments.
 
@@ -85,8 +78,11 @@ class Child:
         pipes_stdout: bool = False,
         env: Mapping[str, str] | None = None,
         pass_fds: Sequence[int] = (),
+        locks: Sequence[int] = (),
         is_foreground: bool = False,
     ) -> None:
+        if locks:
+            env = {**(os.environ if env is None else env), LOCKS_VARIABLE: ",".join(map(str, locks))}
         with ExitStack() as inherited, ExitStack() as on_error:
             output = None if log is None else inherited.enter_context(open_log(log))
             childs_end, own_end = os.pipe()
@@ -103,7 +99,7 @@ class Child:
                     # Without a stderr, the first file that the child opens would get its error messages.
                     stderr=output or (subprocess.DEVNULL if sys.stderr is None else None),
                     env=env,
-                    pass_fds=pass_fds,
+                    pass_fds=[*pass_fds, *locks],
                     start_new_session=True,
                 )
             on_error.pop_all()

@@ -3,28 +3,39 @@
 A daemon begins as a `Child`. The command records it in a state directory, waits until it is ready, and only then calls
 `Child.detach`. So a command that is killed on the way leaves no process that nobody knows of.
 
-PIDs are reused, above all after a reboot. So the record has the identity of the process too (inspection.py), and a signal
-is sent only to a process that is known to be the recorded one.
+A daemon runs for as long as its lock file is locked. The command takes the lock before it starts the process, which inherits
+it, and the system releases it when the process exits. So no moment exists at which the daemon runs without its lock, and
+two daemons never have the same lock file.
+
+The lock file contains the PID, which is only the address for signals. PIDs are reused, above all after a reboot. So the file
+has the identity of the process too (inspection.py), and a signal is sent only to a process that is known to be that one.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from kvcluster.support.errors import ClusterError
-from kvcluster.support.process.child import find_child
+from kvcluster.support.process import guard
+from kvcluster.support.process.child import Child, find_child
+from kvcluster.support.process.file_locks import flock, is_flocked
 from kvcluster.support.process.inspection import find_identity, is_alive, is_paused
-from kvcluster.support.process.private_dir import is_locked
+from kvcluster.support.process.own_dir import open_without_link
 from kvcluster.support.timing import unpatched
 
 GRACE_S = 3.0
 """A member exits within two seconds of SIGTERM (server/server.py). After this time it gets SIGKILL."""
 SIGNAL_TIMEOUT_S = 3.0
 """SIGKILL and SIGSTOP are only delayed this long by a system call that cannot be interrupted, such as an fsync."""
+EXIT_TIMEOUT_S = guard.GRACE_S + SIGNAL_TIMEOUT_S
+"""How long a lock can outlast a daemon that was killed. Its components share the lock, and exit within their grace period."""
+LOCK_SUFFIX = ".kvcluster-lock"
+"""A lock file has the name of the daemon's log, with this suffix. No user would choose it, so such a file is known to be ours."""
 POLL_S = 0.03
 """The processes need not be our children, so they are polled. Every stop takes up to this much longer."""
 
@@ -46,21 +57,102 @@ class Daemon(Protocol):
 
     @property
     def log(self) -> str:
-        """The path of its log, which it has opened with `open_log`."""
+        """The path of its log. Its lock file is beside it."""
+
+
+class Holder(NamedTuple):
+    """The process that a locked lock file names.
+
+    Attributes:
+        pid: 0 if the command that starts the process has not written it yet, or was killed before it could.
+        started: The result of `find_identity`.
+    """
+
+    pid: int
+    started: str
+
+
+def _lock_path(log: str) -> Path:
+    return Path(log).with_suffix(LOCK_SUFFIX)
+
+
+def start_daemon(name: str, log: str, spawn: Callable[[int], Child]) -> tuple[Child, Holder]:
+    """Takes the lock of a daemon, and starts its process.
+
+    Args:
+        name: The daemon's name in messages.
+        log: The path of its log.
+        spawn: Starts the process. It gets the descriptor with the lock, which it must pass on to the process.
+
+    Raises:
+        ClusterError: The daemon is running. Nothing was started.
+        OSError: The lock file cannot be written, or the process cannot be started.
+    """
+    with open(_lock_path(log), "ab", buffering=0, opener=open_without_link) as file:
+        try:
+            flock(file.fileno())
+        except BlockingIOError:
+            raise ClusterError(f"{name} is already running") from None
+        file.truncate(0)
+        child = spawn(file.fileno())
+        holder = Holder(child.pid, find_identity(child.pid))
+        try:
+            file.write(json.dumps(holder).encode())
+        except BaseException:
+            child.kill()  # no command could stop it
+            raise
+    return child, holder
+
+
+def find_holder(log: str) -> Holder | None:
+    """Returns the process that holds the lock of the daemon with this log, or None if nothing holds it."""
+    try:
+        with open(_lock_path(log), "rb", opener=open_without_link) as file:
+            if not is_flocked(file.fileno()):
+                return None
+            content = file.read()
+    except FileNotFoundError:
+        return None
+    try:
+        pid, started = json.loads(content)
+        return Holder(int(pid), str(started))
+    except (ValueError, TypeError):
+        return Holder(0, "")
 
 
 def is_running(daemon: Daemon) -> bool:
-    """Returns whether the recorded process is running. A zombie is not."""
-    if daemon.pid <= 0 or not is_alive(daemon.pid, daemon.started):
-        return False
-    return is_identified(daemon) or is_locked(Path(daemon.log))
+    """Returns whether the recorded process holds its lock. A later process with the same lock file does not count."""
+    if holder := find_holder(daemon.log):
+        return 0 in (daemon.pid, holder.pid) or daemon.pid == holder.pid
+    # A lock whose file somebody has deleted cannot be probed, and that is no proof that the process has exited.
+    return not _lock_path(daemon.log).exists() and _is_present(daemon)
+
+
+def is_exiting(daemon: Daemon) -> bool:
+    """Returns whether a daemon that holds its lock is about to release it without a signal.
+
+    Either its process was killed and only its components are left, or its command was killed and its lifeline is closed.
+    """
+    return daemon.pid <= 0 or not is_alive(daemon.pid, daemon.started)
 
 
 def is_identified(daemon: Daemon) -> bool:
     """Returns whether the process that has the recorded PID now is known to be the recorded process."""
+    if daemon.pid <= 0:  # `kill` would signal a whole group
+        return False
     if daemon.started:
         return find_identity(daemon.pid) == daemon.started
     return find_child(daemon.pid) is not None  # the PID of a child is not reused until it is reaped
+
+
+def _is_present(daemon: Daemon) -> bool:
+    """Returns whether the system is known to have the recorded process, and not only its zombie."""
+    return is_identified(daemon) and is_alive(daemon.pid, daemon.started)
+
+
+def _is_unknown(daemon: Daemon) -> bool:
+    """Returns whether a daemon needs a signal, but its PID may belong to another process."""
+    return not is_identified(daemon) and not is_exiting(daemon) and is_running(daemon)
 
 
 def send_signal(daemon: Daemon, number: signal.Signals) -> None:
@@ -72,7 +164,7 @@ def send_signal(daemon: Daemon, number: signal.Signals) -> None:
     try:
         if is_identified(daemon):
             os.kill(daemon.pid, number)
-        elif is_running(daemon):
+        elif _is_unknown(daemon):
             raise _build_unknown_error([daemon])
     except ProcessLookupError:
         pass  # it has exited meanwhile
@@ -94,12 +186,12 @@ async def terminate_processes(daemons: Sequence[Daemon], grace_s: float = GRACE_
     Raises:
         ClusterError: A process survives. Or the identity of one is unknown; none has got a signal then.
     """
-    if unknown := [daemon for daemon in daemons if not is_identified(daemon) and is_running(daemon)]:
+    if unknown := [daemon for daemon in daemons if _is_unknown(daemon)]:
         raise _build_unknown_error(unknown)
     for daemon in daemons:
         send_signal(daemon, signal.SIGTERM)
         send_signal(daemon, signal.SIGCONT)
-    if not await _wait_exited(daemons, grace_s):
+    if not await wait_exited(daemons, grace_s):
         await kill_processes(daemons)
 
 
@@ -107,9 +199,13 @@ async def kill_processes(daemons: Sequence[Daemon]) -> None:
     """Kills the processes with SIGKILL. Raises ClusterError if one survives, or if its identity is unknown."""
     for daemon in daemons:
         send_signal(daemon, signal.SIGKILL)
-    if not await _wait_exited(daemons, SIGNAL_TIMEOUT_S):
-        survivors = ", ".join(str(daemon.pid) for daemon in daemons if is_running(daemon))
-        raise ClusterError(f"pid {survivors} cannot be terminated")
+    if not await wait_exited(daemons, EXIT_TIMEOUT_S):
+        survivors = ", ".join(
+            f"{daemon.name} (pid {daemon.pid}, lock file {_lock_path(daemon.log)})"
+            for daemon in daemons
+            if not _has_exited(daemon)
+        )
+        raise ClusterError(f"{survivors} cannot be terminated; it may run in another container")
 
 
 async def wait_paused(pid: int) -> None:
@@ -122,9 +218,14 @@ async def wait_paused(pid: int) -> None:
         await _poll(lambda: is_paused(pid) or not is_alive(pid, identity), SIGNAL_TIMEOUT_S)
 
 
-async def _wait_exited(daemons: Sequence[Daemon], timeout_s: float) -> bool:
+async def wait_exited(daemons: Sequence[Daemon], timeout_s: float) -> bool:
     """Returns whether all processes exit within the timeout."""
-    return await _poll(lambda: not any(map(is_running, daemons)), timeout_s)
+    return await _poll(lambda: all(map(_has_exited, daemons)), timeout_s)
+
+
+def _has_exited(daemon: Daemon) -> bool:
+    """The system closes the files of a process one by one, so its ports may outlast its lock by a moment."""
+    return not is_running(daemon) and not _is_present(daemon)
 
 
 async def _poll(is_done: Callable[[], bool], timeout_s: float) -> bool:

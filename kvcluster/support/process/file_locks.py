@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import os
+import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -21,14 +22,64 @@ else:
     HAS_FLOCK = True
 
 
-def flock(descriptor: int, *, waits: bool = False, is_shared: bool = False) -> None:
-    """Locks an open file or directory until the descriptor is closed. Requires `HAS_FLOCK`.
+LOCKS_VARIABLE = "KVCLUSTER_LOCK_FDS"
+"""Tells a child which of its descriptors hold locks, as in "5,7". The child removes the variable from its environment."""
+PROBE_WAIT_S = 0.001
+PROBE_WAITS = 1000
+"""How long and how often `flock` waits for a call of `is_flocked`, which takes microseconds unless its process is stalled."""
+
+_kept_locks: list[int] = []
+
+
+def flock(descriptor: int) -> None:
+    """Locks an open file or directory until the descriptor and all its copies are closed. Requires `HAS_FLOCK`.
 
     Raises:
-        BlockingIOError: Another descriptor holds the lock, and `waits` is false.
+        BlockingIOError: Another descriptor holds the lock.
     """
-    kind = fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX
-    fcntl.flock(descriptor, kind if waits else kind | fcntl.LOCK_NB)
+    for _ in range(PROBE_WAITS):
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return
+        except BlockingIOError:
+            if is_flocked(descriptor):
+                raise
+        time.sleep(PROBE_WAIT_S)  # another process has only looked at the lock
+    fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def unlock(descriptor: int) -> None:
+    """Releases a lock, even if a forked process has a copy of the descriptor."""
+    fcntl.flock(descriptor, fcntl.LOCK_UN)
+
+
+def is_flocked(descriptor: int) -> bool:
+    """Returns whether another descriptor holds the lock of `flock` on this open file. Requires `HAS_FLOCK`."""
+    try:
+        # The probe is a shared lock, so that two processes that probe at once do not take each other for the holder.
+        fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    unlock(descriptor)
+    return False
+
+
+def keep_lock(descriptor: int) -> None:
+    """Holds a lock that the parent has passed on until this process exits. Executables that it starts do not inherit it."""
+    os.set_inheritable(descriptor, False)
+    _kept_locks.append(descriptor)
+
+
+def keep_inherited_locks() -> None:
+    """Calls `keep_lock` for each descriptor in LOCKS_VARIABLE."""
+    if descriptors := os.environ.pop(LOCKS_VARIABLE, ""):
+        for descriptor in descriptors.split(","):
+            keep_lock(int(descriptor))
+
+
+def list_kept_locks() -> list[int]:
+    """Returns the descriptors of `keep_lock`. A daemon shares them with its components, so it runs until all have exited."""
+    return list(_kept_locks)
 
 
 def acquire_lock_file(path: Path) -> Callable[[], None]:

@@ -26,7 +26,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from kvcluster.support.process.file_locks import HAS_FLOCK, flock
+from kvcluster.support.process.file_locks import HAS_FLOCK, flock, is_flocked
 from kvcluster.support.process.own_dir import check_private_dir
 from kvcluster.support.timing import unpatched
 
@@ -256,10 +256,11 @@ def is_locked(path: Path) -> bool:
     """Returns whether a process has locked this file, following symlinks. False without a file, and on Windows."""
     if not HAS_FLOCK or not path.exists():
         return False
-    lock = try_lock(path.resolve())
-    if lock is not None:
-        os.close(lock)
-    return lock is None
+    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    try:
+        return is_flocked(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def _remove_abandoned(path: Path) -> None:

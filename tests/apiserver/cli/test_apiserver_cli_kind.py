@@ -364,7 +364,8 @@ def test_concurrent_edits_lose_nothing_and_respect_the_lock(tmp_path: Path, monk
 def test_a_prepared_process_exits_silently_if_the_command_dies(capfd: pytest.CaptureFixture[str]) -> None:
     launcher = Launcher()
     launcher.prepare()
-    child = launcher.take()
+    with open(os.devnull) as lock:
+        child = launcher.take(lock.fileno())
     launcher.close()  # must not kill a process that was taken
     child.close_lifeline()
     with child.stdout:

@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from apiserver import LocalCluster
 from apiserver.cli import clusters
 from apiserver.cli.app import app
-from apiserver.cli.background import open_dir, record_process
+from apiserver.cli.background import open_dir
 from apiserver.client import Client
 from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.diagnosis.health import Health, check_health, confirm_health
@@ -24,11 +24,12 @@ from apiserver.testing.aio import LocalBackend
 from kvcluster import AsyncCluster
 from kvcluster.client import MemberInfo
 from kvcluster.client.remote import RemoteClient
+from kvcluster.cluster import MemberProcess
 from kvcluster.cluster.status.endpoints import endpoint_status
 from kvcluster.support.process.inspection import find_identity, is_alive
 from tests.apiserver.cli import processes
 from tests.ports import free_ports
-from tests.processes import pause_and_wait
+from tests.processes import holding_lock, pause_and_wait
 from tests.waiting import WAIT_S
 
 NO_QUORUM = "the store has no quorum: 1 of 3 members respond, 2 are needed: m1 is paused, m2 has exited"
@@ -163,7 +164,8 @@ def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path
 
 
 def test_a_cluster_without_a_ready_file_may_also_be_stopping(tmp_path: Path):
-    directory = open_dir(tmp_path)
-    record_process(directory, Mock(pid=os.getpid()))
-    done = processes.invoke(tmp_path, "status", "--state-dir", str(tmp_path))
+    open_dir(tmp_path).write([MemberProcess("apiserver", os.getpid(), "", "", "", str(tmp_path / "apiserver.log"))])
+    (lock := tmp_path / "apiserver.kvcluster-lock").touch()
+    with holding_lock(lock):
+        done = processes.invoke(tmp_path, "status", "--state-dir", str(tmp_path))
     assert (done.exit_code, done.stderr) == (1, "apiserver: the cluster is starting or stopping\n")

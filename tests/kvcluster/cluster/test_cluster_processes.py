@@ -442,25 +442,21 @@ async def test_a_new_member_gets_other_ports_if_another_process_takes_them_first
                 assert sorted(member.name for member in await client.members()) == ["m0", "m1"]
 
 
-def test_only_one_process_at_a_time_claims_a_state_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """Otherwise a process could mistake another one's new lock for that of a cluster that has exited."""
-
-    def proxy(directory: StateDir) -> None:
-        descriptor = os.open(directory.path, os.O_RDONLY)
-        try:
+async def test_only_one_process_at_a_time_claims_a_state_directory(tmp_path: Path):
+    """Otherwise a process could mistake another one's new record for that of a cluster that has exited."""
+    descriptor = os.open(tmp_path, os.O_RDONLY)
+    try:
+        async with StateDir(tmp_path).claim():
             with pytest.raises(BlockingIOError):
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        finally:
-            os.close(descriptor)
-
-    (tmp_path / "cluster.json").write_text("{}")
-    monkeypatch.setattr(StateDir, "proxy", proxy)
-    StateDir(tmp_path).claim()
+    finally:
+        os.close(descriptor)
 
 
-def test_unrelated_files_stay_in_a_state_directory(tmp_path: Path):
+async def test_unrelated_files_stay_in_a_state_directory(tmp_path: Path):
     directory = StateDir(tmp_path)
-    directory.claim()
+    async with directory.claim():
+        pass
     for name in (
         "m0.log",
         "m12.log",
@@ -469,7 +465,9 @@ def test_unrelated_files_stay_in_a_state_directory(tmp_path: Path):
         f".cluster.json.a{TEMP_SUFFIX}",
         "notes.log",
         "package.json.new",
+        "m0.kvcluster-lock",
+        "uv.lock",
     ):
         (tmp_path / name).touch()
     directory.clear()
-    assert sorted(os.listdir(tmp_path)) == ["notes.log", "package.json.new"]
+    assert sorted(os.listdir(tmp_path)) == ["notes.log", "package.json.new", "uv.lock"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import signal
@@ -17,9 +18,8 @@ import pytest
 from kvcluster.cluster import ClusterError, MemberProcess, ProcessCluster
 from kvcluster.cluster.processes.state import StateDir, terminate_cluster
 from kvcluster.support.process import inspection
-from kvcluster.support.process.child import open_log
 from kvcluster.support.process.inspection import find_identity, is_alive
-from tests.processes import kill_and_wait, list_modules, run_process
+from tests.processes import holding_lock, kill_and_wait, list_modules, run_process
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="replaces /proc")
 
@@ -37,7 +37,8 @@ def without_proc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def record(path: Path, pid: int, identity: str) -> StateDir:
     directory = StateDir(path)
-    directory.claim()
+    path.mkdir(exist_ok=True)
+    (path / "m0.kvcluster-lock").write_text(json.dumps([pid, identity]))
     directory.write([MemberProcess("m0", pid, identity, "", "", str(path / "m0.log"))])
     return directory
 
@@ -72,9 +73,17 @@ async def test_a_process_that_has_got_the_pid_of_a_member_is_left_alone(tmp_path
     assert stranger.poll() is None
 
 
+async def test_a_process_without_the_lock_is_no_member_even_if_its_identity_matches(tmp_path: Path, stranger):
+    assert await terminate_cluster(record(tmp_path, stranger.pid, find_identity(stranger.pid))) == 0
+    assert stranger.poll() is None
+
+
 async def test_a_member_of_unknown_identity_gets_no_signal_and_stays_recorded(tmp_path: Path, stranger):
     directory = record(tmp_path, stranger.pid, "")
-    with open_log(tmp_path / "m0.log"), pytest.raises(ClusterError, match=rf"no signal.*m0 \(pid {stranger.pid}\)"):
+    with (
+        holding_lock(tmp_path / "m0.kvcluster-lock"),
+        pytest.raises(ClusterError, match=rf"no signal.*m0 \(pid {stranger.pid}\)"),
+    ):
         await terminate_cluster(directory)
     assert stranger.poll() is None
     assert directory.members()

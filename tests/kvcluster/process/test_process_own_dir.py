@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from kvcluster.cluster import ClusterError, ProcessCluster
-from kvcluster.cluster.processes.state import StateDir
 from kvcluster.support.process.own_dir import UnsafePathError, check_own_dir, find_data_dir_warning, make_own_dir
 from kvcluster.wal.files import DirFiles
 from tests.waiting import WAIT_S
@@ -110,25 +109,27 @@ def test_the_owner_and_the_group_of_a_directory_can_enter_it(
 
 
 @pytest.mark.parametrize(("mode", "suggests_chmod"), [(0o777, True), (0o1777, False)])
-def test_a_rejection_names_a_way_out(public_dir: Path, mode: int, suggests_chmod: bool):
+async def test_a_rejection_names_a_way_out(public_dir: Path, mode: int, suggests_chmod: bool):
     with pytest.raises(ClusterError, match="another directory with --state-dir") as raised:
-        StateDir(make_dir(public_dir / "state", mode)).claim()
+        await ProcessCluster(state_dir=make_dir(public_dir / "state", mode)).start()
     assert (f"chmod go-w {public_dir}/state" in str(raised.value)) == suggests_chmod
 
 
 @as_root
-def test_a_rejection_does_not_suggest_chmod_for_the_directory_of_another_user(public_dir: Path):
+async def test_a_rejection_does_not_suggest_chmod_for_the_directory_of_another_user(public_dir: Path):
     os.chown(theirs := make_dir(public_dir / "theirs", 0o777), NOBODY, NOBODY)
     with pytest.raises(ClusterError, match="another user; choose another directory with --state-dir"):
-        StateDir(theirs).claim()
+        await ProcessCluster(state_dir=theirs).start()
 
 
-@pytest.mark.parametrize("name", ["cluster.json", "m0.log", "proxy.log", "apiserver.log", "ready.json", "kubeconfig"])
-def test_a_link_in_a_state_directory_is_rejected(tmp_path: Path, name: str):
+@pytest.mark.parametrize(
+    "name", ["cluster.json", "m0.log", "proxy.log", "apiserver.log", "ready.json", "kubeconfig", "m0.kvcluster-lock"]
+)
+async def test_a_link_in_a_state_directory_is_rejected(tmp_path: Path, name: str):
     (letter := tmp_path / "letter").write_text("{}")
     (make_dir(tmp_path / "state", 0o700) / name).symlink_to(letter)
     with pytest.raises(ClusterError, match=f"{name} is a symlink"):
-        StateDir(tmp_path / "state").claim()
+        await ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state").start()
     assert letter.read_text() == "{}"
 
 

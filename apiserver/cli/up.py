@@ -267,6 +267,7 @@ async def _serve(running: RunningCluster, options: UpOptions) -> int:
             running.test_url,
         )
         if options.ready_file is not None:
+            _remove_stale_ready_file(options.ready_file)  # another cluster may have taken it during the start
             stack.callback(options.ready_file.unlink, missing_ok=True)
             write_private_file(options.ready_file, addresses.to_json() + "\n")
             try_lock(options.ready_file)  # held until this process exits

@@ -7,6 +7,7 @@ import json
 import re
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -22,8 +23,20 @@ from apiserver.cli.addresses import Addresses
 from apiserver.client import Client, HttpTransport, load_kubeconfig
 from apiserver.objects.kinds.core.pod_row import pod_status
 from kvcluster.client import TlsConfig
-from tests.apiserver.cli.processes import ROOT, invoke, run, spawn, start
+from tests.apiserver.cli.processes import ROOT, build_environment, invoke, run, spawn, start
 from tests.waiting import WAIT_S
+
+TAKE_THE_READY_FILE = """
+import fcntl, os, sys
+taken = []
+def take(event, arguments):
+    if event == "tempfile.mkstemp" and "kubeconfig" in arguments[0] and not taken:
+        taken.append(open(os.environ["HOME"] + "/ready.json", "w"))
+        fcntl.flock(taken[0], fcntl.LOCK_EX)
+        print("theirs", end="", file=taken[0], flush=True)
+sys.addaudithook(take)
+"""
+"""A sitecustomize.py that acts as another cluster, which gets ready while this one writes its kubeconfig."""
 
 
 @contextmanager
@@ -70,6 +83,17 @@ def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
         assert (process.wait(), out, err) == (0, "", "")
     assert not has_files(found)
     assert not ready_file.exists()
+
+
+@pytest.mark.integration
+def test_up_keeps_a_ready_file_that_another_cluster_has_taken_during_its_start(tmp_path: Path):
+    ready_file = tmp_path / "ready.json"
+    (tmp_path / "sitecustomize.py").write_text(TAKE_THE_READY_FILE)
+    command = [sys.executable, "-m", "apiserver", "up", "--json", "--nodes=0", f"--ready-file={ready_file}"]
+    environment = build_environment(tmp_path) | {"PYTHONPATH": f"{tmp_path}:{ROOT}"}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=WAIT_S)
+    assert done.returncode == 2 and "a cluster that is running uses it" in done.stderr
+    assert ready_file.read_text() == "theirs"
 
 
 @pytest.mark.integration

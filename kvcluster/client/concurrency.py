@@ -10,6 +10,9 @@ Each contender puts a key `name/lease` (the lease ID in hexadecimal) and waits u
 deleted. The lease is kept alive while the session's block runs. When the lease expires or is revoked, its locks and
 leaderships are released.
 
+A holder may lose its key without noticing, for example while its process is paused. So it fences its writes: it puts
+`compare_owner` or `compare_leader` into their transaction.
+
 A write with an unknown outcome is never retried, and could leave a key that blocks all other contenders. So a
 linearizable read precedes each write of a contender's key: reads fail over until they find a member with a quorum.
 
@@ -145,15 +148,18 @@ async def _enter_queue(session: Session, key: bytes, value: bytes) -> int:
     return own_key.kvs[0].create_revision
 
 
-async def _wait_first_in_queue(client: Client, prefix: bytes, key: bytes, create_revision: int) -> None:
-    """Waits until all older contenders are gone. Raises SessionExpired if `key` is gone too."""
+async def _wait_first_in_queue(client: Client, prefix: bytes, key: bytes, create_revision: int) -> int:
+    """Waits until all older contenders are gone, and returns the create revision of `key`.
+
+    Raises SessionExpired if `key` is gone too.
+    """
     while True:
         await _wait_deleted(client, prefix, create_revision - 1)
         kv = (await client.get(key)).kv
         if kv is None:
             raise SessionExpired
         if kv.create_revision == create_revision:
-            return
+            return create_revision
         create_revision = kv.create_revision  # the session has left the queue, and entered it again at its end
 
 
@@ -180,6 +186,13 @@ async def _abandon_queue(session: Session, key: bytes) -> None:
     await asyncio.shield(task)
 
 
+def _compare_holder(prefix: bytes, key: bytes, create_revision: int) -> Compare:
+    """Returns a condition that holds as long as the holder's key exists. Without a key, it never holds."""
+    if not key:
+        return Compare(prefix, "create", "<", 0)  # not `== 0`, which holds for a key that does not exist
+    return Compare(key, "create", "==", create_revision)
+
+
 class Lock:
     """A distributed mutex, compatible with `etcdctl lock`.
 
@@ -192,8 +205,9 @@ class Lock:
 
     Example:
 
-        async with Session(client) as session, Lock(session, b"migrations"):
-            await client.put(b"schema", b"2")
+        async with Session(client) as session, Lock(session, b"migrations") as lock:
+            result = await client.txn([lock.compare_owner()], [PutOp(b"schema", b"2")])
+            assert result.succeeded
     """
 
     @checked
@@ -202,6 +216,19 @@ class Lock:
         self._prefix = name + b"/"
         self.key = b""
         """The key that holds the lock; b"" while it is not held."""
+        self.revision = 0
+        """The create revision of `key`; 0 while the lock is not held.
+
+        Each new holder has a higher revision, so it is a fencing token for writes to other systems.
+        """
+
+    def compare_owner(self) -> Compare:
+        """Returns a condition for `txn` that holds only while this session still holds the lock (etcd's Mutex.IsOwner).
+
+        The condition belongs to the current acquisition: it stays false after a release, even if the session acquires
+        the lock again. If the lock is not held, it never holds. With `Namespaced`, use it in the session's namespace.
+        """
+        return _compare_holder(self._prefix, self.key, self.revision)
 
     async def acquire(self) -> None:
         """Waits until this session holds the lock.
@@ -213,11 +240,11 @@ class Lock:
         key = _own_key(self._session, self._prefix)
         try:
             revision = await _enter_queue(self._session, key, b"")
-            await _wait_first_in_queue(client, self._prefix, key, revision)
+            revision = await _wait_first_in_queue(client, self._prefix, key, revision)
         except BaseException:
             await _abandon_queue(self._session, key)
             raise
-        self.key = key
+        self.key, self.revision = key, revision
 
     async def try_acquire(self) -> bool:
         """Takes the lock if it is free, without waiting.
@@ -236,7 +263,7 @@ class Lock:
         if not first.kvs or first.kvs[0].key != key:
             await _leave_queue(client, key)
             return False
-        self.key = key
+        self.key, self.revision = key, first.kvs[0].create_revision
         return True
 
     async def release(self) -> None:
@@ -246,7 +273,7 @@ class Lock:
         """
         if self.key:
             await _leave_queue(self._session.client, self.key)
-            self.key = b""
+            self.key, self.revision = b"", 0
 
     async def __aenter__(self) -> Lock:
         await self.acquire()
@@ -254,7 +281,8 @@ class Lock:
 
     async def __aexit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
         if exc_type is asyncio.CancelledError and self.key:  # an error here would hide the session's LeaseLost
-            key, self.key = self.key, b""
+            key = self.key
+            self.key, self.revision = b"", 0
             await _abandon_queue(self._session, key)
         else:
             await self.release()
@@ -282,7 +310,23 @@ class Election:
         self._session = session
         self._prefix = name + b"/"
         self._key = b""
+        """The candidate's key, which exists also while the campaign waits."""
         self._revision = 0
+        self.key = b""
+        """The key that holds the leadership; b"" before a campaign is won, and after `resign`."""
+        self.revision = 0
+        """The create revision of `key` (etcd's Election.Rev); 0 without a key.
+
+        Each new leader has a higher revision, so it is a fencing token for writes to other systems.
+        """
+
+    def compare_leader(self) -> Compare:
+        """Returns a condition for `txn` that holds only while this session is still the leader.
+
+        The condition belongs to the campaign that was won last: it stays false after `resign`, even if the session wins
+        again. Before a campaign is won, it never holds. With `Namespaced`, use it in the session's namespace.
+        """
+        return _compare_holder(self._prefix, self.key, self.revision)
 
     async def campaign(self, value: bytes) -> None:
         """Waits until this session is the leader.
@@ -298,11 +342,13 @@ class Election:
         try:
             self._revision = await _enter_queue(self._session, key, value)
             self._key = key
-            await _wait_first_in_queue(client, self._prefix, key, self._revision)
+            revision = await _wait_first_in_queue(client, self._prefix, key, self._revision)
         except BaseException:
             self._key = b""
+            self.key, self.revision = b"", 0
             await _abandon_queue(self._session, key)
             raise
+        self.key, self.revision = key, revision
 
     async def proclaim(self, value: bytes) -> None:
         """Replaces the leader's value without a new election.
@@ -329,6 +375,7 @@ class Election:
         if self._key:
             await _leave_queue(self._session.client, self._key)
             self._key = b""
+            self.key, self.revision = b"", 0
 
     async def leader(self) -> KeyValue:
         """Returns the current leader's key and value.

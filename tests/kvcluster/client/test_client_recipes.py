@@ -436,3 +436,52 @@ def test_the_blocking_client_has_all_calls():
     calls = {name for name, _ in inspect.getmembers(RemoteClient, inspect.iscoroutinefunction) if name[0] != "_"}
     assert calls <= {*dir(SyncClient)}
     assert inspect.signature(connect_sync).parameters == inspect.signature(connect).parameters
+
+
+# ---- fencing ----
+
+
+async def holds(client: Any, condition: Compare) -> bool:
+    return (await client.txn([condition])).succeeded
+
+
+@pytest.mark.parametrize("method", ["acquire", "try_acquire"])
+async def test_the_condition_of_a_lock_holds_for_one_acquisition(client: Any, key: Key, method: str):
+    async with Session(client) as session:
+        lock = Lock(session, key("lock"))
+        assert lock.revision == 0 and not await holds(client, lock.compare_owner())
+
+        await getattr(lock, method)()
+        first, first_revision = lock.compare_owner(), lock.revision
+        assert first_revision == (await client.get(lock.key)).kv.create_revision
+        assert await holds(client, first)
+
+        await lock.release()
+        assert lock.revision == 0 and not await holds(client, lock.compare_owner())
+
+        await getattr(lock, method)()
+        assert lock.revision > first_revision
+        assert await holds(client, lock.compare_owner()) and not await holds(client, first)
+
+        await client.delete(lock.key)
+        assert not await holds(client, lock.compare_owner())
+
+
+async def test_the_condition_of_an_election_does_not_hold_for_a_waiting_candidate(client: Any, key: Key):
+    client = Namespaced(client, key(""))
+    async with Session(client) as first_session, Session(client) as second_session:
+        first, second = Election(first_session, b"leader"), Election(second_session, b"leader")
+        await first.campaign(b"first")
+        deposed, first_revision = first.compare_leader(), first.revision
+        assert (first.key, first.revision) == ((leader := await first.leader()).key, leader.create_revision)
+
+        campaign = asyncio.create_task(second.campaign(b"second"))
+        await let_other_tasks_finish(client)
+        assert (second.key, second.revision) == (b"", 0)
+        assert await holds(client, deposed) and not await holds(client, second.compare_leader())
+
+        await first.resign()
+        await asyncio.wait_for(campaign, WAIT_S)
+        assert first.revision == 0 and second.revision > first_revision
+        assert await holds(client, second.compare_leader())
+        assert not await holds(client, deposed) and not await holds(client, first.compare_leader())

@@ -71,6 +71,7 @@ nav:
       - client.md
       - raft.md
       - store-service.md
+      - store-embedding.md
       - scheduler.md
       - trace-replay.md
       - autoscaling.md

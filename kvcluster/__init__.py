@@ -10,6 +10,8 @@
     async with await connect("http://127.0.0.1:2379") as client:     # any etcd v3 server
         await client.get(b"greeting")
 
+`Server` runs one durable member of a cluster in this process.
+
 Names are imported on first use, so importing the package is cheap. The exceptions are in kvcluster.errors.
 """
 
@@ -56,7 +58,9 @@ if TYPE_CHECKING:  # declares the lazy exports for type checkers and editors
     from kvcluster.cluster.in_process.request_log import LoggedRequest
     from kvcluster.cluster.in_process.request_matching import FaultMatch, Match, WatchMatch
     from kvcluster.cluster.in_process.sync import AwaitableCluster
+    from kvcluster.config import ServerConfig
     from kvcluster.embedded import EmbeddedClient
+    from kvcluster.server.server import Server
     from kvcluster.support.configuration.tls_files import TlsFiles
     from kvcluster.support.faults.handles import Fault
 else:
@@ -115,7 +119,9 @@ else:
             "kvcluster.cluster.in_process.request_log": ["LoggedRequest"],
             "kvcluster.cluster.in_process.request_matching": ["FaultMatch", "Match", "WatchMatch"],
             "kvcluster.cluster.in_process.sync": ["AwaitableCluster"],
+            "kvcluster.config": ["ServerConfig"],
             "kvcluster.embedded": ["EmbeddedClient"],
+            "kvcluster.server.server": ["Server"],
             "kvcluster.support.configuration.tls_files": ["TlsFiles"],
             "kvcluster.support.faults.handles": ["Fault"],
         },
@@ -170,6 +176,8 @@ __all__ = [
     "RangeResult",
     "RemoteClient",
     "RpcError",
+    "Server",
+    "ServerConfig",
     "Session",
     "SessionExpired",
     "Status",

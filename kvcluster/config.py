@@ -18,9 +18,9 @@ DEFAULT_QUOTA_BYTES = 2 * 1024**3
 """etcd's DefaultQuotaBytes. Beyond it, the member raises NOSPACE, and the cluster rejects puts."""
 TRANSPORTS = ("native", "grpcio")
 STATES = ("new", "existing")
+COMPACTION_MODES = ("periodic", "revision")
 MEMBER_FILE = "member.json"
 """The file in --data-dir that holds the member's identity."""
-LOG_LEVELS = ("debug", "info", "warn", "error", "panic", "fatal")
 
 
 class Address(NamedTuple):
@@ -72,13 +72,45 @@ def parse_initial_cluster(value: str) -> dict[str, tuple[str, ...]]:
     return members
 
 
+def parse_retention(mode: str, retention: str) -> float:
+    """Parses --auto-compaction-retention into revisions or seconds; 0 means no auto-compaction. Raises ConfigError.
+
+    In periodic mode a number without a unit means hours (as in etcd).
+    """
+    if mode not in COMPACTION_MODES:
+        raise ConfigError(f'--auto-compaction-mode: "{mode}" is not one of {", ".join(COMPACTION_MODES)}')
+    flag = "auto-compaction-retention"
+    if mode == "revision":
+        if not retention.isdigit():
+            raise ConfigError(f'--{flag}: expected a number of revisions, not "{retention}"')
+        return int(retention)
+    return int(retention) * 3600.0 if retention.isdigit() else parse_duration(flag, retention)
+
+
 @dataclass(frozen=True, kw_only=True)
 class ServerConfig:
-    """Configuration of one server, with etcd's flags as fields. The numeric defaults are etcd's."""
+    """The configuration of a `Server`, with the flags of etcd and of `kvcluster serve` as fields.
+
+    The field `data_dir` is the flag --data-dir, and so on; error messages name the flags. The numeric defaults are etcd's.
+    `heartbeat_interval` and `election_timeout` are in milliseconds, as in etcd. The fields that begin with `initial_` count
+    only at a member's first start.
+
+    Example:
+
+        from kvcluster import ServerConfig
+
+        config = ServerConfig(
+            name="a",
+            data_dir="data/a",
+            listen_peer_urls=("http://10.0.0.1:2380",),
+            initial_advertise_peer_urls=("http://10.0.0.1:2380",),
+            initial_cluster="a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,c=http://10.0.0.3:2380",
+        )
+    """
 
     name: Annotated[str, Flag("Name of this member, as in --initial-cluster.")] = "default"
     data_dir: Annotated[
-        str, Flag("Data directory, for the WAL and snapshots. Default: the data is only in memory.")
+        str | Path, Flag("Data directory, for the WAL and snapshots. Default: the data is only in memory.")
     ] = ""
     unsafe_no_fsync: Annotated[
         bool, Flag("Skip fsync: faster, but a system crash may lose the data in --data-dir.")
@@ -118,6 +150,12 @@ class ServerConfig:
     quota_backend_bytes: Annotated[
         int, Flag("Size of the store in bytes at which writes are rejected; 0 means 2 GiB, negative no limit.")
     ] = 0
+    auto_compaction_mode: Annotated[
+        str, Flag("How to interpret --auto-compaction-retention: periodic (time) or revision.")
+    ] = "periodic"
+    auto_compaction_retention: Annotated[
+        str, Flag("History to keep: a duration such as 5m, or a number of revisions. 0 keeps all.")
+    ] = "0"
     watch_progress_notify_interval_s: Annotated[
         float,
         Flag(
@@ -134,7 +172,9 @@ class ServerConfig:
         int, Flag("bcrypt cost of password hashes, from 4 to 31. Each increment doubles the time.")
     ] = 10
     client_tls: TlsFiles = TlsFiles()
+    """The certificates for https:// client URLs."""
     peer_tls: TlsFiles = TlsFiles(prefix="peer-")
+    """The certificates for connections between members."""
     peer_secret_file: Annotated[
         str, Flag("A file of at least 32 random bytes, mode 0600; members with a different secret are rejected.")
     ] = ""
@@ -182,7 +222,6 @@ class ServerConfig:
         float,
         Flag("Log a warning if applying a batch of entries takes longer.", DURATION, name="warning-apply-duration"),
     ] = 0.1
-    log_level: Annotated[str, Flag("Minimum log level: debug, info, warn, error, panic or fatal.")] = "info"
 
     @property
     def quota_bytes(self) -> int:
@@ -224,7 +263,8 @@ class ServerConfig:
         if not self.has_data:
             self._validate_members()
         self._validate_numbers()
-        for flag, choices in (("transport", TRANSPORTS), ("initial-cluster-state", STATES), ("log-level", LOG_LEVELS)):
+        parse_retention(self.auto_compaction_mode, self.auto_compaction_retention)
+        for flag, choices in (("transport", TRANSPORTS), ("initial-cluster-state", STATES)):
             if self._value(flag) not in choices:
                 raise ConfigError(f'--{flag}: "{self._value(flag)}" is not one of {", ".join(choices)}')
 

@@ -11,7 +11,8 @@ returns a MemberHost: the member and the driver that runs it (server.Driver).
 
 Watches receive their events from the member's watch hub. If a reader is slow, its bounded queue fills up, and the hub serves the
 watcher from the history later. `move_watches` moves watchers to another member, from the next revision they need, so nothing is
-lost or duplicated. Without another member they wait.
+lost or duplicated. Without another member they wait. When no member will ever return, the owner of the members calls
+`on_stopped`, which ends everything that still waits.
 
 If the member is the only voter and leads, reads need no barrier: everything acknowledged is applied there. Such reads never wait,
 so one in YIELD_EVERY yields to the event loop; otherwise back-to-back reads would starve the loop.
@@ -128,6 +129,8 @@ class EmbeddedClient(UnaryCalls, Watch):
     Args:
         find: Returns the member to use now, or raises StoppedError if there is none.
         timeout_s: The timeout of a read, including retries. The member times out writes (request_timeout_ticks).
+        progress_interval_s: The interval of progress notifications, for watches that request them.
+        max_txn_ops: The member's limit on the operations in one transaction.
 
     Example:
 
@@ -143,11 +146,16 @@ class EmbeddedClient(UnaryCalls, Watch):
         *,
         timeout_s: float = 7.0,  # etcd's request timeout, as in the remote client
         progress_interval_s: float = PROGRESS_INTERVAL_S,
+        max_txn_ops: int = MAX_TXN_OPS,
     ) -> None:
         self._find = find
         self._timeout_s = timeout_s
         self._progress_interval_s = progress_interval_s
         self._watchers: dict[EmbeddedWatcher, None] = {}
+        self._max_txn_ops = max_txn_ops
+        self._calls: dict[_Call, None] = {}
+        """The calls that wait for a service."""
+        self._stopped = asyncio.Event()
         self._reads = 0
         self._closed = False
 
@@ -162,6 +170,10 @@ class EmbeddedClient(UnaryCalls, Watch):
         self._closed = True
         for watcher in list(self._watchers):
             await watcher.close()
+
+    async def wait_stopped(self) -> None:
+        """Returns once the `Server` or the whole cluster has stopped, so that no call can succeed any more."""
+        await self._stopped.wait()
 
     def _host(self) -> MemberHost:
         if self._closed:
@@ -184,11 +196,14 @@ class EmbeddedClient(UnaryCalls, Watch):
                     host.unauthenticated_services = RpcServices(host.member, trusts_callers=True)
                 host.unauthenticated_services.methods[path.encode()].handler(call, payload)
                 host.wake()
+                self._calls[call] = None
                 try:
                     return await call.response
                 except EtcdError as error:
                     if not is_read or not is_retryable(error, is_read=True):
                         raise
+                finally:
+                    del self._calls[call]
                 await unpatched.sleep(BACKOFF_S)
 
     @checked
@@ -343,7 +358,7 @@ class EmbeddedClient(UnaryCalls, Watch):
             not plan.writes or plan.has_nested or plan.ranges
         ):  # the service decides how to read, and queues large ranges
             return await super()._txn(request)
-        check_txn(plan, MAX_TXN_OPS)
+        check_txn(plan, self._max_txn_ops)
         applied = await self._propose(ops.TXN, payload, plan)
         response = pb.TxnResponse.FromString(applied.whole_body())
         response.header.revision = applied.revision
@@ -399,6 +414,15 @@ class EmbeddedClient(UnaryCalls, Watch):
         """Fails all watches with this error, when they can no longer be resumed."""
         for watcher in list(self._watchers):
             watcher.fail(error)
+
+    def on_stopped(self) -> None:
+        """Ends everything that waits, with StoppedError. The server or cluster calls it when it has stopped for good."""
+        self._stopped.set()
+        self.fail_watches(StoppedError())
+        # A member fails only its own pending requests, and not those that a service works on in steps or in a thread.
+        for call in self._calls:
+            if not call.response.done():
+                call.response.set_exception(StoppedError())
 
 
 class EmbeddedWatcher(Watcher):

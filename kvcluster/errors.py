@@ -57,6 +57,7 @@ __all__ = [
     "NotLeaderError",
     "NotSupportedForLearnerError",
     "PasswordTooLongError",
+    "PeerRejectedError",
     "PeerUrlExistsError",
     "PermissionDeniedError",
     "PermissionNotGivenError",
@@ -393,6 +394,10 @@ class MemberRemovedError(KvClusterError):
     """This member was removed from its cluster, so it stops."""
 
     message = "the member has been permanently removed from the cluster"
+
+
+class PeerRejectedError(KvClusterError):
+    """Another member rejects this one, so it stops. The message says why."""
 
 
 class LostDataError(KvClusterError):

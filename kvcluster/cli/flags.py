@@ -24,11 +24,6 @@ from kvcluster.support.configuration.settings import settings_of, split_list
 FLAGS: dict[str, tuple[Value, str]] = {
     **{name: (setting.default_argument, setting.flag.help) for name, setting in settings_of(ServerConfig).items()},
     "config-file": ("", "Configuration file in etcd's YAML format. Other flags and variables are then ignored."),
-    "auto-compaction-mode": ("periodic", "How to interpret --auto-compaction-retention: periodic (time) or revision."),
-    "auto-compaction-retention": (
-        "0",
-        "History to keep: a duration such as 5m, or a number of revisions. 0 keeps all.",
-    ),
     "socket-reuse-address": (False, "Set SO_REUSEADDR on listening sockets. It is also set without this flag."),
     "cert-file": ("", "Certificate file for https:// client URLs."),
     "key-file": ("", "Private key file for --cert-file."),
@@ -56,6 +51,7 @@ FLAGS: dict[str, tuple[Value, str]] = {
     ),
     "tls-min-version": ("", "Minimum TLS version to accept: TLS1.2 or TLS1.3."),
     "tls-max-version": ("", "Maximum TLS version to accept: TLS1.2 or TLS1.3."),
+    "log-level": ("info", "Minimum log level: debug, info, warn, error, panic or fatal."),
     "log-format": ("console", "Format of log messages: console or json."),
     "log-outputs": (
         "default",

@@ -45,6 +45,8 @@ class JsonFormatter(logging.Formatter):
 
 def set_up_logs(level: str, format: str, outputs: Sequence[str]) -> None:
     """Configures the root logger. Outputs are stderr, stdout, default or file paths. Raises ConfigError."""
+    if level not in _LEVELS:
+        raise ConfigError(f'--log-level: "{level}" is not one of {", ".join(_LEVELS)}')
     if format not in FORMATS:
         raise ConfigError(f'--log-format: "{format}" is not one of {", ".join(FORMATS)}')
     handlers: list[logging.Handler] = []

@@ -3,7 +3,7 @@
 Upstream: server/etcdmain.
 """
 
-# ruff: noqa: PLC0415 - a member starts faster without PyYAML and the compactor, which few need
+# ruff: noqa: PLC0415 - a member starts faster without PyYAML, which few need
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import gc
 import logging
 import os
 import sys
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -20,10 +20,9 @@ from typing import Any
 from kvcluster.cli.flags import find_unknown_variables, help_text, is_default, parse_flags
 from kvcluster.cli.logs import set_up_logs
 from kvcluster.cli.running import UsageError, fail, run_command
-from kvcluster.config import ServerConfig, is_https
+from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError, KvClusterError, MemberRemovedError
-from kvcluster.peer.tcp import PeerRejectedError
-from kvcluster.server import SERVER_VERSION, Server
+from kvcluster.server import SERVER_VERSION, MemberServer
 from kvcluster.support.configuration.settings import build, split_list
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.process.free_memory import keep_free_memory
@@ -60,8 +59,7 @@ def main_serve(arguments: Sequence[str]) -> int:
             )
             flags, ignored = read_config_file(flags["config-file"])
         config = build_config(flags)
-        compaction = build_compaction(flags)
-        set_up_logs(config.log_level, flags["log-format"], split_list(flags["log-outputs"]))
+        set_up_logs(flags["log-level"], flags["log-format"], split_list(flags["log-outputs"]))
     except ConfigError as error:
         return fail(str(error), 2)
     for flag in ignored:
@@ -73,10 +71,9 @@ def main_serve(arguments: Sequence[str]) -> int:
     # Parsers of JSON logs stop at a line that is not JSON.
     announce = log.info if flags["log-format"] == "json" else partial(echo, flush=True)
     return run_command(
-        lambda: _serve_until_removed(config, compaction, announce),
+        lambda: _serve_until_removed(config, announce),
         UsageError,
         KvClusterError,
-        PeerRejectedError,
         OSError,
     )
 
@@ -109,45 +106,21 @@ def _tls(flags: Mapping[str, Any], prefix: str, crl_flag: str) -> TlsFiles:
     )
 
 
-Compaction = Callable[[Server], Awaitable[None]]
-
-
-def build_compaction(flags: Mapping[str, Any]) -> Compaction | None:
-    """Builds the auto-compaction task, or returns None if the retention is 0. Raises ConfigError."""
-    if flags["auto-compaction-mode"] == "periodic" and flags["auto-compaction-retention"] == "0":
-        return None
-    from kvcluster.cluster.compactor import build_compactor, run_compactor
-    from kvcluster.embedded import EmbeddedClient
-
-    compactor = build_compactor(flags["auto-compaction-mode"], flags["auto-compaction-retention"])
-    if compactor is None:
-        return None
-    return lambda server: run_compactor(compactor, server.member, EmbeddedClient(lambda: server.driver))
-
-
-async def _serve_until_removed(
-    config: ServerConfig, compaction: Compaction | None, announce: Callable[[str], object]
-) -> int:
+async def _serve_until_removed(config: ServerConfig, announce: Callable[[str], object]) -> int:
     """Runs the member. As in etcd, a removed member exits with 0, so that its supervisor does not restart it."""
     try:
-        return await _serve(config, compaction, announce)
+        return await _serve(config, announce)
     except MemberRemovedError as removal:
         return fail(str(removal), 0)
 
 
-async def _serve(config: ServerConfig, compaction: Compaction | None, announce: Callable[[str], object]) -> int:
-    server = Server(config)
+async def _serve(config: ServerConfig, announce: Callable[[str], object]) -> int:
+    server = MemberServer(config)
     tasks: list[asyncio.Task[None]] = []
     if config.data_dir:
         sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
         await server.start()
-        has_peer_mtls = config.peer_tls.trusted_ca_file and all(map(is_https, config.listen_peer_urls))
-        if len(server.member.members()) > 1 and not (config.peer_secret_file or has_peer_mtls):
-            log.warning(
-                "anyone who can connect to %s can write as a member; --peer-secret-file prevents it",
-                config.listen_peer_urls[0],
-            )
         keep_free_memory()
         gc_tuner = GcTuner()
         gc_tuner.start()
@@ -155,19 +128,14 @@ async def _serve(config: ServerConfig, compaction: Compaction | None, announce: 
         gc.enable()  # cli/__init__.py disabled GC for the imports and for loading the data
         announce(f"serving on {server.client_url}")
         tasks.append(asyncio.ensure_future(_report_ready(server)))
-        if compaction is not None:
-            tasks.append(asyncio.ensure_future(compaction(server)))
-        if server.failed is None:
-            await asyncio.Event().wait()
-        else:
-            await asyncio.shield(server.failed)  # raises the reason if a peer rejects this member
+        await asyncio.shield(server.failed)  # raises the reason if a peer rejects this member
         return 0
     finally:
         await cancel_tasks(tasks)
         await server.stop()
 
 
-async def _report_ready(server: Server) -> None:
+async def _report_ready(server: MemberServer) -> None:
     await server.ready()
     member = server.member
     # Tools wait for this message, so it begins like etcd's.

@@ -64,7 +64,8 @@ class Session:
     """A lease that is kept alive during an `async with` block and revoked on exit.
 
     Locks and elections need a session, so that they are released when their holder crashes. If the lease is lost, the
-    block is cancelled and raises LeaseLost.
+    block is cancelled and raises LeaseLost. If an embedded `Server` or cluster stops, that happens at once, and the
+    error is also a StoppedError.
 
     Example:
 

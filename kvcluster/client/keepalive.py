@@ -9,6 +9,9 @@ When the lease is lost, the block is cancelled and the `async with` raises `Leas
 With interrupt=False the block continues; check `kept.is_lost` or await `kept.lost()`. Leaving the block stops the renewals; the
 lease itself expires, or its owner revokes it.
 
+A client in the member's own process knows when that member has stopped for good. The lease is then lost at once, and the
+LeaseLost is also a StoppedError.
+
 A renewal is due after a third of the TTL (as in clientv3). It may take another third, which leaves time for a failover if the
 member does not respond. Failed renewals start at least a tenth of the TTL apart. The TTL counts from the START of the last
 successful renewal, because the server may have counted from there.
@@ -20,15 +23,35 @@ from __future__ import annotations
 
 import asyncio
 from types import TracebackType
+from typing import Protocol, runtime_checkable
 
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import Lease, LeaseInfo
-from kvcluster.errors import EtcdError, KvClusterError, LeaseNotFoundError
-from kvcluster.support.timing import unpatched
+from kvcluster.errors import EtcdError, KvClusterError, LeaseNotFoundError, StoppedError
 
 
 class LeaseLost(KvClusterError):
-    """The lease expired or was revoked, or no renewal succeeded for a whole TTL. The message says which."""
+    """The lease expired or was revoked, or no renewal succeeded for a whole TTL. The message says which.
+
+    If the cause is the stop of an embedded `Server` or cluster, the error is also a StoppedError.
+    """
+
+
+class _LeaseLostAtStop(LeaseLost, StoppedError):
+    """The client's own server has stopped, so the lease cannot be renewed any more."""
+
+
+@runtime_checkable
+class _KnowsStop(Protocol):
+    async def wait_stopped(self) -> None: ...
+
+
+async def wait_stopped(client: object) -> None:
+    """Returns once the client's server has stopped for good. A remote server may always return, so then it waits forever."""
+    if isinstance(client, _KnowsStop):
+        await client.wait_stopped()
+    else:
+        await asyncio.Event().wait()
 
 
 def keep_alive(client: Lease, lease: LeaseInfo | int, *, ttl_s: int | None = None, interrupt: bool = True) -> KeepAlive:
@@ -121,25 +144,32 @@ class KeepAlive:
                 async with asyncio.timeout(min(remaining_s, self._ttl_s / 3)):
                     info = await self._client.keep_alive_once(self.id)
             except LeaseNotFoundError:
-                self._set_lost(f"lease {self.id:x} is gone: it expired or was revoked")
+                self._set_lost(LeaseLost(f"lease {self.id:x} is gone: it expired or was revoked"))
                 return
             except ClientClosedError as cause:
-                self._set_lost(f"lease {self.id:x} cannot be kept alive: {cause}")
+                self._set_lost(LeaseLost(f"lease {self.id:x} cannot be kept alive: {cause}"))
                 return
             except (OSError, EtcdError) as cause:  # TimeoutError and ConnectionLostError are OSErrors
                 if loop.time() - renewed_s >= self._ttl_s:
                     reason = str(cause) or "no response"
-                    self._set_lost(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}")
+                    self._set_lost(LeaseLost(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}"))
                     return
-                await unpatched.sleep(min(started_s + self._ttl_s / 10, renewed_s + self._ttl_s) - loop.time())
+                next_renewal_s = min(started_s + self._ttl_s / 10, renewed_s + self._ttl_s)
+            else:
+                renewed_s = started_s
+                self._ttl_s = float(info.ttl_s)
+                next_renewal_s = loop.time() + self._ttl_s / 3
+            try:
+                async with asyncio.timeout_at(next_renewal_s):
+                    await wait_stopped(self._client)
+            except TimeoutError:
                 continue
-            renewed_s = started_s
-            self._ttl_s = float(info.ttl_s)
-            await unpatched.sleep(self._ttl_s / 3)
+            self._set_lost(_LeaseLostAtStop(f"lease {self.id:x} cannot be kept alive: {StoppedError.message}"))
+            return
 
-    def _set_lost(self, reason: str) -> None:
+    def _set_lost(self, reason: LeaseLost) -> None:
         assert self._lost is not None
-        self._lost.set_result(LeaseLost(reason))
+        self._lost.set_result(reason)
         if self._interrupt and self._body is not None:
             self._interrupted = True
             self._body.cancel()

@@ -36,6 +36,7 @@ from kvcluster.client.interface import (
     Watcher,
     prefix_end,
 )
+from kvcluster.client.keepalive import wait_stopped
 from kvcluster.errors import EmptyKeyError
 
 _END_OF_KEYS = b"\x00"
@@ -189,6 +190,10 @@ class Namespaced:
         info = await self._client.time_to_live(id, keys=keys)
         own = [key[len(self._prefix) :] for key in info.keys if key.startswith(self._prefix)]
         return info._replace(keys=own)
+
+    async def wait_stopped(self) -> None:
+        """Waits like `EmbeddedClient.wait_stopped`. With a remote client it never returns."""
+        await wait_stopped(self._client)
 
 
 class Relocated(Namespaced):

@@ -11,7 +11,6 @@ faults       implements those that inject faults
 shortcuts    implements those that read and write strings
 roles        resolves "leader" and "follower" to members
 replacement  replaces a lost member
-compactor    auto-compaction
 
 Upstream: etcd's tests/framework.
 """

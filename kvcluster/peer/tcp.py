@@ -30,7 +30,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, cast
 
-from kvcluster.errors import KvClusterError, MemberRemovedError
+from kvcluster.errors import MemberRemovedError, PeerRejectedError
 from kvcluster.member import (
     PeerMessage,
     decode_peer_message,
@@ -67,7 +67,7 @@ from kvcluster.peer.protocol import (
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 from kvcluster.peer.snapshots import BEGIN, CHUNK, SnapshotAcceptor, SnapshotSender
 from kvcluster.raft import Message
-from kvcluster.support.process.listening import BACKLOG
+from kvcluster.support.process.listening import close_servers, start_server
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.histogram import NETWORK_BUCKETS_S, Histogram
 
@@ -113,10 +113,6 @@ class PeerLimits(NamedTuple):
     snapshot_stall_s: float = 30.0
     # The protocol versions that this member supports.
     versions: Versions = VERSIONS
-
-
-class PeerRejectedError(KvClusterError):
-    """Another member rejects this one; the message says why."""
 
 
 class TcpPeerTransport:
@@ -165,6 +161,7 @@ class TcpPeerTransport:
         self._has_proof = False
         self._removed: dict[int, None] = {}
         self._is_started = False
+        self._is_stopped = False
         self.addresses = peers.get(member_id, ())
         """The addresses of this member."""
         self.sent_bytes: Counter[int] = Counter()
@@ -184,9 +181,7 @@ class TcpPeerTransport:
     async def serve(self, listening: socket.socket, context: Any = None) -> None:
         """Accepts connections on a listening socket, with TLS if `context` is an ssl.SSLContext."""
         loop = asyncio.get_running_loop()
-        self._servers.append(
-            await loop.create_server(lambda: _Incoming(self), sock=listening, ssl=context, backlog=BACKLOG)
-        )
+        self._servers.append(await start_server(loop.create_server, lambda: _Incoming(self), listening, ssl=context))
 
     def start(self) -> None:
         """Connects to all other members, so that a rejection is known at once."""
@@ -317,10 +312,11 @@ class TcpPeerTransport:
         return member_id in self._links
 
     async def stop(self) -> None:
-        for server in self._servers:
-            server.close()
+        """Closes all connections. Unsent messages are dropped, because a frozen peer would keep them open forever."""
+        self._is_stopped = True
+        await close_servers(self._servers)
         for incoming in list(self._incoming):
-            incoming.close()
+            incoming.abort()
         for link in self._links.values():
             await link.stop()
 
@@ -492,6 +488,8 @@ class _Link:
             self._task.cancel()
 
     async def stop(self) -> None:
+        if self._writer is not None and not self._writer.transport.is_closing():
+            self._writer.transport.abort()
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})
@@ -517,6 +515,9 @@ class _Incoming(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports are not instances of asyncio.Transport
         self._transport = cast(asyncio.Transport, transport)
+        if self._owner._is_stopped:  # the connection was accepted before the stop
+            self.abort()
+            return
         self._owner._incoming[self] = None
         unauthenticated = [incoming for incoming in self._owner._incoming if not incoming.sender]
         for oldest in unauthenticated[:-MAX_UNAUTHENTICATED]:
@@ -538,6 +539,10 @@ class _Incoming(asyncio.Protocol):
     def close(self) -> None:
         if self._transport is not None:
             self._transport.close()
+
+    def abort(self) -> None:
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
         self._owner.received_bytes[self.sender] += len(data)

@@ -1,9 +1,11 @@
 """The etcd server: event loop, sockets and HTTP around a member.
 
-server, joining                     builds everything from a configuration; joins an existing cluster
+server                              the public class `Server`: a member's lifecycle, and its clients in this process
+member_server, joining              builds everything from a configuration; joins an existing cluster
 driver                              runs the member, once per event loop iteration
 event_log, peer_monitor             log elections, membership changes and lost peers
 data_dir, disk_writer, restoring    the WAL on disk; restores a snapshot into a data directory
+compactor                           auto-compaction
 listener, connections               the client port, and its gRPC connections
 keepalive                           drops dead clients, and those that ping too often
 http1, gateway, health, metrics     HTTP/1.1 on the client port
@@ -25,8 +27,9 @@ if TYPE_CHECKING:
     from kvcluster.server.data_dir import find_peer_url
     from kvcluster.server.driver import Driver
     from kvcluster.server.listener import ClientListener
+    from kvcluster.server.member_server import MemberServer, build_member_config
     from kvcluster.server.restoring import extract_database, restore_snapshot
-    from kvcluster.server.server import Server, build_member_config
+    from kvcluster.server.server import Server
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -36,7 +39,8 @@ else:
             "kvcluster.server.data_dir": ["find_peer_url"],
             "kvcluster.server.driver": ["Driver"],
             "kvcluster.server.listener": ["ClientListener"],
+            "kvcluster.server.member_server": ["MemberServer", "build_member_config"],
             "kvcluster.server.restoring": ["extract_database", "restore_snapshot"],
-            "kvcluster.server.server": ["Server", "build_member_config"],
+            "kvcluster.server.server": ["Server"],
         },
     )

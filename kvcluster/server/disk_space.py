@@ -91,9 +91,9 @@ class DiskSpace:
             if waiters or not self._has_failed:
                 log.warning("failed to free disk space: %s", error)
             failure = error
-        await asyncio.to_thread(storage.measure_space)
+        await self._writer.run_in_thread(storage.measure_space)
         if self._policy.can_restore_reserve:
-            await asyncio.to_thread(storage.try_reserve)
+            await self._writer.run_in_thread(storage.try_reserve)
         self._has_failed = failure is not None
         self._next_poll_s = self._loop.time() + self._writer.retry_s
         self._task = None
@@ -111,7 +111,7 @@ class DiskSpace:
         with suppress(RequestTimeoutError):
             await self._wait_briefly(lambda: not member.store.has_garbage)
         # Segments are removed as a whole, so the snapshot must reach the start of the newest one.
-        index = await asyncio.to_thread(storage.start_segment)
+        index = await self._writer.run_in_thread(storage.start_segment)
         await self._wait_briefly(lambda: member.applied_index >= index)
         await self._until(lambda: not writer.is_saving)
         writer.save_error = None

@@ -16,14 +16,18 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from threading import Thread
+from typing import TypeVar
 
 from kvcluster.member import Member, estimate_snapshot_cost
 from kvcluster.support.timing.histogram import DISK_BUCKETS_S, Histogram
 from kvcluster.wal import DiskStorage
 
 log = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 RETRY_S = 1.0
 """The interval between attempts on a full disk. Space is freed by people or slow jobs, so faster retries gain nothing."""
@@ -53,6 +57,8 @@ class DiskWriter:
         self._requests: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
         self._thread = Thread(target=self._work, name="disk writer", daemon=True)  # an executor takes twice as long
         self._thread.start()
+        # Not the loop's default executor: its threads would outlive the member, and the host process may keep them all busy.
+        self._executor = ThreadPoolExecutor(thread_name_prefix="disk")
         self._next_removal_s = 0.0
         self._saving: asyncio.Future[None] | None = None
         self._recent_s: deque[float] = deque(maxlen=RECENT)
@@ -70,6 +76,10 @@ class DiskWriter:
     def sync(self, done: Callable[[], object]) -> None:
         """Calls done() in the event loop once all changes so far are durable. Do not call `sync` again before that."""
         self._requests.put(done)
+
+    def run_in_thread(self, work: Callable[[], T]) -> asyncio.Future[T]:
+        """Runs blocking work on the member's files in a thread, which exits at `stop`."""
+        return self._loop.run_in_executor(self._executor, work)
 
     def _work(self) -> None:
         while (done := self._requests.get()) is not None:
@@ -105,7 +115,7 @@ class DiskWriter:
     def save_snapshot(self) -> None:
         """Writes the newest snapshot and removes the files that it replaces, if needed. The log can be written meanwhile."""
         if self._saving is None and self.is_saving:
-            self._saving = self._loop.run_in_executor(None, self._save)
+            self._saving = self.run_in_thread(self._save)
             self._saving.add_done_callback(self._on_saved)
 
     def _save(self) -> None:
@@ -122,8 +132,10 @@ class DiskWriter:
             self._next_removal_s = self._loop.time() + self.retry_s
 
     async def stop(self) -> None:
-        """Returns when nothing is being written any more."""
-        self._requests.put(None)
-        await asyncio.to_thread(self._thread.join)
+        """Returns when nothing is being written any more, and the threads have exited. Idempotent."""
+        if self._thread.is_alive():
+            self._requests.put(None)
+            await self.run_in_thread(self._thread.join)
         if self._saving is not None:
             await asyncio.wait({self._saving})
+        self._executor.shutdown()  # its threads are idle, so this does not block the loop

@@ -22,6 +22,11 @@ from kvcluster.peer.handshake import fetch_membership
 from kvcluster.peer.secret import PeerSecret
 
 
+def request_timeout_ms(config: ServerConfig) -> int:
+    """Returns how long a request may take: etcd's ReqTimeout, which allows for two elections."""
+    return 5000 + 2 * config.election_timeout
+
+
 def common_fields(config: ServerConfig, incarnation: int) -> dict[str, Any]:
     """Returns the fields of a MemberConfig that do not depend on the members of the cluster."""
     return {
@@ -29,7 +34,7 @@ def common_fields(config: ServerConfig, incarnation: int) -> dict[str, Any]:
         "seed": incarnation & 0xFFFFFFFF,
         "tick_ms": config.heartbeat_interval,
         "election_ticks": max(config.election_timeout // config.heartbeat_interval, 2),
-        "request_timeout_ticks": max((5000 + 2 * config.election_timeout) // config.heartbeat_interval, 1),
+        "request_timeout_ticks": max(request_timeout_ms(config) // config.heartbeat_interval, 1),
         "max_request_bytes": config.max_request_bytes,
         "snapshot_entries": config.snapshot_count,
     }

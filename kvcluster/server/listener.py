@@ -27,9 +27,11 @@ from kvcluster.support.process.listening import (
     BACKLOG,
     HAS_UNIX_SOCKETS,
     PeerCredFilter,
+    close_servers,
     is_unix_socket,
     listen_tcp,
     serve_tcp,
+    start_server,
 )
 from kvcluster.support.process.paced_tls import PacedTls
 from kvcluster.support.process.tasks import Tasks
@@ -55,7 +57,7 @@ ACCEPT_BACKOFF_S = 1.0
 SHUTDOWN_GRACE_S = 0.5
 """How long a stopping port waits for clients to read the pending output.
 
-Then it aborts them. With LEADER_TRANSFER_S (server.py), it must fit into the two seconds of an exit.
+Then it aborts them. With LEADER_TRANSFER_S (member_server.py), it must fit into the two seconds of an exit.
 """
 
 
@@ -233,7 +235,8 @@ class ClientListener:
             limits = replace(limits, max_concurrent_streams=max_concurrent_streams)
         self._tls = tls
         self.port = ClientPort(driver, services.methods, self._http1, limits, keepalive, backlog, intake, calls)
-        self._servers: list[asyncio.Server | MixedServer] = []
+        self._servers: list[asyncio.Server] = []
+        self._mixed_servers: list[MixedServer] = []
         self._socket_paths: list[str] = []
         driver.on_tick.append(self._tick)
 
@@ -244,7 +247,7 @@ class ClientListener:
     async def serve(self, listening: socket.socket, *, is_tls: bool = False, is_plain: bool = False) -> str:
         """Serves a listening socket and returns its URL. With both `is_tls` and `is_plain` it accepts both protocols."""
         if is_tls and is_plain and self._tls is not None:
-            self._servers.append(MixedServer(listening, self.port, self._tls.context))
+            self._mixed_servers.append(MixedServer(listening, self.port, self._tls.context))
             return url_of(listening, "https")
         return await self._serve(self.port, listening, is_tls)
 
@@ -257,7 +260,7 @@ class ClientListener:
         if is_unix_socket(listening):
             self._socket_paths.append(listening.getsockname())
             build = partial(PeerCredFilter, factory)
-            self._servers.append(await self._loop.create_unix_server(build, sock=listening, backlog=BACKLOG))
+            self._servers.append(await start_server(self._loop.create_unix_server, build, listening))
             return url
         context = self._tls.context if is_tls and self._tls is not None else None
         self._servers.append(await serve_tcp(factory, listening, context))
@@ -278,8 +281,9 @@ class ClientListener:
         """Closes the port. Clients get a GOAWAY; their connections are aborted after SHUTDOWN_GRACE_S. Idempotent."""
         while self._socket_paths:  # before closing the sockets, because another server may use the path after that
             remove_file(self._socket_paths.pop())
-        for server in self._servers:
-            server.close()
+        for mixed_server in self._mixed_servers:
+            mixed_server.close()
+        await close_servers(self._servers)
         if self._tick in self._driver.on_tick:
             self._driver.on_tick.remove(self._tick)
         for connection in list(self.port.connections):

@@ -15,7 +15,7 @@ from kvcluster.errors import ConfigError, CorruptSnapshotError
 from kvcluster.member.restore import convert_backup, export_snapshot
 from kvcluster.raft import ConfState, HardState, Snapshot
 from kvcluster.server.data_dir import DataDir
-from kvcluster.server.server import build_member_config
+from kvcluster.server.member_server import build_member_config
 from kvcluster.support.process.own_dir import check_not_link, make_data_dir
 from kvcluster.support.process.private_dir import hide_from_pods
 from kvcluster.wal import find_snapshot

@@ -1,10 +1,9 @@
-"""The server: one member with its driver, client listeners and peer transport.
+"""`Server`: one member of a cluster, embedded in the event loop of an application.
 
-    start: bind all sockets ─▶ member ─▶ driver ─▶ connect to the other members ─▶ serve clients
-    ready: a leader is known, and the cluster has this member's name and client URLs
-    stop:  transfer leadership, accept no connections, fail pending requests with "server stopped", close the sockets
+The class owns the member's lifecycle and its clients. member_server.py assembles the member, and stays internal.
 
-Without --data-dir the log is in memory, and a stopped member cannot restart. With it, see data_dir.py.
+`start` does not wait for a quorum. If it did, `async with a, b, c` would wait in `a` for members that start after it, and a
+service could not even open its health check before the other processes run.
 
 Upstream: server/embed/etcd.go.
 """
@@ -12,313 +11,167 @@ Upstream: server/embed/etcd.go.
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
-import socket
-from collections.abc import Iterable
-from typing import Any
+from dataclasses import replace
+from typing import Self
+from weakref import WeakSet
 
-from kvcluster.config import ServerConfig, is_https, parse_url
-from kvcluster.errors import MemberRemovedError, StoppedError
-from kvcluster.member import Member, MemberConfig, MemberRecord, member_id
-from kvcluster.member.force_new_cluster import remove_other_members
-from kvcluster.peer.secret import PeerSecret, read_secret
-from kvcluster.peer.tcp import TcpPeerTransport
-from kvcluster.raft import LogStorage, MemoryStorage
-from kvcluster.rpc import AuthOptions, RpcServices
-from kvcluster.server.connections import ClientPort
-from kvcluster.server.data_dir import DataDir
-from kvcluster.server.driver import Driver
-from kvcluster.server.joining import build_joining_config, common_fields, describe_membership
-from kvcluster.server.keepalive import build_keepalive_policy
-from kvcluster.server.listener import ClientListener, bind_url, max_message_bytes, remove_file, url_of
-from kvcluster.server.origin_check import OriginPolicy, host_names
-from kvcluster.server.peer_monitor import PeerMonitor
-from kvcluster.support.process.listening import is_unix_socket
-from kvcluster.support.security.tls import ReloadingTls, build_peer_client_context
+from kvcluster.config import ServerConfig
+from kvcluster.embedded import EmbeddedClient
+from kvcluster.errors import StoppedError
+from kvcluster.server.member_server import MemberServer
+from kvcluster.support.configuration.argument_types import check_fields, checked
+from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
+from kvcluster.support.process.tasks import Tasks
 
-LEADER_TRANSFER_S = 0.5
-"""How long a stopping leader waits for the leadership transfer; the whole process has less than two seconds to exit."""
-
-
-def build_member_config(config: ServerConfig, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig:
-    """Builds the member's configuration from that of the server."""
-    token = config.initial_cluster_token
-    records = []
-    for name, peer_urls in config.members().items():
-        known_urls = client_urls if name == config.name else ()
-        records.append(MemberRecord(member_id(peer_urls, token), name, peer_urls, known_urls))
-    own = next(record for record in records if record.name == config.name)
-    return MemberConfig(id=own.id, members=tuple(records), **common_fields(config, incarnation))
-
-
-def _addresses(records: Iterable[MemberRecord]) -> dict[int, tuple[tuple[str, int], ...]]:
-    return {record.id: tuple(parse_url("peer URL", url) for url in record.peer_urls) for record in records}
+log = logging.getLogger(__name__)
 
 
 class Server:
-    """Starts and stops one member with all its sockets."""
+    """One member of a store, which runs in the caller's event loop (etcd's `embed`).
 
-    def __init__(self, config: ServerConfig) -> None:
-        """Validates the configuration. Raises ConfigError."""
-        config.validate()
-        self.config = config
-        self.client_url = ""
-        self._driver: Driver | None = None
-        self._directory: DataDir | None = None
-        self._listener: ClientListener | None = None
-        self._grpcio: object | None = None
-        self._client_tls: ReloadingTls | None = None
-        self._peer_tls: ReloadingTls | None = None
-        self._peer_context: Any = None
-        self._peer_secret: PeerSecret | None = None
-        self._peers: TcpPeerTransport | None = None
-        self._campaigning: asyncio.Future[None] | None = None
+    Use it for a service that keeps its own replicated state. For tests, `AsyncCluster` is simpler.
 
-    @property
-    def driver(self) -> Driver:
-        assert self._driver is not None, "the server is not started"
-        return self._driver
+    `async with` calls `start` and `stop`. It does not wait for the other members, so they can start in any order;
+    `ready` waits for a quorum. A server starts once. To restart the member, create a new server with the same `data_dir`.
 
-    @property
-    def client_port(self) -> ClientPort:
-        """The open connections of clients, and their limits."""
-        assert self._listener is not None, "the server is not started"
-        return self._listener.port
+    The server stops by itself if its member is removed from the cluster, or fails. `wait_stopped` raises the reason.
 
-    @property
-    def failed(self) -> asyncio.Future[None]:
-        """Future with the error that stopped the server: a MemberRemovedError, a PeerRejectedError, or a bug.
+    Example:
 
-        `stop` cancels it, so await it with asyncio.shield.
+        from kvcluster import Server, ServerConfig
+
+        any_port = ("http://127.0.0.1:0",)
+        config = ServerConfig(data_dir="data", listen_client_urls=any_port, listen_peer_urls=any_port)
+        async with Server(config) as server:
+            await server.client().put(b"greeting", b"hello")
+    """
+
+    @checked
+    def __init__(self, config: ServerConfig, *, stop_timeout_s: float = STOP_TIMEOUT_S) -> None:
+        """Checks the configuration. No port or file is opened before `start`.
+
+        Args:
+            config: The member's settings.
+            stop_timeout_s: The deadline of the stop, in seconds.
+
+        Raises:
+            TypeError: A field of the configuration has the wrong type.
+            ConfigError: A field has an invalid value.
+            ValueError: `stop_timeout_s` is not above 0.
         """
-        return self.driver.failed
+        check_fields(config)
+        if config.data_dir:  # the application may change its working directory while the member runs
+            config = replace(config, data_dir=os.path.abspath(config.data_dir))
+        self._member_server = MemberServer(config)
+        self._clients: WeakSet[EmbeddedClient] = WeakSet()
+        self._has_started = False
+        self._error: BaseException | None = None
+        """The reason why the member has stopped by itself."""
+        self._stopped = asyncio.Event()
+        self._tasks = Tasks()
+        # The clients are failed once more at the end, for a start that has not finished, and for those created meanwhile.
+        steps = [*self._member_server.list_stop_steps(), self._fail_clients, self._stopped.set]
+        self._lifecycle = Lifecycle("the server", steps, stop_timeout_s)
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()
 
     @property
-    def member(self) -> Member:
-        return self.driver.member
+    def client_url(self) -> str:
+        """The first of `listen_client_urls`, with its actual port, for etcdctl and other clients. Empty before `start`."""
+        return self._member_server.client_url
+
+    def client(self) -> EmbeddedClient:
+        """Returns a new client of this member, which needs no socket (etcd's `v3client`).
+
+        The client works in the server's event loop, and has all permissions even if authentication is enabled. Without
+        a quorum its calls wait, for at most 5 s plus two election timeouts.
+
+        After the server has stopped, its calls, watches, keep-alives and sessions raise StoppedError at once. So do calls
+        before `start`.
+        """
+        client = self._member_server.build_client()
+        self._clients.add(client)
+        if self._stopped.is_set():
+            client.on_stopped()
+        return client
 
     async def start(self) -> None:
-        """Starts serving. Raises ConfigError if a port is in use."""
-        config = self.config
-        sockets: list[socket.socket] = []
-        by_address: dict[str, socket.socket] = {}
-        """An http URL and an https URL with the same address share one socket, except with port 0."""
-        try:
-            for url in config.listen_client_urls:
-                address = url.partition("://")[2]
-                if address not in by_address or address.endswith(":0"):
-                    by_address[address] = self._bind("listen-client-urls", url)
-                sockets.append(by_address[address])
-            await self._start(sockets)
-        except BaseException:
-            await self.stop()  # first, because the event loop must stop serving a socket before it is closed
-            for listening in sockets:
-                if is_unix_socket(listening) and listening.fileno() >= 0:
-                    remove_file(listening.getsockname())
-                listening.close()
-            raise
-        # Deferred, so that the caller can log the client URL first: scripts read it from the first line.
-        self.driver.loop.call_soon(self.driver.events.on_started)
+        """Opens the ports and loads the data directory. It does not wait for a quorum.
 
-    def _bind(self, flag: str, url: str) -> socket.socket:
-        return bind_url(flag, url, reuse_port=self.config.socket_reuse_port)
+        If the start fails or is cancelled, nothing stays open.
 
-    async def _start(self, sockets: list[socket.socket]) -> None:
-        config = self.config
-        urls = tuple(
-            url_of(listening, "https" if is_https(url) else "http")
-            for listening, url in zip(sockets, config.listen_client_urls, strict=True)
-        )
-        self._client_tls = ReloadingTls(config.client_tls) if config.client_tls.is_on else None
-        self._peer_context = build_peer_client_context(config.peer_tls) if config.peer_tls.is_on else None
-        self._peer_secret = read_secret(config.peer_secret_file) if config.peer_secret_file else None
-        self.client_url = urls[0]
-        incarnation = int.from_bytes(os.urandom(8), "big") >> 1  # importing `secrets` would load random and OpenSSL
-        client_urls = config.advertise_client_urls or urls
-        directory = self._directory = DataDir(config) if config.data_dir else None
-        member_config = directory.find_config(client_urls, incarnation) if directory else None
-        if member_config is None and config.initial_cluster_state == "existing":
-            member_config = await build_joining_config(
-                config, client_urls, incarnation, self._peer_context, self._peer_secret
-            )
-        elif member_config is None:
-            member_config = build_member_config(config, client_urls, incarnation)
-        storage: LogStorage
-        if directory is not None:
-            storage = directory.open_log(member_config)
-            if config.force_new_cluster:
-                remove_other_members(member_config, storage)
-        else:
-            voters = [] if member_config.joins_cluster_id else [record.id for record in member_config.members]
-            storage = MemoryStorage(voters)
-        member = Member(member_config, storage)
-        self._driver = Driver(member, storage, tick_s=member_config.tick_ms / 1000)
-        self._driver.slow_apply_s = config.warning_apply_duration_s
-        await self._start_peers(member_config, directory.log_id if directory else incarnation)
-        services = RpcServices(
-            self.member,
-            max_txn_ops=config.max_txn_ops,
-            progress_interval_s=config.watch_progress_notify_interval_s,
-            quota_bytes=config.quota_bytes,
-            auth=AuthOptions(
-                config.auth_token, config.auth_token_ttl_s, config.bcrypt_cost, config.client_tls.client_cert_auth
-            ),
-            offload=self._driver.offload,
-            up_s=self._peers.up_s if self._peers is not None else lambda member: 0,
-            strict_reconfig_check=config.strict_reconfig_check,
-            max_learners=config.max_learners,
-        )
-        self._driver.on_tick.append(services.tick)
-        self._driver.start()
-        if config.transport == "grpcio":
-            await self._start_grpcio(services, sockets)
-        else:
-            await self._start_listener(services, sockets)
-
-    async def _start_listener(self, services: RpcServices, sockets: list[socket.socket]) -> None:
-        config = self.config
-        listener = self._listener = ClientListener(
-            self.driver,
-            services,
-            self._client_tls,
-            origin_policy=OriginPolicy(config.cors, config.host_whitelist, host_names(config.advertise_client_urls)),
-            serves_gateway=config.enable_grpc_gateway,
-            max_concurrent_streams=config.max_concurrent_streams,
-            keepalive=build_keepalive_policy(config),
-        )
-        schemes: dict[socket.socket, set[bool]] = {}
-        for listening, url in zip(sockets, config.listen_client_urls, strict=True):
-            schemes.setdefault(listening, set()).add(is_https(url))
-        for listening, are_tls in schemes.items():
-            await listener.serve(listening, is_tls=True in are_tls, is_plain=False in are_tls)
-        for flag, urls, has_gateway in (
-            ("listen-client-http-urls", config.listen_client_http_urls, True),
-            ("listen-metrics-urls", config.listen_metrics_urls, False),
-        ):
-            for url in urls:
-                listening = self._bind(flag, url)
-                await listener.serve_http(listening, is_tls=is_https(url), has_gateway=has_gateway)
-
-    async def _start_peers(self, member_config: MemberConfig, log_id: int) -> None:
-        driver = self.driver
-        self._peers = driver.peers = TcpPeerTransport(
-            cluster_id=member_config.cluster_id,
-            member_id=member_config.id,
-            incarnation=log_id,
-            peers=_addresses(member_config.members),
-            deliver=driver.deliver,
-            unreachable=driver.unreachable,
-            reachable=driver.reachable,
-            failed=driver.fail,
-            chunk_arrived=driver.wake,
-            describe=lambda: describe_membership(self.member),
-            client_context=self._peer_context,
-            secret=self._peer_secret,
-        )
-        monitor = PeerMonitor(driver.member, self._peers, driver.events)
-        driver.events.measure_silence_s = monitor.measure_silence_s
-        driver.on_tick.append(monitor.tick)
-        driver.member.on_membership.append(self._observe_membership)
-        self._observe_membership()  # a snapshot may list different members than the configuration
-        tls = self.config.peer_tls
-        if tls.is_on:
-            self._peer_tls = ReloadingTls(tls, self._peer_context)
-            driver.on_tick.append(self._peer_tls.tick)
-        for url in self.config.listen_peer_urls:
-            listening = self._bind("listen-peer-urls", url)
-            await self._peers.serve(listening, self._peer_tls.context if self._peer_tls and is_https(url) else None)
-        self._peers.start()
-        ids = sorted(record.id for record in member_config.members)
-        if member_config.id == ids[0] and len(ids) > 1 and not member_config.joins_cluster_id:
-            self._campaigning = asyncio.ensure_future(self._campaign_when_connected(self._peers, ids[1:]))
-
-    def _observe_membership(self) -> None:
-        """Connects to new members, and stops this member if it was removed."""
-        member = self.member
-        if member.is_removed:
-            self.driver.fail_soon(MemberRemovedError())
-        elif self._peers is not None and member.membership.members:
-            self._peers.set_peers(_addresses(member.members()), member.membership.removed)
-
-    async def _campaign_when_connected(self, peers: TcpPeerTransport, peer_ids: list[int]) -> None:
-        """Campaigns as soon as a quorum is connected, so that a new cluster need not wait for an election timeout.
-
-        Only the first member calls this.
+        Raises:
+            ConfigError: A port or the data directory is in use, a TLS file is invalid, or a member that joins an
+                existing cluster reaches no other member.
+            CorruptLogError: A file in the data directory is corrupt or missing.
+            OSError: The data directory cannot be accessed.
+            RuntimeError: This server has been started or stopped before.
         """
-        missing = (len(peer_ids) + 1) // 2
-        connecting = [asyncio.ensure_future(peers.connected_both_ways(id)) for id in peer_ids]
-        try:
-            for connected in asyncio.as_completed(connecting):
-                await connected
-                missing -= 1
-                if not missing:
-                    break
-        finally:
-            for task in connecting:
-                task.cancel()
-        if not self.member.leader and not self.member.term:
-            self.member.campaign()
-            self.driver.wake()
+        await self._lifecycle.start(self._open)
 
-    async def _start_grpcio(self, services: RpcServices, sockets: list[socket.socket]) -> None:
-        from kvcluster.server.grpcio_transport import GrpcioTransport  # noqa: PLC0415 - grpcio is slow to load
+    async def _open(self) -> None:
+        await self._member_server.open()
+        await self._member_server.wait_replayed()
+        self._member_server.failed.add_done_callback(self._on_member_stopped)
+        self._has_started = True
 
-        transport = GrpcioTransport(
-            self.driver,
-            services.methods,
-            keepalive=build_keepalive_policy(self.config),
-            max_message_bytes=max_message_bytes(self.driver),
-        )
-        self._grpcio = transport
-        for listening in dict.fromkeys(sockets):
-            host, port = listening.getsockname()[:2]
-            listening.close()
-            await transport.start(host, port)
+    def _on_member_stopped(self, failed: asyncio.Future[None]) -> None:
+        """Ends the waits of the clients, without waiting for the rest of the stop. After a failure, begins that stop."""
+        self._error = None if failed.cancelled() else failed.exception()
+        self._fail_clients()
+        if self._error is not None:
+            log.error("the server stops: %s", self._error)
+            self._tasks.start(self.stop())
+
+    def _fail_clients(self) -> None:
+        for client in list(self._clients):
+            client.on_stopped()
 
     async def ready(self) -> None:
-        """Returns once this member can serve: a leader is known, and the cluster has this member's URLs.
+        """Waits until this member knows a leader, and the cluster has its name and client URLs.
 
-        Raises the error of `failed`, or StoppedError. Limit the time with asyncio.timeout.
+        That needs a quorum, so first start enough members. It has no timeout; use `asyncio.timeout` for one.
+
+        Raises:
+            StoppedError: The server has stopped.
+            RuntimeError: The server has not been started.
+            Exception: The reason why the server has stopped by itself, as for `wait_stopped`.
         """
-        member = self.member
-        waiting = asyncio.ensure_future(self.driver.until(lambda: bool(member.leader) and member.is_published))
-        try:
-            await asyncio.wait({waiting, self.failed}, return_when=asyncio.FIRST_COMPLETED)
-            if self.failed.done() and not self.failed.cancelled():
-                self.failed.result()
-            await waiting
-        finally:
-            waiting.cancel()
+        if self._error is not None:
+            raise self._error
+        if self._lifecycle.is_stopped:
+            raise StoppedError
+        if not self._has_started:
+            raise RuntimeError("the server is not running yet; call ready() after start(), or inside `async with`")
+        await self._member_server.ready()
 
-    async def _transfer_leadership(self, peers: TcpPeerTransport) -> None:
-        """Transfers the leadership before stopping, so that no election timeout is needed. Takes at most LEADER_TRANSFER_S."""
-        member = self.member
-        try:
-            async with asyncio.timeout(LEADER_TRANSFER_S):
-                while successor := member.leadership.find_successor(peers.is_up):
-                    member.leadership.move(successor, lambda error: None)
-                    self.driver.wake()
-                    await self.driver.until(lambda id=successor: not (member.is_leader and peers.is_up(id)))  # type: ignore[misc]
-        except (TimeoutError, StoppedError):
-            pass
+    async def wait_stopped(self) -> None:
+        """Waits until the server has stopped, because of `stop` or by itself. Cancelling the wait does not stop it.
+
+        Raises:
+            MemberRemovedError: The member was removed from the cluster.
+            PeerRejectedError: The other members reject this one.
+            LostDataError: This member or another one has lost data that it had acknowledged.
+            OSError: The WAL can no longer be written.
+        """
+        await self._stopped.wait()
+        if self._error is not None:
+            raise self._error
 
     async def stop(self) -> None:
-        """Stops the server gracefully. Idempotent, and safe after a failed start."""
-        if self._campaigning is not None:
-            self._campaigning.cancel()
-        if self._peers is not None:
-            await self._transfer_leadership(self._peers)
-        if self._driver is not None:
-            self._driver.stop()
-        # Peers first, so that they notice at once: closing the clients' connections takes longer.
-        if self._peers is not None:
-            await self._peers.stop()
-        if self._listener is not None:
-            await self._listener.stop()
-        if self._grpcio is not None:
-            await self._grpcio.stop()  # type: ignore[attr-defined]
-        if self._directory is not None:
-            if self._driver is not None:
-                await self._driver.close_disk()
-            self._directory.close()
-            self._directory = None
+        """Stops the member, closes its ports and unlocks its data directory. Idempotent.
+
+        A leader first transfers the leadership. The stop runs to its end even if the caller is cancelled.
+
+        Raises:
+            TimeoutError: The stop has taken longer than `stop_timeout_s`. The ports are closed nevertheless. If the disk
+                hangs, the data directory stays locked, because a write may still be in progress.
+        """
+        await self._lifecycle.stop()

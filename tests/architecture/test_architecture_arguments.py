@@ -174,6 +174,7 @@ USES: dict[type, Callable[[Any], Any]] = {
     scheduler.ExtenderConfig: lambda extender: scheduler.check_config(scheduler.SchedulerConfig(extenders=(extender,))),
     scheduler.ProfileConfig: lambda profile: scheduler.check_config(scheduler.SchedulerConfig((profile,))),
     scheduler.SchedulerConfig: scheduler.check_config,
+    kvcluster.ServerConfig: kvcluster.Server,
     kvcluster.TlsFiles: lambda tls: listen(tls),
     kvcluster.Compare: lambda compare: transact([compare]),
     kvcluster.RangeOp: lambda operation: transact([], [operation]),

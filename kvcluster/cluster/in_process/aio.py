@@ -239,7 +239,7 @@ class AsyncCluster(DirectCaller, InProcessMethods):
                 await self._stop(member)
             member.ports.release()
         for client in list(self._clients):
-            client.fail_watches(StoppedError())
+            client.on_stopped()
         if self._gc_tuner is not None:
             self._gc_tuner.stop()
 

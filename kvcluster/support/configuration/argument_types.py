@@ -70,6 +70,13 @@ def check_types(function: Callable[..., object], arguments: Sequence[object], op
             parameters.check(parameters.variadic, value)
 
 
+def check_fields(record: Any) -> None:
+    """Raises TypeError if a field of a dataclass has the wrong type."""
+    for name, hint in _read_fields(record.__class__).items():
+        if problem := find_mismatch(name, getattr(record, name), hint):
+            raise TypeError(problem)
+
+
 def check_choice(name: str, value: object, literal: Any, error: type[Exception] = ValueError) -> None:
     """Raises `error` if a value is not one of those of a `Literal`."""
     if value not in get_args(literal):

@@ -29,7 +29,7 @@ from kvcluster.support.process.own_dir import open_without_link
 from kvcluster.support.timing import unpatched
 
 GRACE_S = 3.0
-"""A member exits within two seconds of SIGTERM (server/server.py). After this time it gets SIGKILL."""
+"""A member exits within two seconds of SIGTERM (server/member_server.py). After this time it gets SIGKILL."""
 SIGNAL_TIMEOUT_S = 3.0
 """SIGKILL and SIGSTOP are only delayed this long by a system call that cannot be interrupted, such as an fsync."""
 EXIT_TIMEOUT_S = guard.GRACE_S + SIGNAL_TIMEOUT_S

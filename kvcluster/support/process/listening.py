@@ -9,12 +9,13 @@ import re
 import socket
 import struct
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from kvcluster.support.process.paced_tls import PacedTls
+from kvcluster.support.timing import unpatched
 
 HAS_UNIX_SOCKETS = hasattr(socket, "AF_UNIX")
 BACKLOG = 1024
@@ -93,10 +94,48 @@ async def serve_tcp(
     """
     loop = asyncio.get_running_loop()
     if tls is None:
-        return await loop.create_server(build, sock=listening, backlog=BACKLOG)
-    return await loop.create_server(
-        partial(PacedTls, build), sock=listening, backlog=BACKLOG, ssl=tls, ssl_handshake_timeout=handshake_s
-    )
+        return await start_server(loop.create_server, build, listening)
+    paced = partial(PacedTls, build)
+    return await start_server(loop.create_server, paced, listening, ssl=tls, ssl_handshake_timeout=handshake_s)
+
+
+async def start_server(
+    create: Callable[..., Awaitable[asyncio.Server]],
+    build: Callable[[], asyncio.BaseProtocol],
+    listening: socket.socket,
+    **options: Any,
+) -> asyncio.Server:
+    """Serves a listening socket with `loop.create_server` or `loop.create_unix_server`, and closes it on a cancellation.
+
+    Those functions yield to the loop after they have begun to accept. If they are cancelled there, they leave a server
+    that nobody can close.
+    """
+    server = await create(build, sock=listening, backlog=BACKLOG, start_serving=False, **options)
+    try:
+        await server.start_serving()
+    except BaseException:
+        await close_servers([server])
+        raise
+    return server
+
+
+async def close_servers(servers: Sequence[asyncio.Server]) -> None:
+    """Closes servers. A connection without TLS that they have accepted has reached its protocol when this returns.
+
+    asyncio sets up an accepted connection over the next two turns of the loop. If the server is closed in between, that
+    connection stays open, and no protocol ever hears of it.
+    """
+    loop = asyncio.get_running_loop()
+    try:
+        if servers and isinstance(loop, asyncio.SelectorEventLoop):
+            for server in servers:
+                for listening in server.sockets:
+                    loop.remove_reader(listening.fileno())
+            await unpatched.sleep(0)
+            await unpatched.sleep(0)
+    finally:
+        for server in servers:
+            server.close()
 
 
 def acknowledged_bytes(transport: asyncio.BaseTransport) -> int:

@@ -1,6 +1,7 @@
 """Scripts that observe their own process while clusters start and stop. test_cluster_host_process.py runs them.
 
 state CLASS [RUNTIME]   prints the settings of the process that a cluster has changed
+server DATA_DIR         the same for an embedded member of the store
 growth COUNT            starts and stops clusters; prints the bytes that each one of the second half has added
 objects COUNT           the same, but prints the number of objects of our classes
 """
@@ -24,7 +25,7 @@ import threading
 import warnings
 import weakref
 from base64 import b64encode
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -100,7 +101,7 @@ def use_store(url: str) -> None:
     urlopen(f"{url}/metrics").close()
 
 
-async def use_cluster(name: str, runtime: str) -> tuple[list[str], weakref.ref[Any]]:
+async def use_cluster(name: str, runtime: str = "simulated") -> tuple[list[str], weakref.ref[Any]]:
     """Returns the settings that differ while the cluster runs, and a reference to the cluster."""
     before = read_settings()
     is_store = "Local" not in name
@@ -117,17 +118,31 @@ async def use_cluster(name: str, runtime: str) -> tuple[list[str], weakref.ref[A
         return find_changes(before, read_settings()), weakref.ref(getattr(cluster, "_inner", cluster))
 
 
+async def use_server(data_dir: str) -> tuple[list[str], weakref.ref[Any]]:
+    """Like `use_cluster`."""
+    before = read_settings()
+    from kvcluster import Server, ServerConfig
+
+    any_port = ("http://127.0.0.1:0",)
+    async with Server(
+        ServerConfig(data_dir=data_dir, listen_client_urls=any_port, listen_peer_urls=any_port)
+    ) as server:
+        await asyncio.to_thread(use_store, server.client_url)
+        await server.client().defragment()
+        return find_changes(before, read_settings()), weakref.ref(server)
+
+
 def find_changes(before: dict[str, object], after: dict[str, object]) -> list[str]:
     return [name for name in before if before[name] != after[name]]
 
 
-def print_changes(name: str, runtime: str = "simulated") -> None:
+def print_changes(use: Coroutine[Any, Any, tuple[list[str], weakref.ref[Any]]]) -> None:
     import prometheus_client
 
     prometheus_client.Counter("of_the_host", "A metric that our servers must not publish.")
     resource.setrlimit(resource.RLIMIT_NOFILE, (512, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
     before = read_settings() | read_resources()
-    while_running, cluster = asyncio.run(use_cluster(name, runtime))
+    while_running, cluster = asyncio.run(use)
     after_stop = find_changes(before, read_settings() | read_resources())
     gc.collect()
     print(json.dumps({"while running": while_running, "after the stop": after_stop, "is freed": cluster() is None}))
@@ -147,6 +162,8 @@ def print_growth(measure: Callable[[], int], count: int) -> None:
 
 if __name__ == "__main__":
     if sys.argv[1] == "state":
-        print_changes(*sys.argv[2:])
+        print_changes(use_cluster(*sys.argv[2:]))
+    elif sys.argv[1] == "server":
+        print_changes(use_server(sys.argv[2]))
     else:
         print_growth(resident_bytes if sys.argv[1] == "growth" else count_objects, int(sys.argv[2]))

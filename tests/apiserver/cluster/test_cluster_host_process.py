@@ -17,8 +17,6 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.real_nodes.runtimes.requirements import missing_packages
 from kvcluster import Cluster
-from kvcluster.config import ServerConfig
-from kvcluster.server import Server
 
 pytestmark = pytest.mark.integration
 
@@ -41,18 +39,8 @@ def test_real_nodes_change_no_setting_of_their_process():
     assert json.loads(run_script("state", "LocalCluster", "process")) == UNCHANGED
 
 
-async def test_a_server_with_a_data_directory_changes_no_setting_of_its_process(tmp_path: Path):
-    def read() -> tuple[object, ...]:
-        return sys.getswitchinterval(), gc.get_threshold(), gc.get_freeze_count()
-
-    before = read()
-    any_port = ("http://127.0.0.1:0",)
-    server = Server(ServerConfig(listen_client_urls=any_port, listen_peer_urls=any_port, data_dir=str(tmp_path)))
-    await server.start()
-    try:
-        assert read() == before
-    finally:
-        await server.stop()
+def test_a_server_with_a_data_directory_changes_no_setting_of_its_process(tmp_path: Path):
+    assert json.loads(run_script("server", str(tmp_path))) == UNCHANGED
 
 
 @pytest.mark.usefixtures("small_heap")

@@ -216,7 +216,7 @@ def test_invalid_arguments_give_exit_code_2_and_no_traceback(kvcluster: Command)
         (["--election-timeout", "soon"], "--election-timeout"),
         (["--max-txn-ops", "0"], "--max-txn-ops"),
         (["--transport", "carrier-pigeon"], "--transport"),
-        (["--log-level", "loud"], "--log-level"),
+        (["--log-level", "loud"], '--log-level: "loud" is not one of debug, info, warn, error'),
         (["--watch-progress-notify-interval", "often"], "--watch-progress-notify-interval"),
         (["--auto-compaction-mode", "revision", "--auto-compaction-retention", "1h"], "--auto-compaction-retention"),
         (["--cert-file", "x"], "--cert-file"),

@@ -23,14 +23,14 @@ async def look(server):
     print(*sys.modules, flush=True)
     os.kill(os.getpid(), signal.SIGTERM)
 
-serving.build_compaction = lambda options: look
+serving._report_ready = look
 sys.exit(serving.main_serve(["--listen-client-urls", "http://127.0.0.1:0"]))
 """
 
 
 def test_serve_loads_only_what_it_needs():
     modules = list_modules(SERVE_UNTIL_READY)
-    assert "kvcluster.server.server" in modules
+    assert "kvcluster.server.member_server" in modules
     assert not LARGE_MODULES & modules
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from kvcluster.client import connect
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.support.process.systemd import notify_ready
 from tests.kvcluster.server.conftest import build_member_config
 from tests.ports import free_ports
@@ -44,7 +44,7 @@ def test_failure_to_notify_is_logged(name: str, monkeypatch: pytest.MonkeyPatch,
 
 async def test_member_is_ready_only_with_a_quorum_and_exits_with_0_when_removed(systemd: socket.socket, tmp_path: Path):
     urls = {f"m{number}": f"http://127.0.0.1:{port}" for number, port in enumerate(free_ports(2))}
-    other = Server(build_member_config("m0", urls, strict_reconfig_check=False))
+    other = MemberServer(build_member_config("m0", urls, strict_reconfig_check=False))
     command = [
         sys.executable, "-m", "kvcluster", "serve", "--name=m1", f"--data-dir={tmp_path}",
         f"--initial-cluster={other.config.initial_cluster}", f"--initial-advertise-peer-urls={urls['m1']}",

@@ -16,7 +16,7 @@ from kvcluster.cli.logs import JsonFormatter
 from kvcluster.cluster import MemberStatus
 from kvcluster.cluster.status.logs import LogLine, LogReader
 from kvcluster.cluster.status.timeline import Timeline
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.support.terminal import LogFormatter
 from tests.kvcluster.server.conftest import build_config, build_member_config
 from tests.ports import free_ports
@@ -29,9 +29,11 @@ def log_info(caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.fixture
-async def servers() -> AsyncIterator[list[Server]]:
+async def servers() -> AsyncIterator[list[MemberServer]]:
     urls = {f"m{number}": f"http://127.0.0.1:{port}" for number, port in enumerate(free_ports(3))}
-    servers = [Server(build_member_config(name, urls, heartbeat_interval=50, election_timeout=500)) for name in urls]
+    servers = [
+        MemberServer(build_member_config(name, urls, heartbeat_interval=50, election_timeout=500)) for name in urls
+    ]
     for server in servers:
         await server.start()
     yield servers
@@ -50,7 +52,9 @@ def timeline_of(caplog: pytest.LogCaptureFixture) -> str:
     return "\n".join(build_timeline(*((record.created, record.getMessage()) for record in caplog.records)))
 
 
-async def test_a_silent_leader_is_lost_replaced_and_regained(servers: list[Server], caplog: pytest.LogCaptureFixture):
+async def test_a_silent_leader_is_lost_replaced_and_regained(
+    servers: list[MemberServer], caplog: pytest.LogCaptureFixture
+):
     async with asyncio.timeout(WAIT_S):
         await servers[0].driver.until(lambda: caplog.text.count("connected to peer") == 6)
         await servers[0].driver.until(lambda: any(server.member.is_leader for server in servers))
@@ -90,7 +94,7 @@ async def test_membership_changes_snapshots_and_alarms_are_in_the_timeline(caplo
 
 
 async def test_slow_applies_are_logged(caplog: pytest.LogCaptureFixture):
-    server = Server(build_config(warning_apply_duration_s=1e-9))
+    server = MemberServer(build_config(warning_apply_duration_s=1e-9))
     await server.start()
     try:
         async with await connect(server.client_url) as client:

@@ -21,7 +21,7 @@ from kvcluster.client import RangeResult, RemoteClient, connect
 from kvcluster.client.admin import READWRITE
 from kvcluster.config import ServerConfig
 from kvcluster.errors import CorruptSnapshotError, PermissionDeniedError
-from kvcluster.server import Server, extract_database, restore_snapshot
+from kvcluster.server import MemberServer, extract_database, restore_snapshot
 from tests.kvcluster.etcdctl.sides import serving
 from tests.ports import free_ports
 from tests.processes import find_binary, find_bundled, run_process
@@ -37,9 +37,9 @@ def build_config(**fields: Any) -> ServerConfig:
 
 
 @asynccontextmanager
-async def running(**fields: Any) -> AsyncIterator[Server]:
+async def running(**fields: Any) -> AsyncIterator[MemberServer]:
     """Runs our server with one member. fields: of its configuration."""
-    server = Server(build_config(**fields))
+    server = MemberServer(build_config(**fields))
     await server.start()
     try:
         await server.ready()
@@ -169,7 +169,7 @@ async def test_a_cluster_of_three_can_be_restored_from_one_snapshot(tmp_path: Pa
                 initial_cluster=",".join(f"{each}={at}" for each, at in urls.items()),
             )  # fmt: skip
             restore_snapshot(config, extract_database(b"".join(chunks)))
-            servers.append(Server(config))
+            servers.append(MemberServer(config))
             await servers[-1].start()
         async with await connect([server.client_url for server in servers]) as client:
             await asyncio.gather(*(server.ready() for server in servers))

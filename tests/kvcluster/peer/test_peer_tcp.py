@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from kvcluster.errors import ConfigError
+from kvcluster.errors import ConfigError, PeerRejectedError
 from kvcluster.member import LeaseRequest, encode_peer_message
 from kvcluster.peer import snapshots, tcp
 from kvcluster.peer.handshake import fetch_membership
@@ -30,7 +30,7 @@ from kvcluster.peer.protocol import (
     encode_welcome,
 )
 from kvcluster.peer.secret import PeerSecret, read_secret
-from kvcluster.peer.tcp import PeerLimits, PeerRejectedError, TcpPeerTransport
+from kvcluster.peer.tcp import PeerLimits, TcpPeerTransport
 from kvcluster.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot, chunks_of
 from kvcluster.support.timing.histogram import Histogram
 from tests.ports import free_ports

@@ -16,7 +16,7 @@ import grpc
 import pytest
 
 from kvcluster import pb
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from tests.kvcluster.server.conftest import Stubs, build_config, grpc_channel
 from tests.processes import run_etcd
 from tests.waiting import WAIT_S
@@ -77,7 +77,7 @@ async def etcd(etcd_url: str) -> AsyncIterator[Client]:
 
 @pytest.fixture
 async def ours() -> AsyncIterator[Client]:
-    server = Server(build_config())
+    server = MemberServer(build_config())
     await server.start()
     try:
         await server.ready()

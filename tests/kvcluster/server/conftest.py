@@ -12,9 +12,9 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.config import ServerConfig
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 
-StartServer = Callable[..., Awaitable[Server]]
+StartServer = Callable[..., Awaitable[MemberServer]]
 
 _METHODS = {
     "KV": ("Range", "Put", "DeleteRange", "Txn"),
@@ -79,27 +79,27 @@ def build_member_config(name: str, peer_urls: Mapping[str, str], **changes: Any)
     return build_config(**(fields | changes))
 
 
-def address_of(server: Server) -> tuple[str, int]:
+def address_of(server: MemberServer) -> tuple[str, int]:
     """Returns the host and port for clients."""
     host, _, port = server.client_url.partition("://")[2].rpartition(":")
     return host, int(port)
 
 
-async def dial(server: Server) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def dial(server: MemberServer) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     return await asyncio.open_connection(*address_of(server))
 
 
-def grpc_channel(server: Server) -> grpc.aio.Channel:
+def grpc_channel(server: MemberServer) -> grpc.aio.Channel:
     return grpc.aio.insecure_channel(server.client_url.partition("://")[2])
 
 
 @pytest.fixture
 async def start() -> AsyncIterator[StartServer]:
     """`await start(**config)` returns a server that is ready. All servers are stopped at the end."""
-    servers: list[Server] = []
+    servers: list[MemberServer] = []
 
-    async def start(**changes: Any) -> Server:
-        server = Server(build_config(**changes))
+    async def start(**changes: Any) -> MemberServer:
+        server = MemberServer(build_config(**changes))
         servers.append(server)
         await server.start()
         await server.ready()
@@ -111,7 +111,7 @@ async def start() -> AsyncIterator[StartServer]:
 
 
 @pytest.fixture
-async def server(start: StartServer) -> Server:
+async def server(start: StartServer) -> MemberServer:
     return await start()
 
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.wire import ClientConnection, ClientStream, Outcome, WireLimits
 
 
 class Client(asyncio.Transport):
     """A client with small windows, and the server's transport to it. It reads only in `exchange`."""
 
-    def __init__(self, server: Server, *, is_tls: bool = False) -> None:
+    def __init__(self, server: MemberServer, *, is_tls: bool = False) -> None:
         super().__init__({"ssl_object": object()} if is_tls else {})
         self.wire = ClientConnection(limits=WireLimits(max_message_bytes=2**30, stream_window_bytes=65_535))
         self.outcomes: list[Outcome] = []

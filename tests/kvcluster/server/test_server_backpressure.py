@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from kvcluster import pb
-from kvcluster.server import Server, connections
+from kvcluster.server import MemberServer, connections
 from kvcluster.server.keepalive import RunningClock
 from kvcluster.wire import codes
 
@@ -24,7 +24,7 @@ HEAD_START_S = 3600
 
 
 @pytest.fixture
-async def server(start: StartServer) -> AsyncIterator[Server]:
+async def server(start: StartServer) -> AsyncIterator[MemberServer]:
     """A server with small limits, and with 100 keys that LIST reads."""
     server = await start()
     port = server.client_port
@@ -43,7 +43,7 @@ async def server(start: StartServer) -> AsyncIterator[Server]:
     assert port.backlog.size_bytes == 0 and not port.backlog.waiting
 
 
-def pass_time(server: Server, checks: int) -> None:
+def pass_time(server: MemberServer, checks: int) -> None:
     server.client_port.expire(asyncio.get_running_loop().time() + HEAD_START_S + checks * connections.STALLED_S)
 
 
@@ -60,7 +60,7 @@ WRITES = {
 
 
 @pytest.mark.parametrize("name", READS)
-async def test_reads_wait_until_their_client_reads(server: Server, name: str):
+async def test_reads_wait_until_their_client_reads(server: MemberServer, name: str):
     client = Client(server)
     for _ in range(30):
         client.start(*READS[name])
@@ -70,7 +70,7 @@ async def test_reads_wait_until_their_client_reads(server: Server, name: str):
 
 
 @pytest.mark.parametrize("name", WRITES)
-async def test_writes_with_large_responses_wait_until_their_client_reads(server: Server, name: str):
+async def test_writes_with_large_responses_wait_until_their_client_reads(server: MemberServer, name: str):
     client = Client(server)
     for _ in range(30):
         client.start(*WRITES[name])
@@ -79,7 +79,7 @@ async def test_writes_with_large_responses_wait_until_their_client_reads(server:
     assert await client.exchange() == [codes.OK] * 30
 
 
-async def test_burst_of_writes_that_read_ranges_is_proposed_as_its_client_reads(server: Server):
+async def test_burst_of_writes_that_read_ranges_is_proposed_as_its_client_reads(server: MemberServer):
     client = Client(server)
     before = server.member.store.revision
     for _ in range(60):
@@ -89,7 +89,7 @@ async def test_burst_of_writes_that_read_ranges_is_proposed_as_its_client_reads(
     assert await client.exchange() == [codes.OK] * 60
 
 
-async def test_one_huge_response_that_is_not_read_delays_no_other_call(server: Server):
+async def test_one_huge_response_that_is_not_read_delays_no_other_call(server: MemberServer):
     client = Client(server)
     unread = client.start("KV/Txn", pb.TxnRequest(success=[{"request_range": LIST}] * 10))
     unread.hold()
@@ -101,7 +101,7 @@ async def test_one_huge_response_that_is_not_read_delays_no_other_call(server: S
     assert await client.exchange() == [codes.OK]
 
 
-async def test_watches_that_are_not_read_delay_no_other_call(server: Server):
+async def test_watches_that_are_not_read_delay_no_other_call(server: MemberServer):
     client = Client(server)
     for _ in range(8):
         client.start("Watch/Watch", pb.WatchRequest(create_request={"key": b"big", "start_revision": 1})).hold()
@@ -112,7 +112,7 @@ async def test_watches_that_are_not_read_delay_no_other_call(server: Server):
     assert await client.exchange() == [codes.OK] * 2
 
 
-async def test_small_calls_overtake_the_reads_that_wait(server: Server):
+async def test_small_calls_overtake_the_reads_that_wait(server: MemberServer):
     client = Client(server)
     for _ in range(10):
         client.start("KV/Range", LIST).hold()
@@ -123,7 +123,7 @@ async def test_small_calls_overtake_the_reads_that_wait(server: Server):
     assert await client.exchange() == [codes.OK] * 3
 
 
-async def test_clients_that_read_nothing_are_closed_if_others_wait_for_them(server: Server):
+async def test_clients_that_read_nothing_are_closed_if_others_wait_for_them(server: MemberServer):
     *idle, healthy = clients = [Client(server) for _ in range(12)]
     for client in clients:
         client.start("KV/Range", LIST)
@@ -138,7 +138,7 @@ async def test_clients_that_read_nothing_are_closed_if_others_wait_for_them(serv
     assert await healthy.exchange() == [codes.OK] * 2
 
 
-async def test_pause_of_the_server_makes_no_client_look_stalled(server: Server):
+async def test_pause_of_the_server_makes_no_client_look_stalled(server: MemberServer):
     now_s = 0.0
     server.client_port.clock = RunningClock(lambda: now_s, tick_s=1.0)
     clients = [Client(server) for _ in range(12)]
@@ -152,7 +152,7 @@ async def test_pause_of_the_server_makes_no_client_look_stalled(server: Server):
         assert await client.exchange() == [codes.OK]
 
 
-async def test_unread_streams_of_a_busy_client_are_reset_at_the_limit_of_the_server(server: Server):
+async def test_unread_streams_of_a_busy_client_are_reset_at_the_limit_of_the_server(server: MemberServer):
     client = Client(server)
     watch = pb.WatchRequest(create_request={"key": b"big", "start_revision": 1})
     healthy = client.start("Watch/Watch", watch)

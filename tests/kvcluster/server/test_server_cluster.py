@@ -10,9 +10,8 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from kvcluster.client import connect
-from kvcluster.errors import ConfigError
-from kvcluster.peer.tcp import PeerRejectedError
-from kvcluster.server import Server
+from kvcluster.errors import ConfigError, PeerRejectedError
+from kvcluster.server import MemberServer
 from tests.ports import free_ports
 
 from .conftest import Stubs, build_member_config, grpc_channel
@@ -23,17 +22,17 @@ class Trio:
 
     def __init__(self) -> None:
         self.urls = {f"m{number}": f"http://127.0.0.1:{port}" for number, port in enumerate(free_ports(3), 1)}
-        self.servers: dict[str, Server] = {}
+        self.servers: dict[str, MemberServer] = {}
 
-    def build_server(self, name: str) -> Server:
-        return Server(build_member_config(name, self.urls))
+    def build_server(self, name: str) -> MemberServer:
+        return MemberServer(build_member_config(name, self.urls))
 
-    async def start(self, name: str) -> Server:
+    async def start(self, name: str) -> MemberServer:
         server = self.servers[name] = self.build_server(name)
         await server.start()
         return server
 
-    async def leader(self) -> Server:
+    async def leader(self) -> MemberServer:
         """Waits until all running servers agree on a leader, and returns it."""
         for server in self.servers.values():
             await server.ready()
@@ -43,7 +42,7 @@ class Trio:
         assert leader is not None
         return leader
 
-    def _find_leader(self) -> Server | None:
+    def _find_leader(self) -> MemberServer | None:
         servers = list(self.servers.values())
         leaders = [server for server in servers if server.member.is_leader]
         if len(leaders) == 1 and all(server.member.leader == leaders[0].member.id for server in servers):

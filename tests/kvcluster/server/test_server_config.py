@@ -74,7 +74,7 @@ def test_members_derive_the_same_ids_from_the_initial_cluster():
         ({"max_concurrent_streams": -1}, "--max-concurrent-streams: -1 is not between 0 and"),
         ({"watch_progress_notify_interval_s": 0.0}, "--watch-progress-notify-interval: must be at least 100ms"),
         ({"transport": "quic"}, '--transport: "quic" is not one of native, grpcio'),
-        ({"log_level": "loud"}, '--log-level: "loud" is not one of debug, info, warn, error'),
+        ({"auto_compaction_retention": "soon"}, '--auto-compaction-retention: "soon" is not a duration'),
     ],
 )
 def test_errors_name_the_flag(fields: dict[str, Any], message: str):

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from kvcluster import pb
-from kvcluster.server import Server, connections
+from kvcluster.server import MemberServer, connections
 from kvcluster.support.process import free_memory
 from kvcluster.wire import PREFACE, ClientConnection, Outcome, WireLimits, frames
 from tests.call_counter import CountedCalls
@@ -45,11 +45,11 @@ class Caller:
         return outcomes[0]
 
 
-async def open_caller(server: Server) -> Caller:
+async def open_caller(server: MemberServer) -> Caller:
     return Caller(*await dial(server))
 
 
-async def test_socket_buffer_of_a_client_that_does_not_read_is_limited(server: Server):
+async def test_socket_buffer_of_a_client_that_does_not_read_is_limited(server: MemberServer):
     """The other responses wait until the client reads, and other clients are served meanwhile."""
     caller = await open_caller(server)
     assert (await caller.call("/etcdserverpb.KV/Put", pb.PutRequest(key=b"big", value=bytes(1_000_000)))).ok
@@ -71,7 +71,7 @@ async def test_socket_buffer_of_a_client_that_does_not_read_is_limited(server: S
     other.writer.close()
 
 
-async def test_thousands_of_requests_in_one_packet_take_several_turns(server: Server):
+async def test_thousands_of_requests_in_one_packet_take_several_turns(server: MemberServer):
     """So other clients get responses in between."""
     caller = await open_caller(server)
     responses: list[bytes] = []
@@ -93,7 +93,7 @@ async def test_thousands_of_requests_in_one_packet_take_several_turns(server: Se
     caller.writer.close()
 
 
-async def test_slow_watcher_uses_limited_memory_and_misses_nothing(server: Server):
+async def test_slow_watcher_uses_limited_memory_and_misses_nothing(server: MemberServer):
     """When its buffer is full, the server stops sending events, and continues once the client reads."""
     slow, writer = await open_caller(server), await open_caller(server)
     events: list[Any] = []
@@ -126,7 +126,7 @@ async def test_slow_watcher_uses_limited_memory_and_misses_nothing(server: Serve
     writer.writer.close()
 
 
-async def open_watcher(server: Server, key: bytes) -> Caller:
+async def open_watcher(server: MemberServer, key: bytes) -> Caller:
     """Returns a client that has created a watch and then stops reading."""
     caller = await open_caller(server)
     responses: list[bytes] = []
@@ -138,7 +138,7 @@ async def open_watcher(server: Server, key: bytes) -> Caller:
     return caller
 
 
-async def test_watchers_that_do_not_read_cost_nothing_after_their_first_buffers(server: Server):
+async def test_watchers_that_do_not_read_cost_nothing_after_their_first_buffers(server: MemberServer):
     """The kernel buffers little for them, the queued events are shared, and further events are not even offered to them."""
     port = server.client_port
     watchers = [await open_watcher(server, b"w") for _ in range(20)]
@@ -160,7 +160,7 @@ async def test_watchers_that_do_not_read_cost_nothing_after_their_first_buffers(
         watcher.writer.transport.abort()
 
 
-async def test_the_memory_of_a_backlog_is_returned_to_the_system(server: Server, monkeypatch: pytest.MonkeyPatch):
+async def test_the_memory_of_a_backlog_is_returned_to_the_system(server: MemberServer, monkeypatch: pytest.MonkeyPatch):
     """The size of the process cannot show it: by chance, glibc sometimes returns the memory by itself."""
     trims = []
     monkeypatch.setattr(free_memory, "return_free_memory", lambda: trims.append(True))
@@ -179,7 +179,7 @@ async def test_the_memory_of_a_backlog_is_returned_to_the_system(server: Server,
     assert trims
 
 
-async def test_unread_responses_of_the_gateway_count_towards_the_same_limit(server: Server):
+async def test_unread_responses_of_the_gateway_count_towards_the_same_limit(server: MemberServer):
     port = server.client_port
     port.backlog.limit_bytes = 500_000
     writer = await open_caller(server)
@@ -198,7 +198,7 @@ async def test_unread_responses_of_the_gateway_count_towards_the_same_limit(serv
     writer.writer.close()
 
 
-async def test_client_that_disconnects_without_reading_loses_its_watchers(server: Server):
+async def test_client_that_disconnects_without_reading_loses_its_watchers(server: MemberServer):
     """Although the socket still has output, which nobody will read."""
     watcher = await open_watcher(server, b"w")
     watcher.reader._transport.pause_reading()  # type: ignore[attr-defined]
@@ -212,7 +212,7 @@ async def test_client_that_disconnects_without_reading_loses_its_watchers(server
     writer.writer.close()
 
 
-async def test_lost_connection_removes_its_watchers(server: Server):
+async def test_lost_connection_removes_its_watchers(server: MemberServer):
     caller = await open_caller(server)
     responses: list[bytes] = []
     stream = caller.wire.open_stream("/etcdserverpb.Watch/Watch", responses.append, lambda outcome: None)
@@ -226,7 +226,7 @@ async def test_lost_connection_removes_its_watchers(server: Server):
     await server.driver.until(lambda: not len(server.member.hub))
 
 
-async def test_nothing_is_written_to_a_lost_connection(server: Server):
+async def test_nothing_is_written_to_a_lost_connection(server: MemberServer):
     """It is lost before the end of the turn in which its requests are handled."""
     caller = await open_caller(server)
     assert (await caller.call("/etcdserverpb.KV/Put", pb.PutRequest(key=b"k", value=bytes(100_000)))).ok
@@ -242,7 +242,7 @@ async def test_nothing_is_written_to_a_lost_connection(server: Server):
     caller.writer.close()
 
 
-async def test_protocol_error_is_reported_before_the_connection_closes(server: Server):
+async def test_protocol_error_is_reported_before_the_connection_closes(server: MemberServer):
     caller = await open_caller(server)
     caller.writer.write(PREFACE + frames.settings_frame({}) + frames.frame(frames.PING, 0, 0, b"short"))
     received = await caller.reader.read()
@@ -250,7 +250,7 @@ async def test_protocol_error_is_reported_before_the_connection_closes(server: S
     caller.writer.close()
 
 
-async def test_http2_preface_may_arrive_byte_by_byte(server: Server):
+async def test_http2_preface_may_arrive_byte_by_byte(server: MemberServer):
     caller = await open_caller(server)
     outcomes: list[Outcome] = []
     caller.wire.call_unary("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"a").SerializeToString(), outcomes.append)
@@ -263,7 +263,7 @@ async def test_http2_preface_may_arrive_byte_by_byte(server: Server):
     caller.writer.close()
 
 
-async def test_connection_without_a_complete_preface_is_closed(server: Server):
+async def test_connection_without_a_complete_preface_is_closed(server: MemberServer):
     server.client_port.sniff_s = 0.05
     caller = await open_caller(server)
     caller.writer.write(PREFACE[:5])
@@ -272,7 +272,7 @@ async def test_connection_without_a_complete_preface_is_closed(server: Server):
     caller.writer.close()
 
 
-async def test_server_ends_a_call_at_its_deadline(server: Server):
+async def test_server_ends_a_call_at_its_deadline(server: MemberServer):
     caller = await open_caller(server)
     assert (await caller.call("/v3lockpb.Lock/Lock", pb.LockRequest(name=b"held"))).ok
     outcomes: list[Outcome] = []
@@ -288,7 +288,7 @@ async def test_server_ends_a_call_at_its_deadline(server: Server):
 async def test_stopping_server_fails_pending_calls():
     """A member without the others commits nothing."""
     urls = {f"m{number}": f"http://127.0.0.1:{port}" for number, port in enumerate(free_ports(2))}
-    server = Server(build_member_config("m0", urls))
+    server = MemberServer(build_member_config("m0", urls))
     await server.start()
     caller = await open_caller(server)
     outcomes: list[Outcome] = []
@@ -304,7 +304,7 @@ async def test_stopping_server_fails_pending_calls():
     caller.writer.close()
 
 
-async def test_stopping_server_aborts_a_client_that_does_not_read(server: Server):
+async def test_stopping_server_aborts_a_client_that_does_not_read(server: MemberServer):
     caller = await open_caller(server)
     assert (await caller.call("/etcdserverpb.KV/Put", pb.PutRequest(key=b"big", value=bytes(1_500_000)))).ok
     request = pb.RangeRequest(key=b"big", serializable=True).SerializeToString()

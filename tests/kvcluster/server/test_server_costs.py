@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from kvcluster import pb
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.wire import ClientConnection, Outcome
 from tests.call_counter import calls_of
 
 from .conftest import dial
 
 
-async def test_put_is_proposed_within_twelve_calls(server: Server):
+async def test_put_is_proposed_within_twelve_calls(server: MemberServer):
     reader, writer = await dial(server)
     client = ClientConnection()
     outcomes: list[Outcome] = []

@@ -13,12 +13,12 @@ from kvcluster import connect
 from kvcluster.config import ServerConfig
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, CorruptLogError
-from kvcluster.server import Server, extract_database, restore_snapshot
+from kvcluster.server import MemberServer, extract_database, restore_snapshot
 
 from .conftest import StartServer
 
 
-def client_of(server: Server) -> EmbeddedClient:
+def client_of(server: MemberServer) -> EmbeddedClient:
     return EmbeddedClient(lambda: server.driver)
 
 

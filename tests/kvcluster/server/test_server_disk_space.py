@@ -15,7 +15,7 @@ import pytest
 from kvcluster import ProcessCluster, connect
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import KvClusterError, NoSpaceError
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from tests.ports import free_ports
 
 from .conftest import StartServer
@@ -37,11 +37,11 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
         yield Path(f"/proc/{process.pid}/cwd")
 
 
-def client_of(server: Server) -> EmbeddedClient:
+def client_of(server: MemberServer) -> EmbeddedClient:
     return EmbeddedClient(lambda: server.driver)
 
 
-async def fill(server: Server) -> int:
+async def fill(server: MemberServer) -> int:
     """Writes keys until one is rejected, and returns their number."""
     with suppress(NoSpaceError):
         for number in count():
@@ -49,7 +49,7 @@ async def fill(server: Server) -> int:
     return number
 
 
-async def free(server: Server, key_count: int) -> None:
+async def free(server: MemberServer, key_count: int) -> None:
     """Deletes the first keys, compacts, defragments, and waits for the end of the alarm."""
     async with await connect(server.client_url) as client:
         await client.compact((await client.delete(b"k", b"k%04d" % key_count)).revision)
@@ -116,13 +116,13 @@ async def test_defragment_says_what_is_missing_if_other_files_have_taken_its_roo
     await server.stop()
 
 
-def plan_cluster(start: StartServer, small_disk: Path, large_disk: Path) -> Callable[[str], Awaitable[Server]]:
+def plan_cluster(start: StartServer, small_disk: Path, large_disk: Path) -> Callable[[str], Awaitable[MemberServer]]:
     """Returns a function that starts the member "a", "b" or "c". Only "a" has the small disk."""
     all_urls = [f"http://127.0.0.1:{port}" for port in free_ports(6)]
     urls = dict(zip("abc", all_urls[:3], strict=True))
     client_urls = dict(zip("abc", all_urls[3:], strict=True))  # fixed, so that a restart needs no write to publish them
 
-    async def start_member(name: str) -> Server:
+    async def start_member(name: str) -> MemberServer:
         return await start(
             name=name,
             data_dir=str((small_disk if name == "a" else large_disk) / name),

@@ -11,7 +11,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.server.gateway import MAX_UNREAD_BYTES, Gateway, build_routes
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.watch import WatcherState
@@ -32,12 +32,12 @@ async def test_gateway_gives_the_same_responses_as_etcd(start: StartServer):
 # ---- streams, timeouts and faults, which are not compared with etcd ----
 
 
-async def post(session: aiohttp.ClientSession, server: Server, path: str, **body: Any) -> Any:
+async def post(session: aiohttp.ClientSession, server: MemberServer, path: str, **body: Any) -> Any:
     async with session.post(f"{server.client_url}/v3/{path}", json=body) as response:
         return await response.json()
 
 
-async def test_watch_sends_each_response_as_one_chunk(server: Server, session: aiohttp.ClientSession):
+async def test_watch_sends_each_response_as_one_chunk(server: MemberServer, session: aiohttp.ClientSession):
     """Some clients parse each chunk that they read as one JSON document."""
     create = {"create_request": {"key": "Zm9v", "progress_notify": True}}
     async with session.post(f"{server.client_url}/v3/watch", json=create) as response:
@@ -52,7 +52,7 @@ async def test_watch_sends_each_response_as_one_chunk(server: Server, session: a
     await server.driver.until(lambda: not len(server.member.hub))  # the client has disconnected
 
 
-async def test_stream_requests_may_arrive_byte_by_byte(server: Server):
+async def test_stream_requests_may_arrive_byte_by_byte(server: MemberServer):
     """So they are also split within a character, a string and an escape sequence."""
     first = '{"create_request": {"key": "Zm9v", "nothing": "{\\"é}"}}'.encode()
     second = b'{"progress_request": {}}'
@@ -70,7 +70,7 @@ async def test_stream_requests_may_arrive_byte_by_byte(server: Server):
     writer.close()
 
 
-async def test_watch_that_is_not_read_becomes_unsynced(server: Server, session: aiohttp.ClientSession):
+async def test_watch_that_is_not_read_becomes_unsynced(server: MemberServer, session: aiohttp.ClientSession):
     """So its events do not pile up in the server's memory."""
     reader, writer = await asyncio.open_connection(*address_of(server), limit=1024)
     create = json.dumps({"create_request": {"key": "Zm9v"}}).encode()
@@ -83,7 +83,7 @@ async def test_watch_that_is_not_read_becomes_unsynced(server: Server, session: 
     writer.transport.abort()
 
 
-async def test_requests_of_a_stream_wait_if_its_client_sends_on_without_reading(server: Server):
+async def test_requests_of_a_stream_wait_if_its_client_sends_on_without_reading(server: MemberServer):
     call = QueuedCall({}, "")
     handler = SimpleNamespace(on_message=lambda payload: call.send(bytes(10_000)), on_half_close=lambda: None)
 
@@ -101,7 +101,9 @@ async def test_requests_of_a_stream_wait_if_its_client_sends_on_without_reading(
     assert call.responses.qsize() == 2000
 
 
-async def test_lock_request_is_withdrawn_when_its_client_disconnects(server: Server, session: aiohttp.ClientSession):
+async def test_lock_request_is_withdrawn_when_its_client_disconnects(
+    server: MemberServer, session: aiohttp.ClientSession
+):
     held = await post(session, server, "lock/lock", name="bg==")
     waiting = asyncio.ensure_future(post(session, server, "lock/lock", name="bg=="))
     while (await post(session, server, "kv/range", key="bi8=", range_end="bjA="))["count"] != "2":
@@ -112,7 +114,7 @@ async def test_lock_request_is_withdrawn_when_its_client_disconnects(server: Ser
     await post(session, server, "lock/unlock", key=held["key"])
 
 
-async def test_grpc_timeout_header_limits_a_request(server: Server, session: aiohttp.ClientSession):
+async def test_grpc_timeout_header_limits_a_request(server: MemberServer, session: aiohttp.ClientSession):
     await post(session, server, "lock/lock", name="bg==")
     async with session.post(
         f"{server.client_url}/v3/lock/lock", json={"name": "bg=="}, headers={"Grpc-Timeout": "10m"}
@@ -120,7 +122,7 @@ async def test_grpc_timeout_header_limits_a_request(server: Server, session: aio
         assert (response.status, (await response.json())["message"]) == (504, "context deadline exceeded")
 
 
-async def test_grpc_timeout_header_ends_a_stream_with_an_error(server: Server, session: aiohttp.ClientSession):
+async def test_grpc_timeout_header_ends_a_stream_with_an_error(server: MemberServer, session: aiohttp.ClientSession):
     create = {"create_request": {"key": "Zm9v"}}
     async with session.post(f"{server.client_url}/v3/watch", json=create, headers={"Grpc-Timeout": "50m"}) as response:
         *_, last = (await response.text()).splitlines()
@@ -130,13 +132,15 @@ async def test_grpc_timeout_header_ends_a_stream_with_an_error(server: Server, s
 
 @pytest.mark.parametrize("path", ["watch", "lease/keepalive"])
 @pytest.mark.parametrize("body", ["{", "nope", '{"ID":"x","create_request":{"key":"!"}}'])
-async def test_invalid_request_fails_its_stream(server: Server, session: aiohttp.ClientSession, path: str, body: str):
+async def test_invalid_request_fails_its_stream(
+    server: MemberServer, session: aiohttp.ClientSession, path: str, body: str
+):
     """etcd 3.6.6 reports nothing: its watch never responds, and its keep-alive ends with 200 and an empty body."""
     async with session.post(f"{server.client_url}/v3/{path}", data=body) as response:
         assert (response.status, (await response.json())["error"]["code"]) == (400, codes.INVALID_ARGUMENT)
 
 
-async def test_watch_over_a_websocket(server: Server, session: aiohttp.ClientSession):
+async def test_watch_over_a_websocket(server: MemberServer, session: aiohttp.ClientSession):
     async with session.ws_connect(f"{server.client_url}/v3/watch") as socket:
         await socket.send_json({"create_request": {"key": "Zm9v"}})
         assert (await socket.receive_json())["result"]["created"] is True
@@ -157,13 +161,15 @@ async def test_watch_over_a_websocket(server: Server, session: aiohttp.ClientSes
         (b'{"success":[{"request_txn":' * 240 + b"{}" + b"}]}" * 240, 400),
     ],
 )
-async def test_invalid_bodies_are_rejected(server: Server, session: aiohttp.ClientSession, body: bytes, status: int):
+async def test_invalid_bodies_are_rejected(
+    server: MemberServer, session: aiohttp.ClientSession, body: bytes, status: int
+):
     async with session.post(f"{server.client_url}/v3/kv/txn", data=body) as response:
         assert response.status == status
     assert (await post(session, server, "kv/range", key="Zm9v"))["header"]["revision"] == "1"
 
 
-async def test_livez_and_readyz(server: Server, session: aiohttp.ClientSession):
+async def test_livez_and_readyz(server: MemberServer, session: aiohttp.ClientSession):
     async def get(path: str) -> tuple[int, str]:
         async with session.get(server.client_url + path) as response:
             return response.status, await response.text()
@@ -181,7 +187,7 @@ async def test_livez_and_readyz(server: Server, session: aiohttp.ClientSession):
     assert (await get("/readyz/data_corruption"))[0] == 503
 
 
-async def test_debug_vars_have_the_raft_status(server: Server, session: aiohttp.ClientSession):
+async def test_debug_vars_have_the_raft_status(server: MemberServer, session: aiohttp.ClientSession):
     async with session.get(f"{server.client_url}/debug/vars") as response:
         raft = (await response.json())["raft.status"]
     assert (raft["id"], raft["raftState"]) == (f"{server.member.id:x}", "StateLeader")

@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 
 from kvcluster import pb
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.server.gateway_json import encode_response
 from kvcluster.server.gateway_pieces import BATCH_ELEMENTS, encode_pieces
 
@@ -40,7 +40,7 @@ def test_pieces_are_small_and_add_up_to_the_whole(name: str, chunk_bytes: int):
 
 
 async def test_large_responses_arrive_whole_although_they_exceed_the_backlog(
-    server: Server, session: aiohttp.ClientSession
+    server: MemberServer, session: aiohttp.ClientSession
 ):
     backlog = server.client_port.backlog
     backlog.limit_bytes = 200_000

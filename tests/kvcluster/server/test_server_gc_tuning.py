@@ -8,7 +8,7 @@ import itertools
 import weakref
 
 from kvcluster import connect
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_TICKS, SLOW_COLLECTION_S, YOUNG, GcTuner
 
 
@@ -73,7 +73,7 @@ async def _call(url: str) -> None:
     del other
 
 
-async def test_closed_connection_leaves_no_reference_cycles(small_heap: None, server: Server):
+async def test_closed_connection_leaves_no_reference_cycles(small_heap: None, server: MemberServer):
     """Frozen objects in a cycle would stay in memory until the server stops."""
     await _call(server.client_url)
     # The server of an earlier test may have finalizers, such as those of generators, and then outlives one collection.

@@ -15,20 +15,20 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from kvcluster import pb
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from tests.ports import free_ports
 
 from .conftest import StartServer, Stubs, build_member_config, dial, grpc_channel
 
 
-async def test_health_of_a_healthy_server(server: Server, session: aiohttp.ClientSession):
+async def test_health_of_a_healthy_server(server: MemberServer, session: aiohttp.ClientSession):
     for query in ("", "?serializable=true", "?exclude=NOSPACE"):
         async with session.get(f"{server.client_url}/health{query}") as response:
             assert response.status == 200
             assert await response.json(content_type=None) == {"health": "true", "reason": ""}
 
 
-async def test_health_reports_alarms_unless_excluded(server: Server, session: aiohttp.ClientSession):
+async def test_health_reports_alarms_unless_excluded(server: MemberServer, session: aiohttp.ClientSession):
     server.member.applier.state.alarms[(1, server.member.id)] = None
     async with session.get(f"{server.client_url}/health") as response:
         assert response.status == 503
@@ -40,7 +40,7 @@ async def test_health_reports_alarms_unless_excluded(server: Server, session: ai
 async def test_health_without_a_leader_fails_unless_serializable(session: aiohttp.ClientSession):
     """Only one of three members runs, so there is no leader."""
     peer_urls = {f"m{number}": f"http://127.0.0.1:{port}" for number, port in enumerate(free_ports(3))}
-    server = Server(build_member_config("m0", peer_urls))
+    server = MemberServer(build_member_config("m0", peer_urls))
     await server.start()
     try:
         async with session.get(f"{server.client_url}/health") as response:
@@ -52,14 +52,14 @@ async def test_health_without_a_leader_fails_unless_serializable(session: aiohtt
         await server.stop()
 
 
-async def test_version_has_etcds_fields(server: Server, session: aiohttp.ClientSession):
+async def test_version_has_etcds_fields(server: MemberServer, session: aiohttp.ClientSession):
     async with session.get(f"{server.client_url}/version") as response:
         version = json.loads(await response.text())
     assert set(version) == {"etcdserver", "etcdcluster", "storage"}
     assert all(part.isdigit() for text in version.values() for part in text.split("."))
 
 
-async def test_metrics_have_the_members_values(server: Server, session: aiohttp.ClientSession):
+async def test_metrics_have_the_members_values(server: MemberServer, session: aiohttp.ClientSession):
     async with grpc_channel(server) as channel:
         put = channel.unary_unary("/etcdserverpb.KV/Put")
         for _ in range(5):
@@ -139,7 +139,7 @@ async def test_a_store_without_a_quota_is_never_full(start: StartServer, session
         assert "\netcd_server_quota_backend_bytes -1\n" in await response.text()
 
 
-async def test_unknown_path_is_404_and_wrong_method_405(server: Server, session: aiohttp.ClientSession):
+async def test_unknown_path_is_404_and_wrong_method_405(server: MemberServer, session: aiohttp.ClientSession):
     for path in ("/", "/v2/keys", "/v3/nothing", "/health/", "/debug/pprof"):
         async with session.get(f"{server.client_url}{path}") as response:
             assert response.status == 404
@@ -148,7 +148,7 @@ async def test_unknown_path_is_404_and_wrong_method_405(server: Server, session:
             assert (response.status, response.headers["Allow"]) == (405, "GET")
 
 
-async def test_metrics_have_the_durations_of_requests_by_type(server: Server, session: aiohttp.ClientSession):
+async def test_metrics_have_the_durations_of_requests_by_type(server: MemberServer, session: aiohttp.ClientSession):
     async with grpc_channel(server) as channel:
         stubs = Stubs(channel)
         await stubs.Put(key=b"a")
@@ -166,14 +166,14 @@ async def test_metrics_have_the_durations_of_requests_by_type(server: Server, se
     assert all(one.value > 0 for one in samples if one.name.endswith("_sum"))
 
 
-async def test_head_is_allowed_for_metrics_only(server: Server, session: aiohttp.ClientSession):
+async def test_head_is_allowed_for_metrics_only(server: MemberServer, session: aiohttp.ClientSession):
     """etcd does the same: HEAD /health is an error there, too."""
     for path, status in (("/metrics", 200), ("/health", 405)):
         async with session.head(f"{server.client_url}{path}") as response:
             assert (response.status, await response.read()) == (status, b"")
 
 
-async def test_requests_may_arrive_byte_by_byte_on_one_connection(server: Server):
+async def test_requests_may_arrive_byte_by_byte_on_one_connection(server: MemberServer):
     reader, writer = await dial(server)
     request = b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n"
     for _ in range(2):
@@ -191,7 +191,7 @@ async def test_requests_may_arrive_byte_by_byte_on_one_connection(server: Server
 
 @pytest.mark.parametrize("garbage", [b"\x16\x03\x01\x02\x00\x01\x00", b"hello\r\n\r\n", b"\x00" * 100])
 async def test_garbage_is_rejected_and_the_server_continues(
-    server: Server, session: aiohttp.ClientSession, garbage: bytes
+    server: MemberServer, session: aiohttp.ClientSession, garbage: bytes
 ):
     reader, writer = await dial(server)
     writer.write(garbage)
@@ -216,7 +216,7 @@ async def test_garbage_is_rejected_and_the_server_continues(
     ],
     ids=["headers", "body"],
 )
-async def test_incomplete_request_times_out(server: Server, limit: str, sent: bytes, received: bytes):
+async def test_incomplete_request_times_out(server: MemberServer, limit: str, sent: bytes, received: bytes):
     setattr(server.client_port.http1, limit, 0.05)
     reader, writer = await dial(server)
     writer.write(sent)
@@ -224,7 +224,7 @@ async def test_incomplete_request_times_out(server: Server, limit: str, sent: by
     writer.close()
 
 
-async def test_connection_that_closes_before_its_first_request_is_released(server: Server):
+async def test_connection_that_closes_before_its_first_request_is_released(server: MemberServer):
     http1 = server.client_port.http1
     _, writer = await dial(server)
     writer.write(b"GET /hea")
@@ -250,7 +250,7 @@ _CHECK_IMPORTS = """
 import asyncio, sys, threading
 from kvcluster.config import ServerConfig
 from kvcluster import pb
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 
 class ImportCheck:
     def find_spec(self, name, path=None, target=None):
@@ -264,7 +264,7 @@ async def get(url, path):
 
 async def main():
     local = ("http://127.0.0.1:0",)
-    server = Server(ServerConfig(listen_client_urls=local, listen_peer_urls=local, listen_metrics_urls=local))
+    server = MemberServer(ServerConfig(listen_client_urls=local, listen_peer_urls=local, listen_metrics_urls=local))
     await server.start()
     sys.meta_path.insert(0, ImportCheck())
     assert "aiohttp" not in sys.modules

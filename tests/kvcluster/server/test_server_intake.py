@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import aiohttp
 import pytest
 
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.server.metering import RequestMeter
 from kvcluster.wire import Grants, ServerIntake
 from kvcluster.wire.intake import SLOW_CHECKS
@@ -23,7 +23,7 @@ LIMIT_BYTES = 1_000_000
 
 
 @pytest.fixture
-async def server(start: StartServer) -> Server:
+async def server(start: StartServer) -> MemberServer:
     server = await start()
     port = server.client_port
     port.limits = replace(port.limits, max_unfinished_bytes=LIMIT_BYTES // 2)
@@ -31,12 +31,12 @@ async def server(start: StartServer) -> Server:
     return server
 
 
-async def post_put(server: Server, session: aiohttp.ClientSession, body: dict[str, str]) -> int:
+async def post_put(server: MemberServer, session: aiohttp.ClientSession, body: dict[str, str]) -> int:
     async with session.post(f"{server.client_url}/v3/kv/put", json=body) as response:
         return response.status
 
 
-async def test_concurrent_large_requests_all_succeed(server: Server, session: aiohttp.ClientSession):
+async def test_concurrent_large_requests_all_succeed(server: MemberServer, session: aiohttp.ClientSession):
     async with grpc_channel(server) as channel:
         puts = [Stubs(channel).Put(key=b"a", value=VALUE) for _ in range(12)]
         posts = [post_put(server, session, PUT) for _ in range(8)]
@@ -58,7 +58,7 @@ WEBSOCKET_FRAME_HEADER = b"\x81\xff" + (900_000).to_bytes(8, "big") + bytes(4)
 
 @pytest.mark.parametrize("kind", UNFINISHED)
 async def test_stalled_http_requests_wait_and_are_dropped_for_other_clients(
-    server: Server, session: aiohttp.ClientSession, kind: str
+    server: MemberServer, session: aiohttp.ClientSession, kind: str
 ):
     intake = server.client_port.intake
     writers = []

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from kvcluster import pb
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.server.keepalive import RunningClock
 
 from .conftest import StartServer, dial
@@ -20,7 +20,7 @@ from .in_memory import Client
 class Scene:
     """A server whose keepalive follows `now_s`, and one client."""
 
-    def __init__(self, server: Server, is_tls: bool) -> None:
+    def __init__(self, server: MemberServer, is_tls: bool) -> None:
         self.now_s = 0.0
         self.server = server
         server.client_port.clock = RunningClock(lambda: self.now_s, tick_s=1.0)
@@ -110,7 +110,7 @@ async def test_pause_of_the_server_is_not_held_against_a_client(begin: Begin):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the options have other names elsewhere")
-async def test_accepted_socket_has_tcp_keepalive(server: Server):
+async def test_accepted_socket_has_tcp_keepalive(server: MemberServer):
     _, writer = await dial(server)
     await server.driver.until(lambda: bool(server.client_port.connections))
     (connection,) = server.client_port.connections

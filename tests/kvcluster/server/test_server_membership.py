@@ -15,7 +15,7 @@ import pytest
 from kvcluster.client import RemoteClient, connect
 from kvcluster.errors import ConfigError, MemberRemovedError, UnhealthyClusterError
 from kvcluster.member import membership
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.server.joining import describe_membership
 from tests.kvcluster.member.network import Network
 from tests.ports import free_ports
@@ -33,25 +33,27 @@ class Cluster:
         self._ports = ports
         self._directory = directory
         self.urls: dict[str, str] = {}
-        self.servers: dict[str, Server] = {}
+        self.servers: dict[str, MemberServer] = {}
 
     def add_url(self, name: str) -> str:
         """Chooses the peer URL of a member that will be added."""
         self.urls[name] = f"http://127.0.0.1:{self._ports.pop()}"
         return self.urls[name]
 
-    async def start(self, name: str, state: str = "existing", **fields: Any) -> Server:
+    async def start(self, name: str, state: str = "existing", **fields: Any) -> MemberServer:
         data_dir = str(self._directory / name) if self._directory else ""
-        server = Server(build_member_config(name, self.urls, data_dir=data_dir, initial_cluster_state=state, **fields))
+        server = MemberServer(
+            build_member_config(name, self.urls, data_dir=data_dir, initial_cluster_state=state, **fields)
+        )
         self.servers[name] = server
         await server.start()
         return server
 
     @property
-    def first(self) -> Server:
+    def first(self) -> MemberServer:
         return next(iter(self.servers.values()))
 
-    async def call(self, rpc: str, server: Server | None = None, **fields: Any) -> Any:
+    async def call(self, rpc: str, server: MemberServer | None = None, **fields: Any) -> Any:
         async with grpc_channel(server or self.first) as channel:
             return await getattr(Stubs(channel), rpc)(**fields)
 
@@ -67,7 +69,7 @@ class Cluster:
             now_tick = member.now_tick
             await self.first.driver.until(lambda tick=now_tick: member.now_tick > tick)
 
-    async def error_of(self, rpc: str, server: Server | None = None, **fields: Any) -> tuple[str, str]:
+    async def error_of(self, rpc: str, server: MemberServer | None = None, **fields: Any) -> tuple[str, str]:
         """Returns the code and message of a call that fails."""
         with pytest.raises(grpc.aio.AioRpcError) as raised:
             await self.call(rpc, server, **fields)
@@ -77,7 +79,7 @@ class Cluster:
         """Adds a member to the cluster without starting its server."""
         return (await self.change("MemberAdd", peerURLs=[self.add_url(name)], isLearner=learner)).member
 
-    async def join(self, name: str, learner: bool = False) -> Server:
+    async def join(self, name: str, learner: bool = False) -> MemberServer:
         """Adds a member and starts its server."""
         await self.add(name, learner)
         server = await self.start(name)
@@ -128,7 +130,7 @@ async def client(cluster: Cluster) -> AsyncIterator[RemoteClient]:
         yield client
 
 
-async def until_applied(server: Server, other: Server) -> None:
+async def until_applied(server: MemberServer, other: MemberServer) -> None:
     """Waits until `server` has applied all that `other` has applied now."""
     index = other.member.applied_index
     await server.driver.until(lambda: server.member.applied_index >= index)

@@ -10,7 +10,7 @@ import grpc
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.server.origin_check import OriginPolicy
 
 from .conftest import StartServer
@@ -18,7 +18,7 @@ from .conftest import StartServer
 PATHS = ("/v3/kv/range", "/health", "/readyz", "/version", "/metrics", "/debug/vars")
 
 
-async def send(session: aiohttp.ClientSession, server: Server, path: str, **headers: str) -> tuple[int, str, Any]:
+async def send(session: aiohttp.ClientSession, server: MemberServer, path: str, **headers: str) -> tuple[int, str, Any]:
     method = "POST" if path.startswith("/v3") else "GET"
     body = '{"key":"YQ=="}' if method == "POST" else None
     async with session.request(method, f"{server.client_url}{path}", data=body, headers=headers) as response:
@@ -27,7 +27,7 @@ async def send(session: aiohttp.ClientSession, server: Server, path: str, **head
 
 @pytest.mark.parametrize("path", PATHS)
 async def test_unknown_host_name_is_rejected_on_a_loopback_address(
-    server: Server, session: aiohttp.ClientSession, path: str
+    server: MemberServer, session: aiohttp.ClientSession, path: str
 ) -> None:
     """Prevents DNS rebinding: a page points its own domain name at 127.0.0.1, and its requests then have no foreign origin."""
     status, text, _ = await send(session, server, path, Host="rebound.example:2379")
@@ -50,7 +50,9 @@ async def test_advertised_and_whitelisted_host_names_are_accepted(
 
 
 @pytest.mark.parametrize("origin", ["http://evil.example", "null"])
-async def test_cross_origin_requests_are_rejected(server: Server, session: aiohttp.ClientSession, origin: str) -> None:
+async def test_cross_origin_requests_are_rejected(
+    server: MemberServer, session: aiohttp.ClientSession, origin: str
+) -> None:
     """Browsers send such a POST without a preflight request, and only hide the response from the page."""
     status, text, headers = await send(session, server, "/v3/kv/put", Origin=origin)
     assert status == 403 and "--cors" in text and "Access-Control-Allow-Origin" not in headers
@@ -91,7 +93,7 @@ def test_dns_rebinding_is_rejected_on_every_address() -> None:
         assert rules.reject(api_request) is None
 
 
-async def test_grpc_calls_are_accepted_with_any_host_name(server: Server) -> None:
+async def test_grpc_calls_are_accepted_with_any_host_name(server: MemberServer) -> None:
     options = [("grpc.default_authority", "anything.example")]
     async with grpc.aio.insecure_channel(server.client_url.removeprefix("http://"), options=options) as channel:
         assert await channel.unary_unary("/etcdserverpb.KV/Put")(b"\x0a\x01a\x12\x01b")

@@ -13,18 +13,18 @@ import grpc
 import pytest
 
 from kvcluster import pb
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 
 from .conftest import StartServer, Stubs, grpc_channel
 
 
 @pytest.fixture(params=["native", "grpcio"])
-async def server(request: pytest.FixtureRequest, start: StartServer) -> Server:
+async def server(request: pytest.FixtureRequest, start: StartServer) -> MemberServer:
     return await start(transport=request.param)
 
 
 @pytest.fixture
-async def stubs(server: Server) -> AsyncIterator[Any]:
+async def stubs(server: MemberServer) -> AsyncIterator[Any]:
     async with grpc_channel(server) as channel:
         yield Stubs(channel)
 
@@ -35,7 +35,7 @@ async def error_of(call: Awaitable[Any]) -> tuple[grpc.StatusCode, str]:
     return raised.value.code(), raised.value.details()
 
 
-async def test_put_and_range(server: Server, stubs: Any):
+async def test_put_and_range(server: MemberServer, stubs: Any):
     put = await stubs.Put(key=b"a", value=b"1")
     assert put.header.revision == 2
     assert put.header.member_id == server.member.id
@@ -98,7 +98,7 @@ async def test_watch_sends_past_and_new_events(stubs: Any):
     watch.cancel()
 
 
-async def test_cancelled_watch_stream_removes_its_watcher(server: Server, stubs: Any):
+async def test_cancelled_watch_stream_removes_its_watcher(server: MemberServer, stubs: Any):
     watch = stubs.watch()
     await watch.write(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")))
     await watch.read()
@@ -161,7 +161,7 @@ async def test_request_that_is_not_protobuf_is_an_internal_error(stubs: Any):
     assert text.startswith("grpc: error unmarshalling request")
 
 
-async def test_member_list_and_status_describe_the_member(server: Server, stubs: Any):
+async def test_member_list_and_status_describe_the_member(server: MemberServer, stubs: Any):
     (member,) = (await stubs.MemberList()).members
     assert (member.name, list(member.clientURLs)) == ("default", [server.client_url])
     status = await stubs.Status()
@@ -169,7 +169,7 @@ async def test_member_list_and_status_describe_the_member(server: Server, stubs:
     assert status.version.startswith("3.")
 
 
-async def test_stopping_server_ends_watches_and_rejects_calls(server: Server, stubs: Any):
+async def test_stopping_server_ends_watches_and_rejects_calls(server: MemberServer, stubs: Any):
     watch = stubs.watch()
     await watch.write(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")))
     await watch.read()

@@ -22,7 +22,7 @@ from cryptography.x509.oid import NameOID
 from kvcluster import pb
 from kvcluster.errors import ConfigError
 from kvcluster.peer.handshake import fetch_membership
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.security.pki import load_pair, make_ca, parse_request, sign_request
 from kvcluster.support.security.tls import (
@@ -89,13 +89,13 @@ def server_files(authority: Authority, **fields: Any) -> TlsFiles:
     return TlsFiles(*authority.issue("server"), **fields)
 
 
-def channel_to(server: Server, authority: Authority, name: str = "", seconds: float = 3600.0) -> grpc.aio.Channel:
+def channel_to(server: MemberServer, authority: Authority, name: str = "", seconds: float = 3600.0) -> grpc.aio.Channel:
     """Opens a channel that trusts `authority`, with a client certificate for `name` unless that is empty."""
     files = authority.issue(name, file=f"client-{name}", seconds=seconds) if name else None
     return channel_with(server, authority, files)
 
 
-def channel_with(server: Server, authority: Authority, files: tuple[str, str] | None) -> grpc.aio.Channel:
+def channel_with(server: MemberServer, authority: Authority, files: tuple[str, str] | None) -> grpc.aio.Channel:
     """Opens a channel with the client certificate and key at the paths in `files`."""
     certificate, key = (Path(file).read_bytes() for file in files) if files else (None, None)
     credentials = grpc.ssl_channel_credentials(Path(authority.ca_file).read_bytes(), key, certificate)
@@ -110,7 +110,7 @@ async def count(channel: grpc.aio.Channel, key: bytes) -> int:
 URLS = ("https://127.0.0.1:0",)
 
 
-def pass_ticks(server: Server) -> None:
+def pass_ticks(server: MemberServer) -> None:
     """Advances the ticks until the server checks for new files."""
     for _ in range(RELOAD_TICKS):
         for callback in server.driver.on_tick:
@@ -308,7 +308,7 @@ async def test_new_files_for_connections_between_members_are_loaded(authority: A
     """In both directions."""
     files = TlsFiles(*authority.issue("server"), authority.ca_file, client_cert_auth=True, prefix="peer-")
     urls = {"m0": f"https://127.0.0.1:{free_ports(1)[0]}"}
-    server = Server(build_member_config("m0", urls, peer_tls=files))
+    server = MemberServer(build_member_config("m0", urls, peer_tls=files))
     await server.start()
     try:
         cert_file, _ = authority.issue("renewed", file="server")
@@ -359,7 +359,7 @@ async def test_members_reject_peers_without_a_certificate_of_their_authority(aut
     try:
         for name in urls:
             files = TlsFiles(*authority.issue(name), authority.ca_file, client_cert_auth=True, prefix="peer-")
-            server = Server(build_member_config(name, urls, peer_tls=files))
+            server = MemberServer(build_member_config(name, urls, peer_tls=files))
             servers.append(server)
             await server.start()
         await asyncio.gather(*(server.ready() for server in servers))

@@ -16,7 +16,7 @@ import uvloop
 
 from kvcluster.client import connect
 from kvcluster.errors import ConfigError, ConnectionLostError
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 
 from .conftest import StartServer, build_config
 
@@ -30,7 +30,7 @@ def path(tmp_path: Path) -> Path:
 def test_clients_connect_to_a_unix_socket(path: Path, loop_factory: Callable[[], asyncio.AbstractEventLoop]):
     async def serve() -> None:
         url = f"unix://{path}"
-        server = Server(build_config(listen_client_urls=(url,)))
+        server = MemberServer(build_config(listen_client_urls=(url,)))
         await server.start()
         try:
             await server.ready()

@@ -10,7 +10,7 @@ import uvloop
 
 from kvcluster.client.channel import open_channel
 from kvcluster.client.endpoints import Endpoint
-from kvcluster.server import Server
+from kvcluster.server import MemberServer
 
 from .conftest import Stubs, build_config, dial, grpc_channel
 
@@ -23,7 +23,7 @@ def run(main: Coroutine[Any, Any, T]) -> T:
 
 
 async def _call_over_http1_and_grpc() -> None:
-    server = Server(build_config())
+    server = MemberServer(build_config())
     await server.start()
     await server.ready()
     reader, writer = await dial(server)

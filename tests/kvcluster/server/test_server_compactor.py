@@ -7,9 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvcluster.cluster.compactor import build_compactor, run_compactor
 from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError, RequestTimeoutError
+from kvcluster.server.compactor import build_compactor, run_compactor
 
 
 def test_revision_mode_keeps_the_last_revisions():

@@ -15,9 +15,9 @@ import asyncio
 import logging
 from collections import deque
 
-from kvcluster.config import parse_duration
+from kvcluster.config import parse_retention
 from kvcluster.embedded import EmbeddedClient
-from kvcluster.errors import CompactedError, ConfigError, EtcdError
+from kvcluster.errors import CompactedError, EtcdError
 from kvcluster.member import Member
 from kvcluster.support.timing import unpatched
 
@@ -25,7 +25,6 @@ log = logging.getLogger(__name__)
 
 INTERVAL_S = 300.0
 """revInterval of etcd's revision compactor. The history may exceed the retention by the revisions of this time."""
-MODES = ("periodic", "revision")
 
 
 class Compactor:
@@ -62,19 +61,9 @@ class Compactor:
 
 
 def build_compactor(mode: str, retention: str) -> Compactor | None:
-    """Builds a Compactor from the flag values, or returns None if the retention is 0 (off). Raises ConfigError.
-
-    In periodic mode a number without a unit means hours (as in etcd).
-    """
-    if mode not in MODES:
-        raise ConfigError(f'--auto-compaction-mode: "{mode}" is not one of {", ".join(MODES)}')
-    flag = "auto-compaction-retention"
-    if mode == "revision":
-        if not retention.isdigit():
-            raise ConfigError(f'--{flag}: expected a number of revisions, not "{retention}"')
-        return Compactor(mode, int(retention)) if int(retention) else None
-    seconds = int(retention) * 3600.0 if retention.isdigit() else parse_duration(flag, retention)
-    return Compactor(mode, seconds) if seconds else None
+    """Builds a Compactor from the flag values, or returns None if the retention is 0 (off). Raises ConfigError."""
+    kept = parse_retention(mode, retention)
+    return Compactor(mode, kept) if kept else None
 
 
 async def run_compactor(compactor: Compactor, member: Member, client: EmbeddedClient) -> None:

@@ -1,0 +1,423 @@
+"""Assembles one member with its driver, client listeners and peer transport. `kvcluster serve` and `Server` run it.
+
+    start: bind all sockets ─▶ member ─▶ driver ─▶ connect to the other members ─▶ serve clients
+    ready: a leader is known, and the cluster has this member's name and client URLs
+    stop:  transfer leadership, accept no connections, fail pending requests with "server stopped", close the sockets
+
+Without --data-dir the log is in memory, and a stopped member cannot restart. With it, see data_dir.py.
+
+Upstream: server/etcdserver/server.go, and the listeners of server/embed/etcd.go.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import socket
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from kvcluster.config import ServerConfig, is_https, parse_retention, parse_url
+from kvcluster.errors import MemberRemovedError, StoppedError
+from kvcluster.member import Member, MemberConfig, MemberRecord, member_id
+from kvcluster.member.force_new_cluster import remove_other_members
+from kvcluster.peer.secret import PeerSecret, read_secret
+from kvcluster.peer.tcp import TcpPeerTransport
+from kvcluster.raft import LogStorage, MemoryStorage
+from kvcluster.rpc import AuthOptions, RpcServices
+from kvcluster.server.connections import ClientPort
+from kvcluster.server.data_dir import DataDir
+from kvcluster.server.driver import Driver
+from kvcluster.server.joining import build_joining_config, common_fields, describe_membership, request_timeout_ms
+from kvcluster.server.keepalive import build_keepalive_policy
+from kvcluster.server.listener import ClientListener, bind_url, max_message_bytes, remove_file, url_of
+from kvcluster.server.origin_check import OriginPolicy, host_names
+from kvcluster.server.peer_monitor import PeerMonitor
+from kvcluster.support.process.listening import is_unix_socket
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.security.tls import ReloadingTls, build_peer_client_context
+
+if TYPE_CHECKING:
+    from kvcluster.embedded import EmbeddedClient
+
+log = logging.getLogger(__name__)
+
+LEADER_TRANSFER_S = 0.5
+"""How long a stopping leader waits for the leadership transfer; the whole process has less than two seconds to exit."""
+
+
+def build_member_config(config: ServerConfig, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig:
+    """Builds the member's configuration from that of the server."""
+    token = config.initial_cluster_token
+    records = []
+    for name, peer_urls in config.members().items():
+        known_urls = client_urls if name == config.name else ()
+        records.append(MemberRecord(member_id(peer_urls, token), name, peer_urls, known_urls))
+    own = next(record for record in records if record.name == config.name)
+    return MemberConfig(id=own.id, members=tuple(records), **common_fields(config, incarnation))
+
+
+def _addresses(records: Iterable[MemberRecord]) -> dict[int, tuple[tuple[str, int], ...]]:
+    return {record.id: tuple(parse_url("peer URL", url) for url in record.peer_urls) for record in records}
+
+
+class MemberServer:
+    """Starts and stops one member with all its sockets."""
+
+    def __init__(self, config: ServerConfig) -> None:
+        """Validates the configuration. Raises ConfigError."""
+        config.validate()
+        self.config = config
+        self.client_url = ""
+        self._driver: Driver | None = None
+        self._directory: DataDir | None = None
+        self._listener: ClientListener | None = None
+        self._grpcio: object | None = None
+        self._client_tls: ReloadingTls | None = None
+        self._peer_tls: ReloadingTls | None = None
+        self._peer_context: Any = None
+        self._peer_secret: PeerSecret | None = None
+        self._peers: TcpPeerTransport | None = None
+        self._tasks = Tasks()
+        self._bound_sockets: list[socket.socket] = []
+        """The listening sockets, until the start has handed all of them to the listeners."""
+
+    @property
+    def driver(self) -> Driver:
+        assert self._driver is not None, "the server is not started"
+        return self._driver
+
+    @property
+    def client_port(self) -> ClientPort:
+        """The open connections of clients, and their limits."""
+        assert self._listener is not None, "the server is not started"
+        return self._listener.port
+
+    @property
+    def failed(self) -> asyncio.Future[None]:
+        """Future with the error that stopped the server: a MemberRemovedError, a PeerRejectedError, or a bug.
+
+        `stop` cancels it, so await it with asyncio.shield.
+        """
+        return self.driver.failed
+
+    @property
+    def member(self) -> Member:
+        return self.driver.member
+
+    async def start(self) -> None:
+        """Starts serving, or stops again if that fails. Raises ConfigError if a port is in use."""
+        try:
+            await self.open()
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def open(self) -> None:
+        """Starts serving. If it fails or is cancelled, the caller must run the steps of the stop."""
+        sockets: list[socket.socket] = []
+        by_address: dict[str, socket.socket] = {}
+        """An http URL and an https URL with the same address share one socket, except with port 0."""
+        for url in self.config.listen_client_urls:
+            address = url.partition("://")[2]
+            if address not in by_address or address.endswith(":0"):
+                by_address[address] = self._bind("listen-client-urls", url)
+            sockets.append(by_address[address])
+        await self._start(sockets)
+        self._bound_sockets.clear()
+        # Deferred, so that the caller can log the client URL first: scripts read it from the first line.
+        self.driver.loop.call_soon(self.driver.events.on_started)
+
+    def _bind(self, flag: str, url: str) -> socket.socket:
+        listening = bind_url(flag, url, reuse_port=self.config.socket_reuse_port)
+        self._bound_sockets.append(listening)
+        return listening
+
+    async def _start(self, sockets: list[socket.socket]) -> None:
+        config = self.config
+        urls = tuple(
+            url_of(listening, "https" if is_https(url) else "http")
+            for listening, url in zip(sockets, config.listen_client_urls, strict=True)
+        )
+        self._client_tls = ReloadingTls(config.client_tls) if config.client_tls.is_on else None
+        self._peer_context = build_peer_client_context(config.peer_tls) if config.peer_tls.is_on else None
+        self._peer_secret = read_secret(config.peer_secret_file) if config.peer_secret_file else None
+        self.client_url = urls[0]
+        incarnation = int.from_bytes(os.urandom(8), "big") >> 1  # importing `secrets` would load random and OpenSSL
+        client_urls = config.advertise_client_urls or urls
+        directory = self._directory = DataDir(config) if config.data_dir else None
+        member_config = directory.find_config(client_urls, incarnation) if directory else None
+        if member_config is None and config.initial_cluster_state == "existing":
+            member_config = await build_joining_config(
+                config, client_urls, incarnation, self._peer_context, self._peer_secret
+            )
+        elif member_config is None:
+            member_config = build_member_config(config, client_urls, incarnation)
+        storage: LogStorage
+        if directory is not None:
+            storage = directory.open_log(member_config)
+            if config.force_new_cluster:
+                remove_other_members(member_config, storage)
+        else:
+            voters = [] if member_config.joins_cluster_id else [record.id for record in member_config.members]
+            storage = MemoryStorage(voters)
+        member = Member(member_config, storage)
+        self._driver = Driver(member, storage, tick_s=member_config.tick_ms / 1000)
+        self._driver.slow_apply_s = config.warning_apply_duration_s
+        await self._start_peers(member_config, directory.log_id if directory else incarnation)
+        self._warn_about_open_peer_port()
+        services = self._build_services()
+        self._driver.start()
+        if config.transport == "grpcio":
+            await self._start_grpcio(services, sockets)
+        else:
+            await self._start_listener(services, sockets)
+        if parse_retention(config.auto_compaction_mode, config.auto_compaction_retention):
+            self._start_compactor()
+
+    def _warn_about_open_peer_port(self) -> None:
+        config = self.config
+        has_peer_mtls = config.peer_tls.trusted_ca_file and all(map(is_https, config.listen_peer_urls))
+        if len(self.member.members()) > 1 and not (config.peer_secret_file or has_peer_mtls):
+            log.warning(
+                "anyone who can connect to %s can write as a member; --peer-secret-file prevents it",
+                config.listen_peer_urls[0],
+            )
+
+    def _start_compactor(self) -> None:
+        from kvcluster.server.compactor import build_compactor, run_compactor  # noqa: PLC0415 - few members need it
+
+        compactor = build_compactor(self.config.auto_compaction_mode, self.config.auto_compaction_retention)
+        assert compactor is not None
+        self._tasks.start(run_compactor(compactor, self.member, self.build_client()))
+
+    def build_client(self) -> EmbeddedClient:
+        """Builds a client in this process, with the limits and timeouts of the configuration."""
+        from kvcluster.embedded import EmbeddedClient  # noqa: PLC0415 - `kvcluster serve` starts faster without it
+
+        return EmbeddedClient(
+            self._find_running_driver,
+            timeout_s=request_timeout_ms(self.config) / 1000,
+            progress_interval_s=self.config.watch_progress_notify_interval_s,
+            max_txn_ops=self.config.max_txn_ops,
+        )
+
+    def _find_running_driver(self) -> Driver:
+        driver = self._driver
+        if driver is None or not driver.is_running:
+            raise StoppedError
+        if driver.unauthenticated_services is None:
+            driver.unauthenticated_services = self._build_services(trusts_callers=True)
+        return driver
+
+    def _build_services(self, *, trusts_callers: bool = False) -> RpcServices:
+        config = self.config
+        services = RpcServices(
+            self.member,
+            trusts_callers=trusts_callers,
+            max_txn_ops=config.max_txn_ops,
+            progress_interval_s=config.watch_progress_notify_interval_s,
+            quota_bytes=config.quota_bytes,
+            auth=AuthOptions(
+                config.auth_token, config.auth_token_ttl_s, config.bcrypt_cost, config.client_tls.client_cert_auth
+            ),
+            offload=self.driver.offload,
+            up_s=self._peers.up_s if self._peers is not None else lambda member: 0,
+            strict_reconfig_check=config.strict_reconfig_check,
+            max_learners=config.max_learners,
+        )
+        self.driver.on_tick.append(services.tick)
+        return services
+
+    async def _start_listener(self, services: RpcServices, sockets: list[socket.socket]) -> None:
+        config = self.config
+        listener = self._listener = ClientListener(
+            self.driver,
+            services,
+            self._client_tls,
+            origin_policy=OriginPolicy(config.cors, config.host_whitelist, host_names(config.advertise_client_urls)),
+            serves_gateway=config.enable_grpc_gateway,
+            max_concurrent_streams=config.max_concurrent_streams,
+            keepalive=build_keepalive_policy(config),
+        )
+        schemes: dict[socket.socket, set[bool]] = {}
+        for listening, url in zip(sockets, config.listen_client_urls, strict=True):
+            schemes.setdefault(listening, set()).add(is_https(url))
+        for listening, are_tls in schemes.items():
+            await listener.serve(listening, is_tls=True in are_tls, is_plain=False in are_tls)
+        for flag, urls, has_gateway in (
+            ("listen-client-http-urls", config.listen_client_http_urls, True),
+            ("listen-metrics-urls", config.listen_metrics_urls, False),
+        ):
+            for url in urls:
+                listening = self._bind(flag, url)
+                await listener.serve_http(listening, is_tls=is_https(url), has_gateway=has_gateway)
+
+    async def _start_peers(self, member_config: MemberConfig, log_id: int) -> None:
+        driver = self.driver
+        self._peers = driver.peers = TcpPeerTransport(
+            cluster_id=member_config.cluster_id,
+            member_id=member_config.id,
+            incarnation=log_id,
+            peers=_addresses(member_config.members),
+            deliver=driver.deliver,
+            unreachable=driver.unreachable,
+            reachable=driver.reachable,
+            failed=driver.fail,
+            chunk_arrived=driver.wake,
+            describe=lambda: describe_membership(self.member),
+            client_context=self._peer_context,
+            secret=self._peer_secret,
+        )
+        monitor = PeerMonitor(driver.member, self._peers, driver.events)
+        driver.events.measure_silence_s = monitor.measure_silence_s
+        driver.on_tick.append(monitor.tick)
+        driver.member.on_membership.append(self._observe_membership)
+        self._observe_membership()  # a snapshot may list different members than the configuration
+        tls = self.config.peer_tls
+        if tls.is_on:
+            self._peer_tls = ReloadingTls(tls, self._peer_context)
+            driver.on_tick.append(self._peer_tls.tick)
+        for url in self.config.listen_peer_urls:
+            listening = self._bind("listen-peer-urls", url)
+            await self._peers.serve(listening, self._peer_tls.context if self._peer_tls and is_https(url) else None)
+        self._peers.start()
+        ids = sorted(record.id for record in member_config.members)
+        if member_config.id == ids[0] and len(ids) > 1 and not member_config.joins_cluster_id:
+            self._tasks.start(self._campaign_when_connected(self._peers, ids[1:]))
+
+    def _observe_membership(self) -> None:
+        """Connects to new members, and stops this member if it was removed."""
+        member = self.member
+        if member.is_removed:
+            self.driver.fail_soon(MemberRemovedError())
+        elif self._peers is not None and member.membership.members:
+            self._peers.set_peers(_addresses(member.members()), member.membership.removed)
+
+    async def _campaign_when_connected(self, peers: TcpPeerTransport, peer_ids: list[int]) -> None:
+        """Campaigns as soon as a quorum is connected, so that a new cluster need not wait for an election timeout.
+
+        Only the first member calls this.
+        """
+        missing = (len(peer_ids) + 1) // 2
+        connecting = [asyncio.ensure_future(peers.connected_both_ways(id)) for id in peer_ids]
+        try:
+            for connected in asyncio.as_completed(connecting):
+                await connected
+                missing -= 1
+                if not missing:
+                    break
+        finally:
+            await cancel_tasks(connecting)
+        if not self.member.leader and not self.member.term:
+            self.member.campaign()
+            self.driver.wake()
+
+    async def _start_grpcio(self, services: RpcServices, sockets: list[socket.socket]) -> None:
+        from kvcluster.server.grpcio_transport import GrpcioTransport  # noqa: PLC0415 - grpcio is slow to load
+
+        transport = GrpcioTransport(
+            self.driver,
+            services.methods,
+            keepalive=build_keepalive_policy(self.config),
+            max_message_bytes=max_message_bytes(self.driver),
+        )
+        self._grpcio = transport
+        for listening in dict.fromkeys(sockets):
+            host, port = listening.getsockname()[:2]
+            listening.close()
+            await transport.start(host, port)
+
+    async def wait_replayed(self) -> None:
+        """Returns once the member has applied what it can of its own log. That needs no other member.
+
+        Until then, a serializable read would find an older store than before the restart, and a new watch would get old
+        events. Raises the error of `failed`, or StoppedError.
+        """
+        member = self.member
+        commit_index = member.commit_index
+        last_index = self.driver.storage.last_index()
+
+        def is_replayed() -> bool:
+            if member.write_problem:  # the disk is full, which may last for hours
+                return True
+            # The commit index on disk may lag. An only voter commits the rest of its log by itself.
+            return member.applied_index >= (last_index if member.is_only_voter else commit_index)
+
+        await self._wait_until(is_replayed)
+
+    async def ready(self) -> None:
+        """Returns once this member can serve: a leader is known, and the cluster has this member's URLs.
+
+        Raises the error of `failed`, or StoppedError. Limit the time with asyncio.timeout.
+        """
+        member = self.member
+        await self._wait_until(lambda: bool(member.leader) and member.is_published)
+
+    async def _wait_until(self, condition: Callable[[], bool]) -> None:
+        """Waits for a condition of the running member. Raises the error of `failed`, or StoppedError."""
+        with suppress(StoppedError):
+            await self.driver.until(condition)
+        if not self.driver.is_running:
+            if not self.failed.cancelled():
+                self.failed.result()
+            raise StoppedError
+
+    async def _transfer_leadership(self, peers: TcpPeerTransport) -> None:
+        """Transfers the leadership before stopping, so that no election timeout is needed. Takes at most LEADER_TRANSFER_S."""
+        member = self.member
+        try:
+            async with asyncio.timeout(LEADER_TRANSFER_S):
+                while successor := member.leadership.find_successor(peers.is_up):
+                    member.leadership.move(successor, lambda error: None)
+                    self.driver.wake()
+                    await self.driver.until(lambda id=successor: not (member.is_leader and peers.is_up(id)))  # type: ignore[misc]
+        except (TimeoutError, StoppedError):
+            pass
+
+    async def stop(self) -> None:
+        """Stops the server gracefully. Idempotent, and safe after a failed start."""
+        for step in self.list_stop_steps():
+            await step()
+
+    def list_stop_steps(self) -> list[Callable[[], Awaitable[None]]]:
+        """Returns the steps of the stop, in their order. Each works after a start that has ended at any point."""
+        # Peers before clients, so that they notice at once: closing the clients' connections takes longer.
+        return [self._stop_member, self._stop_peers, self._stop_listeners, self._close_bound_sockets, self._close_disk]
+
+    async def _stop_member(self) -> None:
+        try:
+            await cancel_tasks(self._tasks)
+            if self._peers is not None:
+                await self._transfer_leadership(self._peers)
+        finally:
+            if self._driver is not None:
+                self._driver.stop()
+
+    async def _stop_peers(self) -> None:
+        if self._peers is not None:
+            await self._peers.stop()
+
+    async def _stop_listeners(self) -> None:
+        if self._listener is not None:
+            await self._listener.stop()
+        if self._grpcio is not None:
+            await self._grpcio.stop()  # type: ignore[attr-defined]
+
+    async def _close_bound_sockets(self) -> None:
+        """Closes the sockets of a start that has not finished. The event loop must have stopped serving them."""
+        while self._bound_sockets:
+            listening = self._bound_sockets.pop()
+            if is_unix_socket(listening) and listening.fileno() >= 0:
+                remove_file(listening.getsockname())
+            listening.close()
+
+    async def _close_disk(self) -> None:
+        """Unlocks the data directory, but not while a thread may still write to it."""
+        if self._directory is not None:
+            if self._driver is not None:
+                await self._driver.close_disk()
+            self._directory.close()
+            self._directory = None

@@ -42,15 +42,16 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.server.fault_injection import LoggedRequest
     from apiserver.server.fault_injection.matching import FaultMatch, Match
     from apiserver.server.fault_injection.watches import WatchMatch
-    from apiserver.testing.embedded import AsyncLocalCluster
     from apiserver.testing.handles import AsyncRequests, Requests
-    from apiserver.testing.kube import AwaitableKubeCluster, KubeCluster
-    from apiserver.testing.node_handles import AsyncDevice, AsyncNode, AsyncPods, Device, Node, Pods, Rule
+    from apiserver.testing.kube import KubeCluster
+    from apiserver.testing.kube_async import AsyncKubeCluster
+    from apiserver.testing.local import LocalCluster
+    from apiserver.testing.local_async import AsyncLocalCluster
+    from apiserver.testing.node_handles import AsyncDevice, AsyncNode, AsyncPods, AsyncRule, Device, Node, Pods, Rule
     from apiserver.testing.objects import ObjectCommands
-    from apiserver.testing.operator.runner import AwaitableOperator, Operator
-    from apiserver.testing.sync import AwaitableLocalCluster, LocalCluster
+    from apiserver.testing.operator.handles import AsyncOperator, Operator
     from apiserver.testing.webhooks import WebhookEndpoint
-    from kvcluster.support.faults.handles import Fault
+    from kvcluster.support.faults.handles import AsyncFault, Fault
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -81,23 +82,25 @@ else:
             "apiserver.server.fault_injection": ["LoggedRequest"],
             "apiserver.server.fault_injection.matching": ["FaultMatch", "Match"],
             "apiserver.server.fault_injection.watches": ["WatchMatch"],
-            "apiserver.testing.embedded": ["AsyncLocalCluster"],
+            "apiserver.testing.local_async": ["AsyncLocalCluster"],
             "apiserver.testing.handles": ["AsyncRequests", "Requests"],
             "apiserver.testing.node_handles": [
                 "AsyncDevice",
                 "AsyncNode",
                 "AsyncPods",
+                "AsyncRule",
                 "Device",
                 "Node",
                 "Pods",
                 "Rule",
             ],
-            "apiserver.testing.kube": ["AwaitableKubeCluster", "KubeCluster"],
+            "apiserver.testing.kube": ["KubeCluster"],
+            "apiserver.testing.kube_async": ["AsyncKubeCluster"],
             "apiserver.testing.objects": ["ObjectCommands"],
-            "apiserver.testing.operator.runner": ["AwaitableOperator", "Operator"],
-            "apiserver.testing.sync": ["AwaitableLocalCluster", "LocalCluster"],
+            "apiserver.testing.operator.handles": ["AsyncOperator", "Operator"],
+            "apiserver.testing.local": ["LocalCluster"],
             "apiserver.testing.webhooks": ["WebhookEndpoint"],
-            "kvcluster.support.faults.handles": ["Fault"],
+            "kvcluster.support.faults.handles": ["AsyncFault", "Fault"],
         },
     )
 
@@ -108,14 +111,15 @@ __all__ = [
     "ArchiveError",
     "AssumedOutcomeWarning",
     "AsyncDevice",
+    "AsyncFault",
+    "AsyncKubeCluster",
     "AsyncLocalCluster",
     "AsyncNode",
+    "AsyncOperator",
     "AsyncPods",
     "AsyncRequests",
+    "AsyncRule",
     "AuditConfig",
-    "AwaitableKubeCluster",
-    "AwaitableLocalCluster",
-    "AwaitableOperator",
     "BuildError",
     "Check",
     "Client",

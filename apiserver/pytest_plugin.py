@@ -25,7 +25,7 @@ P = ParamSpec("P")
 pytest_plugins = ["kvcluster.pytest_plugin"]
 
 if TYPE_CHECKING:  # collecting tests does not load the clusters
-    from apiserver.testing.sync import LocalCluster
+    from apiserver.testing.local import LocalCluster
     from kvcluster.cluster import Cluster
 
     def _mark(cluster: Callable[P, object]) -> Callable[P, pytest.MarkDecorator]: ...

@@ -54,15 +54,14 @@ if TYPE_CHECKING:  # declares the lazy exports for type checkers and editors
     from kvcluster.client.namespace import Namespaced
     from kvcluster.client.remote import RemoteClient, connect
     from kvcluster.cluster import AsyncCluster, Cluster, ClusterError, MemberProcess, MemberStatus, ProcessCluster
-    from kvcluster.cluster.in_process.methods import AsyncRequests, Requests
+    from kvcluster.cluster.in_process.handles import AsyncRequests, Requests
     from kvcluster.cluster.in_process.request_log import LoggedRequest
     from kvcluster.cluster.in_process.request_matching import FaultMatch, Match, WatchMatch
-    from kvcluster.cluster.in_process.sync import AwaitableCluster
     from kvcluster.config import ServerConfig
     from kvcluster.embedded import EmbeddedClient
     from kvcluster.server.server import Server
     from kvcluster.support.configuration.tls_files import TlsFiles
-    from kvcluster.support.faults.handles import Fault
+    from kvcluster.support.faults.handles import AsyncFault, Fault
 else:
     __getattr__ = lazy_getattr(
         __name__,
@@ -115,15 +114,14 @@ else:
                 "MemberStatus",
                 "ProcessCluster",
             ],
-            "kvcluster.cluster.in_process.methods": ["AsyncRequests", "Requests"],
+            "kvcluster.cluster.in_process.handles": ["AsyncRequests", "Requests"],
             "kvcluster.cluster.in_process.request_log": ["LoggedRequest"],
             "kvcluster.cluster.in_process.request_matching": ["FaultMatch", "Match", "WatchMatch"],
-            "kvcluster.cluster.in_process.sync": ["AwaitableCluster"],
             "kvcluster.config": ["ServerConfig"],
             "kvcluster.embedded": ["EmbeddedClient"],
             "kvcluster.server.server": ["Server"],
             "kvcluster.support.configuration.tls_files": ["TlsFiles"],
-            "kvcluster.support.faults.handles": ["Fault"],
+            "kvcluster.support.faults.handles": ["AsyncFault", "Fault"],
         },
     )
 
@@ -142,7 +140,7 @@ __all__ = [
     "WRITE",
     "Alarm",
     "AsyncCluster",
-    "AwaitableCluster",
+    "AsyncFault",
     "Client",
     "ClientClosedError",
     "Cluster",

@@ -19,6 +19,11 @@ PHASES: tuple[Phase, ...] = ("start", "stop")
 Create = Callable[[], AbstractAsyncContextManager[Any]]
 
 
+def list_children() -> set[object]:
+    """Returns the processes that this one has started, and their descendants."""
+    return set(psutil.Process().children(recursive=True))
+
+
 def list_resources() -> set[object]:
     """Returns the tasks, threads, open files (with sockets and locks) and children of this process.
 
@@ -28,7 +33,7 @@ def list_resources() -> set[object]:
     threads = [thread for thread in threading.enumerate() if not thread.name.startswith("asyncio_")]
     sockets = [(connection.fd, connection.laddr) for connection in process.net_connections("all")]
     files = [(file.fd, file.path) for file in process.open_files()]
-    return {*asyncio.all_tasks(), *threads, *sockets, *files, *process.children()}
+    return {*asyncio.all_tasks(), *threads, *sockets, *files, *list_children()}
 
 
 @contextmanager
@@ -100,7 +105,9 @@ async def _cancel_after(create: Create, phase: Phase, turns: int) -> bool:
     return was_in_time
 
 
-async def cancel_at_every_turn(create: Create, phase: Phase, *, stride: int = 1) -> int:
+async def cancel_at_every_turn(
+    create: Create, phase: Phase, *, stride: int = 1, list_resources: Callable[[], set[object]] = list_resources
+) -> int:
     """Runs one `async with create()` for each turn of its start or stop, and cancels it in that turn.
 
     When a block has ended, nothing of it may be left, without any further wait.
@@ -109,6 +116,7 @@ async def cancel_at_every_turn(create: Create, phase: Phase, *, stride: int = 1)
         create: Returns a new object to start.
         phase: What to cancel.
         stride: The distance between the turns that are tried, for an object whose start takes long.
+        list_resources: Returns what the block must not leave behind.
 
     Returns:
         The number of blocks that were cancelled.

@@ -10,7 +10,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import kvcluster
-from apiserver import AccessConfig, Client, KubeCluster, LocalCluster
+from apiserver import AccessConfig, AsyncKubeCluster, AsyncLocalCluster, Client, KubeCluster, LocalCluster
 from apiserver.scheduler import (
     SUCCESS,
     CycleState,
@@ -57,6 +57,30 @@ async def use_any_cluster(kube: KubeCluster) -> None:
 async def pass_a_fake_cluster(kube: LocalCluster) -> None:
     await use_any_cluster(kube)
     await kube.aio.advance(60)
+    await use_any_asynchronous_cluster(kube.aio)
+    await use_any_asynchronous_cluster(AsyncLocalCluster())
+
+    await use_any_cluster(kube.aio)  # type: ignore[arg-type]
+    use_a_fake_cluster(kube.aio)  # type: ignore[arg-type]
+    await use_any_asynchronous_cluster(kube)  # type: ignore[arg-type]
+
+
+async def use_any_asynchronous_cluster(kube: AsyncKubeCluster) -> None:
+    (await kube.wait("deployment/web", "Available"))["status"]
+
+    kube.apply("web.yaml")  # type: ignore[unused-coroutine]
+    await kube.advance(60)  # type: ignore[attr-defined]
+
+
+async def use_asynchronous_handles(kube: AsyncLocalCluster, etcd: Cluster) -> None:
+    fault = await kube.fail(503)
+    await fault.end()
+
+    fault.wait()  # type: ignore[unused-coroutine]
+    kube.requests.wait(verb="list")  # type: ignore[unused-coroutine]
+    kube.node("node-0").drain()  # type: ignore[unused-coroutine]
+    (await kube.pods().hold()).end()  # type: ignore[unused-coroutine]
+    etcd.aio.requests.wait()  # type: ignore[unused-coroutine]
 
 
 def use_a_fake_cluster(kube: LocalCluster) -> None:

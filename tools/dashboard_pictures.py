@@ -20,6 +20,7 @@ from PIL import Image
 from playwright.sync_api import Browser, Page, sync_playwright
 
 from apiserver import LocalCluster, ObjectCommands
+from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.aio import LocalBackend
 from tests.apiserver.dashboard.broken_shop import create_broken_shop
 
@@ -58,8 +59,8 @@ class ScreenshotSession:
         self._directory = directory
 
     def apply(self, manifest: str, replicas: int = 3, image: str = "hello:1") -> None:
-        user = ObjectCommands(self.kube._inner.backend.client(user_agent="kubectl"), manager="kubectl")
-        self.kube._call(user.apply, manifest.replace("REPLICAS", str(replicas)).replace("IMAGE", image))
+        user = ObjectCommands(backend_of(self.kube).client(user_agent="kubectl"), manager="kubectl")
+        thread_of(self.kube).run(user.apply, manifest.replace("REPLICAS", str(replicas)).replace("IMAGE", image))
 
     @contextmanager
     def page(self, size: tuple[int, int] = LAPTOP, *, is_dark: bool = False) -> Iterator[Page]:
@@ -68,7 +69,7 @@ class ScreenshotSession:
         page = self._browser.new_page(
             viewport={"width": width, "height": height}, color_scheme="dark" if is_dark else "light"
         )
-        page.goto(self.kube._call(LocalBackend.dashboard, self.kube._inner.backend))
+        page.goto(thread_of(self.kube).run(LocalBackend.dashboard, backend_of(self.kube)))
         page.get_by_role("region", name="node node-0").wait_for()
         page.get_by_text("leader", exact=True).wait_for()  # arrives with the first diagnosis
         yield page

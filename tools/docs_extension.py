@@ -1,6 +1,7 @@
 """A Griffe extension that completes the docstrings for the API reference.
 
-`put = blocking(AsyncCluster.put)` is an attribute to a static analysis. This extension replaces it with a copy of the method.
+`put = blocking(RemoteClient.put)` is an attribute to a static analysis. This extension replaces it with a copy of the method.
+A docstring that ends with "See `Cluster.put`." is replaced by that of the named method.
 Likewise, an `__init__` with `@with_arguments_of(AsyncCluster)` gets the parameters and the docstring of that class.
 """
 
@@ -9,6 +10,7 @@ from __future__ import annotations
 import ast
 import copy
 import gc
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -43,7 +45,6 @@ INTERNAL = (
     "kvcluster.cluster.in_process.aio.AsyncCluster.faults",
     "kvcluster.cluster.in_process.aio.AsyncCluster.member",
     "kvcluster.cluster.in_process.aio.AsyncCluster.snapshots",
-    "kvcluster.support.process.loop_thread.DirectHandle.__init__",
     "kvcluster.cluster.processes.cluster.ProcessCluster.faults",
     "kvcluster.cluster.in_process.request_log.LoggedRequest.__init__",
     "kvcluster.cluster.in_process.request_log.LoggedRequest.call",
@@ -56,11 +57,22 @@ INTERNAL = (
     "kvcluster.embedded.EmbeddedClient.__init__",
     "kvcluster.embedded.EmbeddedClient.move_watches",
     "kvcluster.embedded.EmbeddedClient.share_packed",
-    "kvcluster.support.faults.handles.Fault.__init__",
-    "kvcluster.support.process.loop_thread.Handle.__init__",
-    "apiserver.testing.handles.AsyncRequests.__init__",
-    "apiserver.testing.handles.Requests.__init__",
-    "kvcluster.support.process.loop_thread.SyncFacade.__init__",
+    "kvcluster.client.sync.SyncWatcher.__init__",
+    "kvcluster.support.faults.handles.AsyncFault.__init__",
+    "kvcluster.support.faults.handles.AsyncLogHandle.__init__",
+    "kvcluster.support.faults.handles.AsyncRuleHandle.__init__",
+    "kvcluster.support.faults.handles.LogHandle.__init__",
+    "kvcluster.support.faults.handles.RuleHandle.__init__",
+    "apiserver.testing.node_handles.AsyncDevice.__init__",
+    "apiserver.testing.node_handles.AsyncNode.__init__",
+    "apiserver.testing.node_handles.AsyncPods.__init__",
+    "apiserver.testing.node_handles.AsyncRule.__init__",
+    "apiserver.testing.node_handles.Device.__init__",
+    "apiserver.testing.node_handles.Node.__init__",
+    "apiserver.testing.node_handles.Pods.__init__",
+    "apiserver.testing.operator.handles.AsyncOperator.__init__",
+    "apiserver.testing.operator.handles.Operator.__init__",
+    "kvcluster.cluster.methods.ClusterMethods.faults",
 )
 """Members of public classes that only our own packages use. The reference leaves them out."""
 
@@ -89,6 +101,7 @@ class BlockingMethods(griffe.Extension):
                 if not member.is_alias and member.is_class:
                     _inherit_docstrings(member)
                     _forward_arguments(member)
+                    _follow_references(member, pkg)
         wrappers, self._wrappers = self._wrappers, []
         for wrapper in wrappers:
             wrapper.parent.set_member(wrapper.name, _unwrap(wrapper, pkg.modules_collection))
@@ -112,6 +125,17 @@ def _inherit_docstrings(owner: griffe.Class) -> None:
             member.docstring = next(filter(None, inherited), None)
 
 
+def _follow_references(owner: griffe.Class, package: griffe.Module) -> None:
+    """Gives each method whose docstring refers to another form of the method the full docstring of that form."""
+    for name, member in owner.members.items():
+        if member.is_alias or member.docstring is None:
+            continue
+        reference = re.search(rf"See `(\w+)\.{name}`\.$", member.docstring.value)
+        if reference is not None and reference[1] in package.members:
+            source = package[reference[1]].all_members[name].docstring
+            member.docstring = griffe.Docstring(source.value, parent=member, parser=source.parser)
+
+
 def _forward_arguments(owner: griffe.Class) -> None:
     """Resolves `@with_arguments_of(...)` on the `__init__` of a class."""
     init = owner.members.get("__init__")
@@ -125,16 +149,11 @@ def _forward_arguments(owner: griffe.Class) -> None:
 def _unwrap(wrapper: griffe.Attribute, modules: griffe.ModulesCollection) -> griffe.Function:
     owner, _, name = wrapper.value.arguments[0].canonical_path.rpartition(".")
     method = modules[owner].all_members[name]
-    returns = method.returns
-    for argument in wrapper.value.arguments:
-        if getattr(argument, "name", "") == "handle":
-            handle = modules[argument.value.canonical_path]
-            returns = handle.returns if handle.is_function else argument.value
     _, *parameters = method.parameters
     function = griffe.Function(
         wrapper.name,
         parameters=griffe.Parameters(griffe.Parameter("self"), *map(copy.copy, parameters)),
-        returns=returns,
+        returns=method.returns,
         lineno=wrapper.lineno,
         endlineno=wrapper.endlineno,
     )

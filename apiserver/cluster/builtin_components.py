@@ -127,6 +127,8 @@ class BuiltinComponents:
     clock: TimerClock
     kubelet_socket: KubeletSocket
     fault_injector: ApiFaultInjector | None = field(default=None, init=False)
+    on_client_request: Callable[[str, Request], None] | None = field(default=None, init=False)
+    """The callback with this name for `fault_injector`. Set it before the start."""
     fleet: Fleet | None = field(default=None, init=False)
     """The simulated nodes; None while they are dormant. `find_nodes` wakes them."""
     real_nodes: RealNodes | None = field(default=None, init=False)
@@ -265,6 +267,7 @@ class BuiltinComponents:
         if self.fault_injector is None:
             seed = self.settings.seed or 0
             self.fault_injector = ApiFaultInjector(self.server, self.clock, seed, self._before_request)
+            self.fault_injector.on_client_request = self.on_client_request
         return self.fault_injector
 
     async def _before_request(self, request: Request) -> None:

@@ -51,7 +51,7 @@ class Front(NamedTuple):
 
 
 class ControlPlane:
-    """An API server behind the front's listener, and its components. `stop` closes `kv`, the client of the store."""
+    """An API server behind the front's listener, and its components. `stop_server` closes `kv`, the client of the store."""
 
     def __init__(self, front: Front, kv: KvClient) -> None:
         from apiserver.server import ApiServer
@@ -68,12 +68,14 @@ class ControlPlane:
         )
 
     def _connect(self) -> Client:
-        return Client(self.server.in_process_transport(), clock=self._front.clock)
+        return Client(
+            self.server.in_process_transport(), clock=self._front.clock, user_agent="kube-apiserver/kvcluster"
+        )
 
     async def start(self, snapshot: ClusterSnapshot | None = None, *, logs_requests: bool) -> None:
         """Starts the server and the components, and takes the listener over. The store has the snapshot's keys.
 
-        Call `stop` if it fails. Raises RuntimeError if the nodes of the snapshot cannot register.
+        Stop it if that fails. Raises RuntimeError if the nodes of the snapshot cannot register.
         """
         builtin = self.builtin
         if snapshot is not None:
@@ -117,16 +119,14 @@ class ControlPlane:
             () if self.builtin.fault_injector is None else self.builtin.fault_injector.faults.calls.save(),
         )
 
-    async def stop(self, *, is_replaced: bool = False) -> None:
-        """Stops the components, then the server. Idempotent.
-
-        If `is_replaced`, writes in flight are aborted at once and watches end with 410, so that clients relist.
-        """
-        await self.supervisor.stop()
+    async def stop_components(self) -> None:
+        """The first part of a stop. It waits for the callbacks of the user's controllers and plugins. Idempotent."""
         if self.builtin.fault_injector is not None:
-            self.builtin.fault_injector.faults.close()
-        if is_replaced:
-            await self.server.expire()
+            self.builtin.fault_injector.faults.close()  # a fault would hold the requests of a component's cleanup
+        await self.supervisor.stop()
+
+    async def stop_server(self) -> None:
+        """The second part of a stop. Idempotent."""
         await self.server.stop()
         await self.kv.close()
 

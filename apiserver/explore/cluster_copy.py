@@ -7,25 +7,26 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
-from functools import partial
+from enum import Flag, auto
+from functools import partial, partialmethod
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, NoReturn, TypeVar
 
 from apiserver.config import ApiServerConfig
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.testing.access import (
     ROLE_AGGREGATION,
+    BlockingCaller,
     ClusterSnapshot,
-    FakeCluster,
     LocalCluster,
     arguments_of,
     backend_of,
     copy_pod_rules,
     set_store_tick,
     thread_of,
+    with_caller,
 )
 from kvcluster.support.process.failed_checks import FailedChecks
-from kvcluster.support.process.loop_thread import Effect, effect_of
 
 Result = TypeVar("Result")
 RESTART = "restart"
@@ -37,6 +38,25 @@ STORE_TICK_MS = 1000
 AUTOSCALER = "horizontal-pod-autoscaler-controller"
 SETTLE_S = 2.0
 """How long the controllers of a new copy may work. They need milliseconds, unless a pod keeps crashing, for example."""
+
+
+class Effect(Flag):
+    """What a method of the cluster does with the stored objects. The calls of a scenario that write are its steps."""
+
+    NONE = 0
+    READS = auto()
+    WRITES = auto()
+    WAITS = auto()
+    """It blocks until the objects are in some state, for at most its argument `timeout_s`."""
+
+
+EFFECTS: dict[str, Effect] = {
+    **dict.fromkeys(("apply", "create", "install", "patch", "scale", "set_status"), Effect.WRITES),
+    **dict.fromkeys(("dump", "events", "get", "list", "logs", "settle", "why"), Effect.READS),
+    "delete": Effect.WRITES | Effect.WAITS,
+    "wait": Effect.WAITS,
+}
+"""The effects of the cluster's methods. All other methods have none."""
 
 
 class Call(NamedTuple):
@@ -155,38 +175,61 @@ class ClusterCopy:
 
     def play(self, scenario: Callable[[LocalCluster], object], intercept: Intercept) -> None:
         """Calls a scenario with a new view of the cluster, all of whose calls go to `intercept`."""
-        # The view lacks only `explore` and `run_operator`, so scenarios can share helpers with ordinary tests.
-        with ExitStack() as unentered_blocks:
-            result = scenario(cast(LocalCluster, _ScenarioView(self._kube, intercept, unentered_blocks)))
+        view = with_caller(self._kube, _ScenarioView, _InterceptingCaller(self._kube, intercept))
+        with ExitStack() as view.unentered_blocks:
+            result = scenario(view)
         if inspect.iscoroutine(result) or inspect.isgenerator(result):
             result.close()
             raise TypeError(f"the scenario has returned a {type(result).__name__}, so its steps have not run")
 
 
-class _ScenarioView(FakeCluster):
-    """The cluster as one run's scenario sees it. A thread that outlives the run keeps this view, and cannot reach the next."""
+class _InterceptingCaller(BlockingCaller):
+    """Passes the calls of a cluster's methods to a run. Those of its handles, such as a node, go to the loop as always."""
 
+    def __init__(self, kube: LocalCluster, intercept: Intercept) -> None:
+        super().__init__(thread_of(kube))
+        self.intercept = intercept
+        self._cluster = kube.aio
+
+    def call(self, method: Callable[..., Awaitable[Any]], /, *arguments: Any, **options: Any) -> Any:
+        name = method.__name__
+        if getattr(method, "__self__", None) is not self._cluster:
+            return super().call(method, *arguments, **options)
+        call = Call(name, EFFECTS.get(name, Effect.NONE), partial(method, *arguments), arguments, options)
+        return self.thread.run(self.intercept, call)
+
+
+class _ScenarioView(LocalCluster):
+    """The cluster as one run's scenario sees it. A thread that outlives the run keeps this view, and cannot reach the next.
+
+    It lacks only `explore` and `run_operator`, so scenarios can share helpers with ordinary tests.
+    """
+
+    _caller: _InterceptingCaller
     _environment_lock = threading.RLock()
+    unentered_blocks: ExitStack
 
-    def __init__(self, kube: FakeCluster, intercept: Intercept, unentered_blocks: ExitStack) -> None:
-        super().__init__(kube._thread, kube._inner)
-        self._intercept = intercept
-        self._unentered_blocks = unentered_blocks
+    # A wait gets at least the patience of the run. Without a timeout of its own, it gets no more than that.
+    wait = partialmethod(LocalCluster.wait, timeout_s=0)  # type: ignore[assignment]
+    delete = partialmethod(LocalCluster.delete, timeout_s=0)
 
-    def _call(self, function: Callable[..., object], /, *arguments: object, **options: object) -> object:
-        call = Call(function.__name__, effect_of(function), partial(function, *arguments), arguments[1:], options)
-        return self._convert(function, self._thread.run(self._intercept, call))
+    def explore(self, *_: Any, **__: Any) -> NoReturn:
+        raise RuntimeError("a scenario cannot call explore")
+
+    def run_operator(self, *_: Any, **__: Any) -> NoReturn:
+        raise RuntimeError("a scenario cannot call run_operator, because explore runs the operator")
 
     def restart(self) -> None:
         """The step `restart: operator`."""
-        self._thread.run(self._intercept, Call(RESTART, Effect.WRITES, lambda: None, ("operator",), {}))
+        self._caller.thread.run(self._caller.intercept, Call(RESTART, Effect.WRITES, lambda: None, ("operator",), {}))
 
-    def env(self, *, service_account: str | None = None) -> AbstractContextManager[Path]:
+    def env(self, *, service_account: str | None = None, optional: bool = False) -> AbstractContextManager[Path]:
         """Takes effect at once, like `KubeCluster.env`. Without a `with` block, it lasts until the scenario returns."""
         with ExitStack() as stack:
             stack.enter_context(self._environment_lock)  # all runs share os.environ
-            path = stack.enter_context(super().env(service_account=service_account))
-            undo = self._unentered_blocks.enter_context(stack.pop_all())
+            # The operator sends requests all the time, so the requests of another client are no sign of a mistake.
+            path = stack.enter_context(super().env(service_account=service_account, optional=True))
+            undo = self.unentered_blocks.enter_context(stack.pop_all())
 
         @contextmanager
         def block() -> Iterator[Path]:

@@ -8,27 +8,37 @@ from __future__ import annotations
 from collections.abc import Mapping
 from copy import copy
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.cluster.triggers import ROLE_AGGREGATION
 from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.aio import LocalBackend
-from apiserver.testing.sync import FakeCluster, LocalCluster
+from apiserver.testing.local import LocalCluster
+from kvcluster.support.process.callers import BlockingCaller
 from kvcluster.support.process.loop_thread import LoopThread
 
 if TYPE_CHECKING:
     from apiserver.nodes.simulated import PodRule
 
-
-def backend_of(kube: FakeCluster) -> LocalBackend:
-    """Returns the asynchronous cluster. Its methods must be called in the event loop of `thread_of(kube)`."""
-    return kube._inner.backend
+View = TypeVar("View", bound=LocalCluster)
 
 
-def thread_of(kube: FakeCluster) -> LoopThread:
+def backend_of(kube: LocalCluster) -> LocalBackend:
+    """Returns the backend of a cluster. Its methods must be called in the event loop of `thread_of(kube)`."""
+    return kube.aio._backend
+
+
+def thread_of(kube: LocalCluster) -> LoopThread:
     """Returns the thread in which the cluster runs."""
-    return kube._thread
+    return kube._caller.thread
+
+
+def with_caller(kube: LocalCluster, view_class: type[View], caller: BlockingCaller) -> View:
+    """Returns another blocking object for the same cluster, whose calls go through another caller."""
+    view = view_class.__new__(view_class)
+    vars(view).update(vars(kube), _caller=caller)
+    return view
 
 
 def arguments_of(kube: LocalCluster) -> Mapping[str, Any]:
@@ -36,7 +46,7 @@ def arguments_of(kube: LocalCluster) -> Mapping[str, Any]:
     return kube._arguments
 
 
-def copy_pod_rules(kube: FakeCluster) -> list[PodRule]:
+def copy_pod_rules(kube: LocalCluster) -> list[PodRule]:
     """Returns copies of the active rules of `kube.pods`, for a snapshot that another cluster restores."""
     fleet = backend_of(kube)._started_plane.builtin.fleet
     if fleet is None:
@@ -50,6 +60,6 @@ def find_containerd_dir(cluster: LocalBackend) -> Path | None:
     return None if nodes is None else nodes.containerd_dir
 
 
-def set_store_tick(kube: FakeCluster, tick_ms: int) -> None:
+def set_store_tick(kube: LocalCluster, tick_ms: int) -> None:
     """Sets the tick interval of a store that has one member. Call it before the cluster starts."""
     backend_of(kube)._store.single_tick_ms = tick_ms

@@ -1,7 +1,7 @@
 """LocalBackend: a store, API server, scheduler, controllers and nodes in one event loop.
 
-It is the backend of `LocalCluster` (sync.py), which runs it in a thread, and of `AsyncLocalCluster` (embedded.py), which runs
-it in the caller's event loop. Our commands use it directly. It assembles the parts in apiserver/cluster/.
+It is the backend of `AsyncLocalCluster` (local_async.py), in the caller's event loop or in the thread of a `LocalCluster`.
+Our commands use it directly. It assembles the parts in apiserver/cluster/.
 
 The class itself holds only the *front* of the cluster: the settings, addresses and credentials, which never change. A
 restore replaces everything else: the members of the store, and the ControlPlane (apiserver/cluster/control_plane.py). So
@@ -64,18 +64,22 @@ from apiserver.scheduler import SchedulerConfig
 from apiserver.server import Credentials, InProcessTransport, Listener
 from apiserver.server.auth import LOOPBACK_USER, MASTERS, User
 from apiserver.server.fault_injection import ApiFaultInjector
+from apiserver.server.fault_injection.matching import is_builtin_component
+from apiserver.server.http import Request
 from apiserver.testing.applied import AppliedObjects, load_applied, read_crds, store_crds
 from apiserver.testing.backend import check_user
 from apiserver.testing.client_files import ClientFiles
 from apiserver.testing.installation import InstallingCommands
-from apiserver.testing.node_commands import NodeCommands
 from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.packages import reject_bundles, render_charts
+from apiserver.testing.service_accounts import AccountUse
+from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.argument_types import check_choices, checked, checked_except
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.process.fake_files import check_real_files
+from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, run_stop_steps
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
 
@@ -164,6 +168,7 @@ class LocalBackend:
         access: AccessConfig = AccessConfig(),
         server: ApiServerConfig = ApiServerConfig(),
         tune_gc: bool = False,
+        stop_timeout_s: float = STOP_TIMEOUT_S,
     ) -> None:
         """Configures the cluster without starting it.
 
@@ -218,6 +223,8 @@ class LocalBackend:
             tune_gc: Whether to tune Python's garbage collector for thousands of pods. This affects the whole process
                 until the cluster stops: long-lived objects are frozen (`gc.freeze`), including the caller's, whose
                 reference cycles are not freed meanwhile.
+            stop_timeout_s: The deadline of the stop, in seconds. If a callback, such as a controller of yours, is still
+                running then, the stop releases the ports and files, and raises a TimeoutError that names the callback.
 
         Raises:
             TypeError: An argument is unknown.
@@ -293,7 +300,8 @@ class LocalBackend:
         self._dashboard: Dashboard | None = None
         self._restoring = asyncio.Lock()
         self._is_simulated = runtime == "simulated" and not etcd_servers
-        self._is_stopped = False
+        self._account_uses: list[AccountUse] = []
+        self.lifecycle = Lifecycle("the cluster", self._list_stop_steps(), stop_timeout_s)
         self.baseline: ClusterSnapshot | None = None
         """The state that `reset` restores."""
         self.failed: asyncio.Future[None] | None = None
@@ -316,7 +324,7 @@ class LocalBackend:
     @property
     def summary(self) -> str:
         """The state and the main arguments, for `repr`."""
-        if self._is_stopped:
+        if self.lifecycle.is_stopped:
             state = "stopped"
         elif self._front is None or not self._front.listener.bound_url:
             state = "not started"
@@ -324,9 +332,6 @@ class LocalBackend:
             state = f"running at {self._front.listener.bound_url}"
         time = "real" if self._virtual_clock is None else self._virtual_clock.mode
         return f"{state}, version={self._version}, nodes={self._settings.nodes}, time={time}"
-
-    def find_substitute(self, name: str) -> None:
-        """Returns None, because the fake cluster has all methods. See `Backend.find_substitute`."""
 
     # -- start and stop ------------------------------------------------------------------------------------------------
 
@@ -356,42 +361,53 @@ class LocalBackend:
             ManifestError: The kind of an object in `apply` is unknown.
             StatusError: The server has rejected an object in `apply`.
         """
-        if self.failed is not None:
-            raise RuntimeError("the cluster can be started only once; create another one")
+        await self.lifecycle.start(self._start_components)
+
+    async def start_for_test(self) -> None:
+        """Starts all components, waits until the nodes are Ready, and sets the baseline. `lifecycle.start` calls it."""
+        await self._start_components()
+        await self.wait_ready()
+        await self.set_baseline()
+        # A reset leaves the request log empty. A new cluster must look the same, so the requests of the start are dropped.
+        self.fault_injector.requests.clear()
+
+    async def _start_components(self) -> None:
         check_real_files()
         self._loop = asyncio.get_running_loop()
         self.failed = self._loop.create_future()
+
+        # The front, which a restore keeps.
+        config = self._server_config._replace(seed=self._settings.seed, has_own_nodes=self._has_own_nodes())
+        listener = Listener(config)
+        kv = await self._store.open(self._virtual_clock, self._settings.seed, is_secured=not config.access.is_open)
+        self._front = Front(
+            server=config,
+            components=self._settings,
+            clock=self._clock,
+            listener=listener,
+            kubelet_socket=KubeletSocket(),
+            store=self._store.embedded,
+            members=self.members,
+            on_fail=self._component_failed,
+        )
+
+        # The first control plane. Once it exists, the stop closes the client of the store through it.
         try:
-            # The front, which a restore keeps.
-            config = self._server_config._replace(seed=self._settings.seed, has_own_nodes=self._has_own_nodes())
-            listener = Listener(config)
-            kv = await self._store.open(self._virtual_clock, self._settings.seed, is_secured=not config.access.is_open)
-            self._front = Front(
-                server=config,
-                components=self._settings,
-                clock=self._clock,
-                listener=listener,
-                kubelet_socket=KubeletSocket(),
-                store=self._store.embedded,
-                members=self.members,
-                on_fail=self._component_failed,
-            )
-
-            # The first control plane. Once it exists, `stop` closes the client of the store through it.
-            try:
-                self._plane = ControlPlane(self._front, kv)
-            except BaseException:
-                await kv.close()
-                raise
-            listener.bind()
-            await self._store_crds(self._installed, self._plane)
-            await self._store_crds(self._applied, self._plane)
-            await self._plane.start(logs_requests=self._virtual_clock is not None)
-
-            await self._apply_initial_objects()
+            self._plane = self._build_plane(self._front, kv)
         except BaseException:
-            await self.stop()
+            await kv.close()
             raise
+        listener.bind()
+        await self._store_crds(self._installed, self._plane)
+        await self._store_crds(self._applied, self._plane)
+        await self._plane.start(logs_requests=self._virtual_clock is not None)
+
+        await self._apply_initial_objects()
+
+    def _build_plane(self, front: Front, kv: KvClient) -> ControlPlane:
+        plane = ControlPlane(front, kv)
+        plane.builtin.on_client_request = self._note_client_request
+        return plane
 
     def _has_own_nodes(self) -> bool:
         """Returns the value of `ApiServerConfig.has_own_nodes` for this cluster."""
@@ -442,28 +458,57 @@ class LocalBackend:
             self.failed.set_exception(error)
 
     async def stop(self) -> None:
-        """Stops the components, then the API server, then the store, and removes the kubeconfig file. Idempotent."""
-        try:
-            await self._close_operators()
-            if self._dashboard is not None:
-                await self._dashboard.stop()
-            if self._front is not None:
-                self._front.listener.stop_accepting()
-                async with self._restoring:  # a restore in progress would start another control plane
-                    if self._plane is not None:
-                        await self._plane.stop()
-                await self._front.kubelet_socket.close()
-                await self._front.listener.close()
-            await self._store.close()
-            if self.failed is not None and not self.failed.done():
-                self.failed.cancel()
-        finally:
-            self._is_stopped = True
-            if self._files is not None:
-                self._files.close()
+        """Stops the components, then the API server, then the store, and removes the kubeconfig file. Idempotent.
+
+        Raises:
+            TimeoutError: A callback is still running after `stop_timeout_s`. The other steps have run nevertheless.
+        """
+        await self.lifecycle.stop()
+
+    def _list_stop_steps(self) -> list[Step]:
+        """Only `_stop_components` waits for the user's callbacks. If it hangs, the later steps still release everything."""
+        return [
+            self._close_operators,
+            self._stop_dashboard,
+            self._stop_components,
+            self._stop_server,
+            self._store.close,
+            self._cancel_failed,
+            self.remove_files,
+        ]
 
     async def _close_operators(self) -> None:
         await asyncio.gather(*(operator.close() for operator in self.operators))
+
+    async def _stop_dashboard(self) -> None:
+        if self._dashboard is not None:
+            await self._dashboard.stop()
+
+    async def _stop_components(self) -> None:
+        if self._front is not None:
+            self._front.listener.stop_accepting()
+        async with self._restoring:  # a restore in progress would start another control plane
+            if self._plane is not None:
+                await self._plane.stop_components()
+
+    async def _stop_server(self) -> None:
+        if self._front is None:
+            return
+        try:
+            if self._plane is not None:
+                await self._plane.stop_server()
+        finally:
+            await self._front.kubelet_socket.close()
+            await self._front.listener.close()
+
+    def _cancel_failed(self) -> None:
+        if self.failed is not None:
+            self.failed.cancel()
+
+    def remove_files(self) -> None:
+        """Removes the kubeconfig and kubectl's cache. It is idempotent, and works in any thread."""
+        if self._files is not None:
+            self._files.close()
 
     # -- addresses and credentials -------------------------------------------------------------------------------------
 
@@ -604,21 +649,7 @@ class LocalBackend:
 
     @checked
     def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
-        """Builds a kubeconfig for the administrator or for another user. Use it to test RBAC rules.
-
-        Another user gets a client certificate. If the server has no access control, the kubeconfig impersonates the
-        user instead (`as`), which Go clients support.
-
-        Args:
-            user: The user name; "" means the administrator.
-            groups: The groups of that user.
-
-        Returns:
-            The kubeconfig as a dictionary.
-
-        Raises:
-            ValueError: There are groups, but no user.
-        """
+        """Builds the kubeconfig of a user; "" means the administrator. See `KubeCluster.kubeconfig`."""
         check_user(user, groups)
         if not user:
             return build_kubeconfig(self.url, self.credentials)
@@ -688,6 +719,22 @@ class LocalBackend:
             return None
         return self._plane.builtin.fault_injector.faults.rules
 
+    def expect_use(self, service_account: str) -> AccountUse:
+        """Begins to check that clients use a ServiceAccount, which is given as "NAMESPACE/NAME"."""
+        use = AccountUse(service_account, lambda: self.fault_injector.faults.rules)
+        self._account_uses = [earlier for earlier in self._account_uses if not earlier.is_over] + [use]
+        return use
+
+    def _note_client_request(self, user: str, request: Request) -> None:
+        if not self._account_uses:
+            return
+        user_agent = request.headers.get("user-agent", "")
+        if is_builtin_component(user_agent):  # also the commands of `kube`
+            return
+        summary = f"{request.method} {request.path} by {user_agent.partition('/')[0] or 'a client'} as {user}"
+        for use in self._account_uses:
+            use.note_request(user, summary)
+
     def check_simulated(self, method: str) -> None:
         """Raises ValueError if the cluster has real nodes or an external store. The message names `method`."""
         if not self._is_simulated:
@@ -706,11 +753,6 @@ class LocalBackend:
         if not isinstance(nodes, Fleet):
             raise RuntimeError("the cluster has no simulated nodes")
         return nodes
-
-    @property
-    def node_commands(self) -> NodeCommands:
-        """The commands for the simulated nodes. Raises RuntimeError if the cluster has none."""
-        return NodeCommands(self.fleet)
 
     @property
     def real_nodes(self) -> RealNodes:
@@ -831,34 +873,13 @@ class LocalBackend:
         return ObjectCommands(client, manager)
 
     def service(self, name: str, url: str) -> None:
-        """Makes the API server send its requests for a Service to a URL.
-
-        Use it when an APIService refers to a Service, but the server runs in your test. For webhooks, use
-        `install_webhooks`. A `reset` removes the route, unless the route is part of the baseline.
-
-        Args:
-            name: The Service as "NAMESPACE/NAME". It need not exist.
-            url: The server's URL, such as "http://127.0.0.1:8080". "" restores the Service's own endpoints.
-
-        Raises:
-            ValueError: The name or the URL is malformed.
-        """
+        """Makes the API server send its requests for a Service to a URL. See `LocalCluster.service`."""
         self.service_addresses.set_override(name, url)
 
     async def history(self, reference: str = "", *, namespace: str = "default") -> History:
         """Returns the changes since the start or the last `restore`, with their times and authors.
 
-        Use it to find out which controller changed a field.
-
-        Args:
-            reference: One object, such as "pods/web-0". The default is all objects except Events and Leases.
-            namespace: The namespace of that object.
-
-        Returns:
-            The changes, oldest first. Printing the result shows a diff for each change.
-
-        Raises:
-            ValueError: The resource is unknown.
+        See `LocalCluster.history`.
         """
         return await self._started_plane.records.history(reference, namespace)
 
@@ -867,13 +888,7 @@ class LocalBackend:
     async def snapshot(self) -> ClusterSnapshot:
         """Captures the objects, the clock, the simulated nodes and the routes of `service`, but no faults or pod rules.
 
-        Use it to share an expensive setup between tests.
-
-        Returns:
-            A snapshot for `restore`.
-
-        Raises:
-            RuntimeError: The cluster uses `etcd_servers`.
+        See `LocalCluster.snapshot`.
         """
         state = await self.save()
         return state._replace(pod_rules=(), down_nodes=(), faults=(), kubeconfig=None)
@@ -890,25 +905,11 @@ class LocalBackend:
     async def restore(self, snapshot: ClusterSnapshot) -> None:
         """Replaces the cluster by a new one with the state of a snapshot. Its address and its credentials stay.
 
-        The store's members, the API server, the scheduler, the controllers and the nodes are new. So all faults and pod
-        rules are removed, and the request log starts empty. Watches fail with 410 Expired, and clients relist. Writes in
-        flight fail with 503, and a running `advance` is aborted.
-
-        A resourceVersion never decreases. If an object has changed since the snapshot, it gets its old content back with
-        a new resourceVersion.
-
-        Args:
-            snapshot: A result of `snapshot`.
-
-        Raises:
-            RuntimeError: The cluster has stopped or uses `etcd_servers`, or the simulated nodes cannot register, for
-                example because an admission policy in the snapshot denies it.
-            UnusedFaultError: A fault has had no effect, and is not optional. The snapshot is restored nevertheless.
+        See `LocalCluster.restore`.
         """
         front = self._front
         store = self._store.embedded
-        has_stopped = self.failed is not None and self.failed.cancelled()
-        if front is None or store is None or has_stopped:
+        if front is None or store is None or self.lifecycle.is_stopped:
             raise RuntimeError("the cluster is not running, or it uses an external store")
         if self._virtual_clock is not None:
             self._virtual_clock.stop_advancing("the cluster was restored while the clock was being advanced")
@@ -920,6 +921,8 @@ class LocalBackend:
         self.operators[:] = [operator for operator in self.operators if operator.is_running]
         try:
             async with self._restoring:
+                if self.lifecycle.is_stopped:
+                    raise RuntimeError("the cluster was stopped during the restore")
                 rules = self.fault_rules
                 if rules is None:
                     await self._replace_plane(front, store, snapshot)
@@ -928,7 +931,8 @@ class LocalBackend:
                         await self._replace_plane(front, store, snapshot)
         finally:
             for operator in self.operators:
-                await operator.open()
+                if not self.lifecycle.is_stopped:
+                    await operator.open()
 
     async def _replace_plane(self, front: Front, store: AsyncCluster, snapshot: ClusterSnapshot) -> None:
         """Stops the control plane, and starts a new one from the snapshot. Requests that arrive meanwhile wait."""
@@ -937,7 +941,7 @@ class LocalBackend:
         switch = front.listener.switch
         switch.suspend()
         try:
-            await old_plane.stop(is_replaced=True)
+            overdue = await self._stop_replaced_plane(old_plane)
             self._restored_away = self.take_new_assumptions()
             self._taken_assumptions = snapshot.components.assumptions
             if self._virtual_clock is not None and snapshot.clock is not None:
@@ -945,15 +949,26 @@ class LocalBackend:
             await store.snapshots.restore_keyspace(snapshot.store)
             if self._files is not None:
                 self._files.restore(snapshot.kubeconfig)
-            self._plane = ControlPlane(front, store.client())
+            self._plane = self._build_plane(front, store.client())
             await self._plane.start(snapshot, logs_requests=old_plane.builtin.fault_injector is not None)
         finally:
             switch.resume(switch.pipeline)  # after a failure, the waiting requests get the old server's errors
+        if overdue is not None:
+            raise overdue
+
+    async def _stop_replaced_plane(self, plane: ControlPlane) -> TimeoutError | None:
+        """Stops a control plane within the deadline of a stop. Returns the error if a callback is still running then."""
+        steps = [plane.stop_components, plane.server.expire, plane.stop_server]
+        try:
+            await run_stop_steps("the cluster before the restore", steps, self.lifecycle.timeout_s)
+        except TimeoutError as error:
+            return error
+        return None
 
     async def set_baseline(self) -> None:
         """Makes the current state, with its faults, pod rules and failed nodes, the baseline that `reset` restores.
 
-        It also clears the `history`. A cluster with `etcd_servers` has no baseline, so there it does nothing else.
+        See `LocalCluster.set_baseline`.
         """
         if self._store.embedded is not None:
             self.baseline = await self.save()
@@ -962,11 +977,7 @@ class LocalBackend:
     async def reset(self) -> None:
         """Restores the baseline as `restore` does, and then the faults, pod rules and failed nodes that it had.
 
-        Use it between tests that need the same address. The first baseline is the state after the start.
-
-        Raises:
-            RuntimeError: There is no baseline, or the cluster uses `etcd_servers`.
-            UnusedFaultError: A fault has had no effect, and is not optional. The baseline is restored nevertheless.
+        See `LocalCluster.reset`.
         """
         if self.baseline is None:
             raise RuntimeError(

@@ -23,6 +23,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from kvcluster.support.process.loop_thread import LoopThread
+
 GENERATED_CLIENTS = ("kubernetes", "kubernetes.aio", "kubernetes_asyncio")
 """The packages that openapi-generator has made, and that therefore have the same modules and classes."""
 DEFAULT_HOLDERS = (("client.configuration", "Configuration"), ("client.api_client", "ApiClient"))
@@ -32,9 +34,6 @@ CONFIG_MODULES = ("config", "config.kube_config")
 LOCATION = "KUBE_CONFIG_DEFAULT_LOCATION"
 UNCONFIGURED_HOST = "http://localhost"
 """The server of a Configuration that nothing was loaded into."""
-
-Call = Callable[..., object]
-"""Calls a function with keyword arguments, and awaits its result if necessary. An example is `LoopThread.run`."""
 
 
 def list_default_kubeconfigs() -> list[str]:
@@ -56,17 +55,17 @@ def list_default_servers() -> list[str]:
 
 
 @contextmanager
-def redirecting_defaults(kubeconfig: Path, call: Call) -> Iterator[None]:
+def redirecting_defaults(kubeconfig: Path) -> Iterator[None]:
     """Makes the defaults of all libraries name this kubeconfig inside the block. Enter it before KUBECONFIG is changed."""
     with ExitStack() as undo:
         for package in GENERATED_CLIENTS:
-            undo.enter_context(_redirecting_generated_client(package, kubeconfig, call))
+            undo.enter_context(_redirecting_generated_client(package, kubeconfig))
         undo.enter_context(_hiding_kr8s_clients())
         yield
 
 
 @contextmanager
-def _redirecting_generated_client(package: str, kubeconfig: Path, call: Call) -> Iterator[None]:
+def _redirecting_generated_client(package: str, kubeconfig: Path) -> Iterator[None]:
     is_imported = bool(_find_default_holders(package))
     config = import_module(f"{package}.config") if is_imported else None
     defaults = {holder: holder._default for holder in _find_default_holders(package)}
@@ -79,7 +78,7 @@ def _redirecting_generated_client(package: str, kubeconfig: Path, call: Call) ->
             setattr(module, LOCATION, str(kubeconfig))
         # Code that has loaded its configuration at its import will not load it again.
         if config is not None:
-            call(config.load_kube_config, config_file=str(kubeconfig), persist_config=False)
+            _load_default(config.load_kube_config, kubeconfig)
         yield
     finally:
         # They are looked up again, because the block may have imported the package.
@@ -87,6 +86,15 @@ def _redirecting_generated_client(package: str, kubeconfig: Path, call: Call) ->
             holder._default = defaults.get(holder)
         for module in _find_config_modules(package):
             setattr(module, LOCATION, locations.get(module, location_at_import))
+
+
+def _load_default(load_kube_config: Callable[..., object], kubeconfig: Path) -> None:
+    """Calls a library's `load_kube_config`. That of an asyncio library needs an event loop, and the caller's may be running."""
+    thread = LoopThread("load_kube_config")
+    try:
+        thread.run(load_kube_config, config_file=str(kubeconfig), persist_config=False)
+    finally:
+        thread.stop()
 
 
 @contextmanager

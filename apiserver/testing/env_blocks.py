@@ -1,4 +1,4 @@
-"""The lifetime of `kube.env()`: it begins with the call, and ends with its `with` block or, without one, with its cluster.
+"""`kube.env()`, and its lifetime: it begins with the call, and ends with its `with` block or, without one, with its cluster.
 
 It must not wait for the `with` statement. If a test forgot that statement, kubectl would write to the user's own cluster,
 and a failure at the end of the test would come too late.
@@ -10,13 +10,124 @@ user's KUBECONFIG while the newer block still runs. So it is undone when the new
 
 from __future__ import annotations
 
+import json
+import os
+import tempfile
 import threading
-from collections.abc import Callable, Iterable
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Iterable, Iterator, MutableMapping, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any, NamedTuple
 
-from kvcluster.support.process.loop_thread import LoopThread
+from apiserver.client import Client
+from apiserver.cluster.kubeconfig import build_client_variables
+from apiserver.testing.backend import Backend, check_user
+from apiserver.testing.client_defaults import list_default_kubeconfigs, list_default_servers, redirecting_defaults
+from apiserver.testing.connection_guard import forbidding_connections, list_user_servers
+from apiserver.testing.service_accounts import AccountUse, build_account_kubeconfig
+from kvcluster.support.kubeconfig import list_servers
+from kvcluster.support.process.private_dir import PrivateDir, write_private_file
+from kvcluster.support.process.unstarted_calls import UnstartedCalls
+from kvcluster.support.process.user_files import read_file
+
+
+class Account(NamedTuple):
+    """The ServiceAccount of one block: its kubeconfig, and the check that a client uses it, if there is one."""
+
+    kubeconfig_path: Path
+    use: AccountUse | None
+
+
+class ClientEnvironment:
+    """The credentials that the clients of one cluster get: the administrator's, or those of the selected ServiceAccount.
+
+    Attributes:
+        account_kubeconfig_path: The kubeconfig of the ServiceAccount that `env` has selected, while its block runs.
+            Otherwise it is None, and clients act as the administrator.
+    """
+
+    def __init__(self, backend: Backend) -> None:
+        self.account_kubeconfig_path: Path | None = None
+        self._backend = backend
+        self._account_dir: PrivateDir | None = None
+
+    @property
+    def kubeconfig_path(self) -> Path:
+        """The kubeconfig of the selected ServiceAccount, or else that of the administrator."""
+        return self.account_kubeconfig_path or self._backend.kubeconfig_path
+
+    def build_kubeconfig(self, user: str, groups: Sequence[str]) -> dict[str, Any]:
+        """Builds the kubeconfig of a user; "" means the selected ServiceAccount, or else the administrator."""
+        check_user(user, groups)
+        if not user and self.account_kubeconfig_path is not None:
+            return dict(json.loads(read_file(self.account_kubeconfig_path)))
+        return self._backend.kubeconfig(user, groups)
+
+    async def open_account(self, service_account: str, optional: bool) -> Account:
+        """Writes a kubeconfig with a new token of a ServiceAccount. `KubeCluster.env` describes the arguments and errors.
+
+        The file exists until `close`, because a process that was started in the block may read it afterwards.
+        """
+        backend = self._backend
+        async with Client(backend.connect(backend.kubeconfig_path), user_agent="test/kvcluster") as administrator:
+            content = await build_account_kubeconfig(
+                administrator, backend.kubeconfig(), service_account, backend.account_token_s
+            )
+        if self._account_dir is None:
+            self._account_dir = PrivateDir()
+        file = Path(tempfile.mkdtemp(dir=self._account_dir.name), "kubeconfig")
+        write_private_file(file, content)
+        return Account(file, None if optional else backend.expect_use(service_account))
+
+    def redirect(self, account: Account | None, undo: ExitStack) -> Path:
+        """Points the clients of this process at the cluster, and returns their kubeconfig. `undo` gets the reverse changes."""
+        if account is not None:
+            # The blocks can be nested, so the end of this block selects the account of the outer one again.
+            undo.callback(self._select, self.account_kubeconfig_path)
+            self._select(account.kubeconfig_path)
+        file = self.kubeconfig_path
+
+        # Libraries keep defaults, and the code under test may keep clients. Both may name the user's own cluster.
+        servers = [*list_user_servers(list_default_kubeconfigs()), *list_default_servers()]
+        undo.enter_context(forbidding_connections(servers, under_test=[self._backend.url, *list_servers(file)]))
+        undo.enter_context(redirecting_defaults(file))
+
+        cache = self._backend.kubeconfig_path.with_name("kubectl-cache")
+        for name, value in build_client_variables(file, cache).items():
+            undo.enter_context(_override(os.environ, name, value))
+        return file
+
+    def _select(self, account_kubeconfig_path: Path | None) -> None:
+        self.account_kubeconfig_path = account_kubeconfig_path
+
+    def list_unentered_blocks(self) -> list[EnvBlock]:
+        """Returns the blocks of this cluster that no `with` statement will end."""
+        with _lock:
+            blocks = [redirection.block for redirection in _redirections]
+        return [block for block in blocks if block.environment is self and not block.is_entered]
+
+    def close(self) -> None:
+        """Ends those blocks, and removes the kubeconfigs of ServiceAccounts. It is idempotent, and works in any thread."""
+        try:
+            end_env_blocks(self.list_unentered_blocks())
+        finally:
+            if self._account_dir is not None:
+                self._account_dir.cleanup()
+
+
+@contextmanager
+def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> Iterator[None]:
+    """Sets a key of a mapping inside the block, and restores it afterwards. The value None removes the key."""
+    before = names.pop(name, None)
+    if value is not None:
+        names[name] = value
+    try:
+        yield
+    finally:
+        names.pop(name, None)
+        if before is not None:
+            names[name] = before
 
 
 @dataclass
@@ -37,19 +148,20 @@ class EnvBlock:
     """The result of `kube.env()`. It is in effect as soon as it is created.
 
     Args:
-        thread: The thread of the cluster, which all views of that cluster share.
-        redirect: Changes the process, adds the reverse changes to the stack, and returns the path of the kubeconfig.
+        environment: The credentials of the cluster.
+        account: The ServiceAccount to select. With None, clients keep the present one, or the administrator.
     """
 
-    def __init__(self, thread: LoopThread, redirect: Callable[[ExitStack], Path]) -> None:
-        self.thread = thread
+    def __init__(self, environment: ClientEnvironment, account: Account | None = None) -> None:
+        self.environment = environment
+        self.use = None if account is None else account.use
         self.is_entered = False
-        self._redirect = redirect
+        self._account = account
         self._begin()
 
     def _begin(self) -> None:
         with _lock, ExitStack() as undo:
-            self._kubeconfig = self._redirect(undo)
+            self._kubeconfig = self.environment.redirect(self._account, undo)
             _redirections.append(_Redirection(self, undo.pop_all()))
 
     def __enter__(self) -> Path:
@@ -60,20 +172,63 @@ class EnvBlock:
             self.is_entered = True
             return self._kubeconfig
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, error_type: object, *_: object) -> None:
         end_env_blocks([self])
+        # After an exception, the check is left for the end of the test, in case the test expects that exception.
+        if error_type is None and self.use is not None:
+            self.use.check()
+
+    async def __aenter__(self) -> Path:
+        return self.__enter__()
+
+    async def __aexit__(self, error_type: object, *_: object) -> None:
+        self.__exit__(error_type)
 
 
-def list_unentered_blocks(thread: LoopThread) -> list[EnvBlock]:
-    """Returns the blocks of a cluster that no `with` statement will end."""
-    with _lock:
-        blocks = [redirection.block for redirection in _redirections]
-    return [block for block in blocks if block.thread is thread and not block.is_entered]
+class AsyncAccountBlock:
+    """The result of `kube.aio.env(service_account=…)`. The token needs requests, so only `async with` can select the account.
+
+    Until then, a block without an account is in effect. If the test forgets the statement, its clients reach the cluster
+    under test and not the user's own one, and the test fails at its end.
+
+    Args:
+        environment: The credentials of the cluster.
+        open_account: Requests the token, without blocking the caller's loop.
+        unstarted_calls: The calls that fail the test unless they are entered.
+    """
+
+    def __init__(
+        self,
+        environment: ClientEnvironment,
+        open_account: Callable[[], Awaitable[Account]],
+        unstarted_calls: UnstartedCalls,
+    ) -> None:
+        self._block = EnvBlock(environment)
+        self._open_account = open_account
+        self._unstarted_calls = unstarted_calls
+        message = "env(service_account=…) was never entered, so no client has got its token; use it in `async with`"
+        unstarted_calls.add(self, message)
+
+    async def __aenter__(self) -> Path:
+        self._unstarted_calls.mark_started(self)
+        earlier_block = self._block
+        try:
+            account = await self._open_account()
+        finally:
+            end_env_blocks([earlier_block])
+        self._block = EnvBlock(earlier_block.environment, account)
+        return await self._block.__aenter__()
+
+    async def __aexit__(self, error_type: object, *_: object) -> None:
+        await self._block.__aexit__(error_type)
 
 
 def end_env_blocks(blocks: Iterable[EnvBlock]) -> None:
     """Ends blocks, and undoes all changes that no newer block depends on."""
     ending = set(blocks)
+    for block in ending:
+        if block.use is not None:
+            block.use.is_over = True
     with _lock:
         for redirection in _redirections:
             if redirection.block in ending:

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -23,8 +22,8 @@ from apiserver.config import ApiServerConfig
 from apiserver.features import DEFAULT_VERSION
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.kube import KubeCluster
+from apiserver.testing.local import LocalCluster
 from apiserver.testing.session import FIXTURE, SessionScopes, check_arguments
-from apiserver.testing.sync import LocalCluster
 from kvcluster.testing.fixture import SEED, read_markers
 from kvcluster.testing.reports import add_section
 from kvcluster.testing.unused_faults import check_faults_of
@@ -69,17 +68,17 @@ class KubeFixtures:
         if self._real:
             self._real.check_marker(marked)
             with self._real.open_test(arguments) as namespace:
-                add_section(request, {"namespace": namespace.namespace}, partial(_describe_unready, namespace))
+                add_section(request, {"namespace": namespace.namespace}, namespace, _describe_unready)
                 check_faults_of(request.node, namespace)
                 yield namespace
         elif FIXTURE in request.fixturenames:
             cluster: LocalCluster = request.getfixturevalue(FIXTURE)
             check_arguments(cluster, arguments)
-            add_section(request, arguments, partial(_describe, cluster))
+            add_section(request, arguments, cluster, _describe)
             yield cluster
         else:
             with LocalCluster(**arguments) as cluster:
-                add_section(request, arguments, partial(_describe, cluster))
+                add_section(request, arguments, cluster, _describe)
                 check_faults_of(request.node, cluster)
                 yield cluster
             if FIXTURE in request.fixturenames:

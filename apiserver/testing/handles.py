@@ -1,14 +1,52 @@
-"""The handle of the request log, which LocalCluster and AsyncLocalCluster return. node_handles.py has those of nodes and pods.
-
-Like the cluster's own methods, those of `Requests` block until they are done and can be called from any thread.
-"""
+"""The handles of the API server's request log. node_handles.py has those of nodes and pods."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Unpack
+
 from apiserver.server.fault_injection import LoggedRequest, RequestLog
-from apiserver.testing.aio import LocalBackend
-from kvcluster.support.faults.handles import LogHandle
-from kvcluster.support.process.loop_thread import DirectCaller, LoopThread, blocking
+from apiserver.server.fault_injection.matching import Match
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.faults.handles import AsyncLogHandle, LogHandle
+from kvcluster.support.process.callers import in_cluster_loop
+
+
+class AsyncRequests(AsyncLogHandle[LoggedRequest]):
+    """The asynchronous form of `Requests`, as returned by `requests` of an `AsyncLocalCluster`.
+
+    Example:
+
+        async with AsyncLocalCluster(nodes=0) as cluster:
+            patches = await cluster.requests.count(verb="patch")
+    """
+
+    _find_log: Callable[[], RequestLog]
+
+    @in_cluster_loop
+    async def count(self, **match: Unpack[Match]) -> int:
+        """Counts logged requests. See `Requests.count`."""
+        return self._find_log().count(**match)
+
+    @in_cluster_loop
+    async def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
+        """Finds logged requests. See `Requests.filter`."""
+        return self._find_log().filter(**match)
+
+    @in_cluster_loop
+    async def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
+        """Waits until enough requests match. Requests from before the call count too. See `Requests.wait`."""
+        return await self._find_log().wait(count, timeout_s, **match)
+
+    @in_cluster_loop
+    async def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
+        """Formats the most recent requests as a table, for debugging. See `Requests.tail`."""
+        return self._find_log().tail(count, **match)
+
+    @in_cluster_loop
+    async def clear(self) -> None:
+        """Removes all requests from the log."""
+        self._find_log().clear()
 
 
 class Requests(LogHandle[LoggedRequest]):
@@ -23,29 +61,73 @@ class Requests(LogHandle[LoggedRequest]):
         print(kube.requests)
     """
 
-    def __init__(self, thread: LoopThread, cluster: LocalBackend) -> None:
-        self._thread = thread
-        self._cluster = cluster
+    _requests: AsyncRequests
 
-    @property
-    def _inner(self) -> RequestLog:
-        return self._cluster.fault_injector.requests  # a restore replaces it
+    @checked
+    def count(self, **match: Unpack[Match]) -> int:
+        """Counts logged requests.
 
-    count = blocking(RequestLog.count)
-    filter = blocking(RequestLog.filter)
-    wait = blocking(RequestLog.wait)
-    tail = blocking(RequestLog.tail)
-    clear = blocking(RequestLog.clear)
+        Args:
+            **match: The `Match` fields, which select the requests.
 
+        Returns:
+            The number of matching requests.
 
-class AsyncRequests(DirectCaller, Requests):
-    """The request log of an `AsyncLocalCluster`. It has the methods of `Requests` as coroutines.
+        Raises:
+            ValueError: The verb or the resource is unknown.
+        """
+        return self._caller.call(self._requests.count, **match)
 
-    Example:
+    @checked
+    def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
+        """Finds logged requests.
 
-        async with AsyncLocalCluster(nodes=0) as cluster:
-            patches = await cluster.requests.count(verb="patch")
-    """
+        Args:
+            **match: The `Match` fields, which select the requests.
 
-    def __init__(self, cluster: LocalBackend) -> None:
-        self._cluster = cluster
+        Returns:
+            The matching requests, oldest first.
+
+        Raises:
+            ValueError: The verb or the resource is unknown.
+        """
+        return self._caller.call(self._requests.filter, **match)
+
+    @checked
+    def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
+        """Waits until enough requests match. Requests from before the call count too.
+
+        Args:
+            count: The number of requests to wait for.
+            timeout_s: The timeout, in seconds of real time.
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            All matching requests, oldest first.
+
+        Raises:
+            TimeoutError: Too few requests arrived. The message lists the most recent requests.
+            ValueError: The verb or the resource is unknown.
+        """
+        return self._caller.call(self._requests.wait, count, timeout_s, **match)
+
+    @checked
+    def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
+        """Formats the most recent requests as a table, for debugging.
+
+        Args:
+            count: The maximum number of rows.
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            The table. The status "none" means that there is no response, or none yet.
+
+        Raises:
+            ValueError: The verb or the resource is unknown.
+        """
+        return self._caller.call(self._requests.tail, count, **match)
+
+    @checked
+    def clear(self) -> None:
+        """Removes all requests from the log."""
+        self._caller.call(self._requests.clear)

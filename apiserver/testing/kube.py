@@ -1,110 +1,38 @@
-"""KubeCluster: what a test can do with any cluster, fake or real. It is the synchronous wrapper of AsyncKubeCluster.
+"""KubeCluster: what a test can do with any cluster, fake or real.
 
-    KubeCluster ──▶ AsyncKubeCluster ──▶ Backend: LocalBackend (aio.py) or RealNamespace (real/namespace.py)
-    the test's thread    the event loop of the cluster's thread (backend.py)
+                                      blocking                    asynchronous
+    any cluster (a protocol)          KubeCluster                 AsyncKubeCluster    kube_async.py
+    the fake cluster                  LocalCluster    local.py    AsyncLocalCluster   local_async.py
+    a namespace of a real cluster     RealCluster                 AsyncRealCluster    real/cluster.py
 
-The subclasses of KubeCluster are further views of the same two objects. They exist so that a type checker knows which
-methods a test may call, and whether it must await them:
-
-                        methods block    methods are coroutines
-    any cluster         KubeCluster      AwaitableKubeCluster
-    the fake cluster    LocalCluster     AwaitableLocalCluster      (sync.py; FakeCluster has what these two share)
-
-A new command is a method of `ObjectCommands`, and one line in `KubeMethods`. The awaitable views, `AsyncLocalCluster`
-(embedded.py), real clusters, the test API and `explore` all get the command from that line.
+A blocking class holds an instance of its asynchronous class as `aio`, and each of its methods waits for the method of `aio`
+with the same name. The blocking methods have the full docstrings, and the other layers refer to them.
 """
 
 from __future__ import annotations
 
-import os
-from collections.abc import Coroutine, Iterator, MutableMapping
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+import builtins
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
-from types import MethodType
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, overload
+from typing import Any, Protocol, Self, overload
 
-from apiserver.client import Client, Object
-from apiserver.cluster.kubeconfig import build_client_variables
-from apiserver.testing.backend import AsyncKubeCluster, Backend
-from apiserver.testing.client_defaults import list_default_kubeconfigs, list_default_servers, redirecting_defaults
-from apiserver.testing.connection_guard import forbidding_connections, list_user_servers
-from apiserver.testing.env_blocks import EnvBlock, end_env_blocks, list_unentered_blocks
-from apiserver.testing.objects import ObjectCommands
+from apiserver.client import Client, Manifests, Object, PatchType
+from apiserver.testing.env_blocks import EnvBlock
+from apiserver.testing.kube_async import AsyncKubeCluster, CheckedByInheritance
+from apiserver.testing.objects import WAIT_S, MaybeNone, Patch
 from apiserver.testing.states import Until
-from kvcluster.support.faults.handles import check_faults_and_stop
-from kvcluster.support.kubeconfig import list_servers
-from kvcluster.support.process.loop_thread import AsyncFacade, DirectCaller, Effect, LoopCaller, SyncFacade, blocking
+from apiserver.testing.webhooks import WebhookEndpoint
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.faults.checks import Checks
+from kvcluster.support.process.callers import BlockingCaller
 from kvcluster.support.reprs import format_repr
 
-OBJECTS = "backend.objects"
-"""The path from the AsyncKubeCluster to its ObjectCommands."""
 
-One = TypeVar("One", covariant=True)
-Many = TypeVar("Many", covariant=True)
-
-
-class _Wait(Protocol[One, Many]):
-    @overload
-    def __call__(self, reference: str, until: Until = ..., *, namespace: str = ..., timeout_s: float = ...) -> One: ...
-    @overload
-    def __call__(
-        self, reference: str, until: Until = ..., *, label_selector: str, count: int = ..., namespace: str = ...,
-        timeout_s: float = ...,
-    ) -> Many: ...  # fmt: skip
-
-
-class _WaitMethod(Protocol):
-    """The static type of `KubeCluster.wait`. The type of `blocking` would keep only the first of its overloads."""
-
-    @overload
-    def __get__(
-        self, instance: AsyncFacade | DirectCaller, owner: Any
-    ) -> _Wait[Coroutine[Any, Any, Object], Coroutine[Any, Any, list[Object]]]: ...
-    @overload
-    def __get__(self, instance: LoopCaller, owner: Any) -> _Wait[Object, list[Object]]: ...
-
-
-@contextmanager
-def _override(names: MutableMapping[str, Any], name: str, value: str | None) -> Iterator[None]:
-    """Sets a key of a mapping inside the block, and restores it afterwards. The value None removes the key."""
-    before = names.pop(name, None)
-    if value is not None:
-        names[name] = value
-    try:
-        yield
-    finally:
-        names.pop(name, None)
-        if before is not None:
-            names[name] = before
-
-
-class KubeMethods(LoopCaller):
-    """Declares the methods that any cluster has. The subclass decides whether they block, or are coroutines."""
-
-    kubeconfig = blocking(AsyncKubeCluster.kubeconfig)
-    now_s = blocking(AsyncKubeCluster.now_s)
-
-    apply = blocking(ObjectCommands.apply, of=OBJECTS, effect=Effect.WRITES)
-    install = blocking(ObjectCommands.install, of=OBJECTS, effect=Effect.WRITES)
-    create = blocking(ObjectCommands.create, of=OBJECTS, effect=Effect.WRITES)
-    patch = blocking(ObjectCommands.patch, of=OBJECTS, effect=Effect.WRITES)
-    set_status = blocking(ObjectCommands.set_status, of=OBJECTS, effect=Effect.WRITES)
-    scale = blocking(ObjectCommands.scale, of=OBJECTS, effect=Effect.WRITES)
-    wait: _WaitMethod = blocking(ObjectCommands.wait, of=OBJECTS, effect=Effect.WAITS)  # type: ignore[assignment]
-    get = blocking(ObjectCommands.get, of=OBJECTS, effect=Effect.READS)
-    list = blocking(ObjectCommands.list, of=OBJECTS, effect=Effect.READS)
-    logs = blocking(ObjectCommands.logs, of=OBJECTS, effect=Effect.READS)
-    events = blocking(ObjectCommands.events, of=OBJECTS, effect=Effect.READS)
-    delete = blocking(ObjectCommands.delete, of=OBJECTS, effect=Effect.WRITES | Effect.WAITS)
-    dump = blocking(ObjectCommands.dump, of=OBJECTS, effect=Effect.READS)
-    why = blocking(ObjectCommands.why, of=OBJECTS, effect=Effect.READS)
-    install_webhooks = blocking(ObjectCommands.install_webhooks, of=OBJECTS)
-
-
-class KubeCluster(KubeMethods, SyncFacade):
+class KubeCluster(Protocol, metaclass=CheckedByInheritance):
     """What a test can do with any cluster: the fake one, or a namespace of a real one (`pytest --kvcluster-kubeconfig=FILE`).
 
-    Use this class in the annotations of tests, fixtures and helpers that must work on both kinds of cluster. A type
+    Use this protocol in the annotations of tests, fixtures and helpers that must work on both kinds of cluster. A type
     checker then rejects the methods that only `LocalCluster` has, such as `advance`. On a real cluster, a call of such a
     method skips the test.
 
@@ -123,13 +51,42 @@ class KubeCluster(KubeMethods, SyncFacade):
             deploy(kube)
     """
 
-    _inner: AsyncKubeCluster[Backend]
+    _caller: BlockingCaller
+    _checks: Checks
+
+    @property
+    def aio(self) -> AsyncKubeCluster:
+        """The same cluster, for coroutines: `await kube.aio.wait(…)` does not block the caller's event loop."""
+        ...
 
     def __repr__(self) -> str:
-        return format_repr(self, lambda: self._inner.backend.summary)
+        return format_repr(self, lambda: self.aio._backend.summary)
 
-    def __exit__(self, *error: object) -> None:
-        check_faults_and_stop(self, error[1])
+    # -- start and stop -------------------------------------------------------------------------------------------------
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, error_type: object, error: object, traceback: object) -> None:
+        with self._checks.ending_block(error) as check:
+            self._caller.stop(self.aio._backend.lifecycle, check)
+
+    async def __aenter__(self) -> Self:
+        await self.aio.start()
+        return self
+
+    async def __aexit__(self, error_type: object, error: object, traceback: object) -> None:
+        await self.aio.__aexit__(error_type, error, traceback)
+
+    def start(self) -> None:
+        """Starts the cluster and waits until it is ready. After an error or Ctrl-C, it is stopped again.
+
+        Raises:
+            RuntimeError: It was started before.
+        """
+        backend = self.aio._backend
+        self._caller.start(backend.lifecycle, backend.start_for_test)
 
     def stop(self) -> None:
         """Stops the cluster, and ends each `env()` that has no `with` block.
@@ -139,35 +96,22 @@ class KubeCluster(KubeMethods, SyncFacade):
 
         Raises:
             AssertionError: A check has failed in a callback. The cluster has stopped nevertheless.
+            TimeoutError: A callback is still running after `stop_timeout_s`. The message names the callback. The ports
+                and files are released nevertheless.
         """
-        try:
-            if self._thread.is_running:
-                end_env_blocks(list_unentered_blocks(self._thread))
-        finally:
-            super().stop()
-
-    if not TYPE_CHECKING:  # a type checker would accept every name, and no longer reject the methods of LocalCluster
-
-        def __getattr__(self, name: str) -> Any:
-            """Lets a real cluster skip the test at a method that only the fake cluster has."""
-            if not name.startswith("_"):
-                substitute = self._inner.backend.find_substitute(name)
-                if substitute is not None:
-                    return MethodType(substitute, self)
-            return object.__getattribute__(self, name)  # raises Python's own AttributeError
+        self._caller.stop(self.aio._backend.lifecycle)
 
     # -- addresses and clients ------------------------------------------------------------------------------------------
 
     @property
     def url(self) -> str:
         """The URL of the API server, such as "http://127.0.0.1:41234"."""
-        self._check_started()
-        return self._inner.backend.url
+        return self.aio.url
 
     @property
     def namespace(self) -> str:
         """The test's namespace, for other clients: "default" on the fake cluster, and a new one on a real cluster."""
-        return self._inner.backend.namespace
+        return self.aio.namespace
 
     @property
     def kubeconfig_path(self) -> Path:
@@ -176,10 +120,10 @@ class KubeCluster(KubeMethods, SyncFacade):
         The file has the administrator's credentials, and exists until `stop`. Inside `env(service_account=…)`, this is
         the path of a kubeconfig for that ServiceAccount.
         """
-        self._check_started()
-        return self._inner.kubeconfig_path
+        return self.aio.kubeconfig_path
 
-    def env(self, *, service_account: str | None = None) -> AbstractContextManager[Path]:
+    @checked
+    def env(self, *, service_account: str | None = None, optional: bool = False) -> AbstractContextManager[Path]:
         """Points KUBECONFIG at this cluster, from now until the end of a `with` block.
 
         Without a block, it lasts until the cluster stops. If a test calls it on the fake cluster of `kube_session`, it
@@ -200,6 +144,8 @@ class KubeCluster(KubeMethods, SyncFacade):
                 namespace, so an operator runs with its own RBAC rules. `kubeconfig_path`, `kubeconfig()`, `client()` and
                 a nested `env()` also use the ServiceAccount inside the block, but commands such as `apply` still act as the
                 administrator. The default is the administrator.
+            optional: Whether only other clients may send requests inside the block. Otherwise, on the fake cluster, that
+                raises UnusedFaultError at the end of the block: a client from before the block is still an administrator.
 
         Returns:
             A context manager that yields the path of the kubeconfig. The file exists until `stop`, so a process may
@@ -210,29 +156,13 @@ class KubeCluster(KubeMethods, SyncFacade):
             StatusError: The ServiceAccount does not exist.
             ValueError: `service_account` is malformed.
         """
-        cluster = self._inner
+        self.aio._caller.check_running()
+        environment = self.aio._environment
+        if service_account is None:
+            return EnvBlock(environment)
+        return EnvBlock(environment, self._caller.call(environment.open_account, service_account, optional))
 
-        def redirect(undo: ExitStack) -> Path:
-            file = self.kubeconfig_path
-            if service_account is not None:
-                file = self._thread.run(cluster.write_account_kubeconfig, service_account)
-                # The blocks can be nested, so the end of this block selects the account of the outer one again.
-                outer_file = cluster.account_kubeconfig_path
-                undo.callback(setattr, cluster, "account_kubeconfig_path", outer_file)
-                cluster.account_kubeconfig_path = file
-
-            # Libraries keep defaults, and the code under test may keep clients. Both may name the user's own cluster.
-            servers = [*list_user_servers(list_default_kubeconfigs()), *list_default_servers()]
-            undo.enter_context(forbidding_connections(servers, under_test=[self.url, *list_servers(file)]))
-            undo.enter_context(redirecting_defaults(file, self._thread.run))
-
-            cache = cluster.backend.kubeconfig_path.with_name("kubectl-cache")
-            for name, value in build_client_variables(file, cache).items():
-                undo.enter_context(_override(os.environ, name, value))
-            return file
-
-        return EnvBlock(self._thread, redirect)
-
+    @checked
     def client(self, *, user_agent: str = "") -> Client:
         """Creates an asyncio client that connects over HTTP, for use in the caller's event loop.
 
@@ -242,24 +172,386 @@ class KubeCluster(KubeMethods, SyncFacade):
         Returns:
             A client that the caller must close, usually with `async with kube.client() as client`.
         """
-        return Client(self._inner.backend.connect(self.kubeconfig_path), user_agent=user_agent)
+        return self.aio.client(user_agent=user_agent)
 
-    @property
-    def aio(self) -> AwaitableKubeCluster:
-        """The same methods as coroutines: `await kube.aio.wait(…)` does not block the caller's event loop."""
-        return AwaitableKubeCluster(self._thread, self._inner)
+    @checked
+    def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
+        """Builds a kubeconfig for the administrator or for another user. Use it to test RBAC rules.
 
+        Another user gets a client certificate. If the server has no access control, the kubeconfig impersonates the
+        user instead (`as`), which Go clients support.
 
-class AwaitableKubeCluster(AsyncFacade, KubeCluster):
-    """A view of a `KubeCluster` whose methods are coroutines, as returned by `kube.aio`.
+        Args:
+            user: The user name; "" means the administrator, or the ServiceAccount inside `env(service_account=…)`.
+            groups: The groups of that user.
 
-    Example:
+        Returns:
+            The kubeconfig as a dictionary.
 
-        from apiserver import KubeCluster, LocalCluster
+        Raises:
+            ValueError: There are groups, but no user.
+        """
+        return self._caller.call(self.aio.kubeconfig, user, groups)
 
-        async def deploy(kube: KubeCluster) -> None:
-            await kube.aio.apply("site.yaml")
+    @checked
+    def now_s(self) -> float:
+        """Returns the time of the cluster's clock, in seconds since the epoch."""
+        return self._caller.call(self.aio.now_s)
 
-        async with LocalCluster() as kube:
-            await deploy(kube)
-    """
+    # -- objects --------------------------------------------------------------------------------------------------------
+
+    @checked
+    def apply(self, manifests: Manifests, *, namespace: str | None = None) -> builtins.list[Object]:
+        """Creates or updates objects with server-side apply, like `kubectl apply --server-side --force-conflicts`.
+
+        Objects are applied in order. After a CRD, it waits until the CRD is established, so custom resources can follow
+        in the same call. Nothing is added or repaired; for the manifests of an operator, see `install`. As with kubectl,
+        the last value of a duplicate key wins, and text or files without any object are an error.
+
+        Args:
+            manifests: A file, a directory, a YAML string, an object, or several of these.
+            namespace: The namespace for objects that do not specify one. The default is "default".
+
+        Returns:
+            The objects as the server has stored them.
+
+        Raises:
+            ManifestError: A manifest is unreadable, or its kind is not served in its API version.
+            StatusError: The server has rejected an object. The objects before it stay applied.
+        """
+        return self._caller.call(self.aio.apply, manifests, namespace=namespace)
+
+    @checked
+    def install(self, manifests: Manifests, *, namespace: str | None = None) -> builtins.list[Object]:
+        """Applies the manifests of an operator, and provides what they expect of a cluster.
+
+        A fake cluster issues cert-manager's certificates, ignores monitoring objects without a CRD, creates missing
+        namespaces, and applies webhooks last. It logs a note about what it has added or left out (docs/testing-reference.md). To
+        test that manifests are correct, use `apply`. On a real cluster, `install` only renders charts, and applies.
+
+        Args:
+            manifests: A file, a directory, a kustomization, a Helm chart, a YAML string, an object, or a list of these.
+            namespace: The namespace for objects that do not specify one. By default, a fake cluster chooses the namespace
+                in which the role bindings expect the ServiceAccounts, or else "default".
+
+        Returns:
+            The objects as the server has stored them.
+
+        Raises:
+            ManifestError: A manifest is unreadable, or its kind is not served in its API version.
+            StatusError: The server has rejected an object. The objects before it stay applied.
+        """
+        return self._caller.call(self.aio.install, manifests, namespace=namespace)
+
+    @checked
+    def create(self, manifests: Manifests, *, namespace: str | None = None) -> builtins.list[Object]:
+        """Creates objects, like `kubectl create`. Unlike `apply`, it fails if an object exists.
+
+        Args:
+            manifests: A file, a directory, a YAML string, an object, or several of these.
+            namespace: The namespace for objects that do not specify one. The default is "default".
+
+        Returns:
+            The objects as the server has stored them, with their generated names.
+
+        Raises:
+            ManifestError: A manifest is unreadable, or its kind is not served in its API version.
+            StatusError: The server has rejected an object, for example with AlreadyExists. Those before it remain.
+        """
+        return self._caller.call(self.aio.create, manifests, namespace=namespace)
+
+    @checked
+    def patch(
+        self,
+        reference: str,
+        patch: Patch,
+        *,
+        namespace: str = "default",
+        patch_type: PatchType | None = None,
+        label_selector: str | None = None,
+    ) -> Object:
+        """Changes fields of an object, like `kubectl patch`.
+
+        Args:
+            reference: The object as kubectl names it, such as "deployment/blog".
+            patch: The fields to change, where None removes a field; or a list of JSON Patch operations.
+            namespace: The object's namespace.
+            patch_type: "strategic", "merge" or "json". By default, a dict is a strategic merge patch, which merges
+                lists such as `containers`. For custom resources it is a JSON merge patch, which replaces lists.
+            label_selector: Changes all objects that match, such as "app=web". `reference` is then a resource.
+
+        Returns:
+            The object as the server has stored it. With `label_selector`, a List with the objects in `items`.
+
+        Raises:
+            StatusError: The object does not exist, or the server has rejected the change.
+            ValueError: An argument is malformed, the resource is unknown, or `label_selector` matches nothing.
+        """
+        return self._caller.call(
+            self.aio.patch, reference, patch, namespace=namespace, patch_type=patch_type, label_selector=label_selector
+        )
+
+    @checked
+    def set_status(
+        self, reference: str, status: Object, *, namespace: str = "default", label_selector: str | None = None
+    ) -> Object:
+        """Changes fields of an object's status. Use it in place of a controller that does not run in the test.
+
+        The fields are merged as by `patch`. A controller that does run may overwrite them.
+
+        Args:
+            reference: The object as kubectl names it, such as "certificate/blog".
+            status: The fields of the status to change, such as `{"phase": "Ready"}`.
+            namespace: The object's namespace.
+            label_selector: Changes all objects that match, such as "app=web". `reference` is then a resource.
+
+        Returns:
+            The object as the server has stored it. With `label_selector`, a List with the objects in `items`.
+
+        Raises:
+            StatusError: The object does not exist, or the server has rejected the change.
+            ValueError: The reference is malformed or matches nothing, or the resource is unknown or has no status.
+        """
+        return self._caller.call(
+            self.aio.set_status, reference, status, namespace=namespace, label_selector=label_selector
+        )
+
+    @checked
+    def scale(
+        self, reference: str, replicas: int, *, namespace: str = "default", label_selector: str | None = None
+    ) -> None:
+        """Sets the desired number of replicas, like `kubectl scale`. It does not wait for the pods.
+
+        Args:
+            reference: The object as kubectl names it, such as "deployment/blog".
+            replicas: The desired number of replicas.
+            namespace: The object's namespace.
+            label_selector: Changes all objects that match, such as "app=web". `reference` is then a resource.
+
+        Raises:
+            StatusError: The object does not exist, or the server has rejected the change.
+            ValueError: The reference is malformed or matches nothing, or the resource is unknown or cannot be scaled.
+        """
+        self._caller.call(self.aio.scale, reference, replicas, namespace=namespace, label_selector=label_selector)
+
+    @checked
+    def get(self, reference: str, *, namespace: str = "default") -> Object | MaybeNone:
+        """Reads one object, like `kubectl get`.
+
+        Args:
+            reference: The object as kubectl names it, such as "pod/web-0".
+            namespace: The object's namespace.
+
+        Returns:
+            The object, or None if it does not exist.
+
+        Raises:
+            ValueError: The reference is malformed, or the resource is unknown.
+        """
+        return self._caller.call(self.aio.get, reference, namespace=namespace)
+
+    @checked
+    def list(self, resource: str, *, namespace: str | None = None, label_selector: str = "") -> builtins.list[Object]:
+        """Lists the objects of a resource, like `kubectl get`.
+
+        Args:
+            resource: The resource as kubectl names it, such as "pods".
+            namespace: The namespace to list; None means all namespaces.
+            label_selector: A label selector, such as "app=web,tier!=cache".
+
+        Returns:
+            The matching objects.
+
+        Raises:
+            ValueError: The resource is unknown.
+        """
+        return self._caller.call(self.aio.list, resource, namespace=namespace, label_selector=label_selector)
+
+    @checked
+    def logs(self, reference: str, *, container: str = "", previous: bool = False, namespace: str = "default") -> str:
+        """Reads the log of a container, like `kubectl logs`. For simulated pods, `kube.pods(…).on_logs` supplies it.
+
+        Args:
+            reference: A pod, as "pod/web-0" or "web-0". A workload, such as "job/report", stands for its newest pod.
+            container: The container's name. The default is the pod's default container, or else its first one.
+            previous: Whether to read the log from before the container's last restart.
+            namespace: The object's namespace.
+
+        Returns:
+            The log so far, with a line break after each line.
+
+        Raises:
+            LookupError: The workload has no pods.
+            StatusError: The object or the container does not exist, or the container has not started.
+            ValueError: The reference is malformed, or names neither a pod nor a workload.
+        """
+        return self._caller.call(self.aio.logs, reference, container=container, previous=previous, namespace=namespace)
+
+    @checked
+    def events(self, reference: str = "", *, namespace: str | None = None) -> builtins.list[Object]:
+        """Lists Events, like `kubectl events`. Controllers record an Event a moment after the change that it reports.
+
+        Args:
+            reference: The object that the Events are about, such as "pod/web-0". The default is all objects.
+            namespace: The namespace. None means all namespaces, or "default" if an object is named.
+
+        Returns:
+            The Events of the core API group, with `type`, `reason` and `message`, oldest first.
+
+        Raises:
+            ValueError: The reference is malformed, or the resource is unknown.
+        """
+        return self._caller.call(self.aio.events, reference, namespace=namespace)
+
+    @checked
+    def delete(
+        self,
+        reference: str,
+        *,
+        namespace: str = "default",
+        wait: bool = True,
+        timeout_s: float = WAIT_S,
+        label_selector: str | None = None,
+    ) -> None:
+        """Deletes an object and waits until it is gone. Does nothing if it does not exist.
+
+        Dependents are deleted in the background, as with `kubectl delete`.
+
+        Args:
+            reference: The object as kubectl names it, such as "deployment/blog".
+            namespace: The object's namespace.
+            wait: Whether to wait. Pass False to inspect an object that a finalizer keeps.
+            timeout_s: How long to wait, in seconds of real time.
+            label_selector: Deletes all objects that match, such as "app=web". `reference` is then a resource.
+
+        Raises:
+            TimeoutError: The object still exists, for example because of a finalizer.
+            ValueError: The reference is malformed, or the resource is unknown.
+        """
+        self._caller.call(
+            self.aio.delete,
+            reference,
+            namespace=namespace,
+            wait=wait,
+            timeout_s=timeout_s,
+            label_selector=label_selector,
+        )
+
+    @checked
+    def dump(self, *resources: str, namespace: str | None = None) -> str:
+        """Exports objects as YAML that `apply` accepts. Server-set metadata, such as UIDs, is omitted.
+
+        Args:
+            *resources: The resources to export, such as "configmaps". The default is all that can be created, except
+                nodes, events and leases.
+            namespace: The namespace of namespaced objects; None means all namespaces.
+
+        Returns:
+            A multi-document YAML string.
+
+        Raises:
+            ValueError: A resource is unknown.
+        """
+        return self._caller.call(self.aio.dump, *resources, namespace=namespace)
+
+    @checked
+    def why(self, reference: str = "", *, namespace: str | None = None) -> str:
+        """Explains why objects are not ready. Use it in assertion messages, or to debug a stuck rollout.
+
+        Args:
+            reference: One object, such as "deployment/blog". The default is all objects except running Jobs; the
+                store's alarms and members that are down are then listed first.
+            namespace: The namespace. None means all namespaces, or "default" if an object is named.
+
+        Returns:
+            One line for each object that is not ready. Lines that start with "warning: " follow, and lines that start
+            with "unknown: " for what could not be examined. "" if all are ready. If the store has no quorum, a line
+            that names the members that are down.
+
+        Raises:
+            StatusError: The named object does not exist.
+        """
+        return self._caller.call(self.aio.why, reference, namespace=namespace)
+
+    @checked
+    def install_webhooks(
+        self, manifests: Manifests, cert_dir: str | Path, *, host: str = "127.0.0.1", port: int = 0
+    ) -> WebhookEndpoint:
+        """Registers a webhook server that runs beside the test, from the operator's own manifests.
+
+        It applies the webhook configurations and CRDs, and ignores other objects, such as the Service. Each admission
+        or conversion webhook keeps its path, but gets the server's address and certificate, as in envtest.
+
+        Args:
+            manifests: A file, a directory, a YAML string, an object, or several of these, such as
+                `["config/webhook", "config/crd"]`.
+            cert_dir: The directory for the server's tls.crt and tls.key. They are generated unless they exist.
+            host: The address at which the API server reaches the server.
+            port: The server's port; 0 picks a free one.
+
+        Returns:
+            The address that the server must listen on, and its certificate files.
+
+        Raises:
+            ManifestError: A manifest is unreadable, or none has a webhook.
+            StatusError: The API server has rejected an object.
+            ValueError: An argument is invalid, or the existing certificate is not valid for `host`.
+        """
+        return self._caller.call(self.aio.install_webhooks, manifests, cert_dir, host=host, port=port)
+
+    @overload
+    def wait(self, reference: str, until: Until = ..., *, namespace: str = ..., timeout_s: float = ...) -> Object: ...
+    @overload
+    def wait(
+        self, reference: str, until: Until = ..., *, label_selector: str, count: int = ..., namespace: str = ...,
+        timeout_s: float = ...,
+    ) -> builtins.list[Object]: ...  # fmt: skip
+    @checked
+    def wait(
+        self,
+        reference: str,
+        until: Until = "exists",
+        *,
+        label_selector: str | None = None,
+        count: int = 1,
+        namespace: str = "default",
+        timeout_s: float = WAIT_S,
+    ) -> Object | builtins.list[Object]:
+        """Waits until an object reaches a state, like `kubectl wait`. Use it instead of sleeping or polling.
+
+        As in kubectl, a condition does not count while its `observedGeneration`, or else that of the status, is older
+        than the object's generation. An object also counts as deleted if a new object has taken its name.
+
+        If the resource is not served, it waits for its CRD too, which an operator may install. A wait for "deleted"
+        raises an error instead. That wait warns if the object is not in the namespace "default", but in another one.
+
+        Args:
+            reference: The object as kubectl names it, such as "deployment/blog". With `label_selector`, a resource,
+                such as "pods".
+            until: The state to wait for: a condition that becomes True ("Available", "Ready", "Complete"), a condition
+                with another status ("Ready=False"), a phase ("Running", "Succeeded"), "exists", "deleted", or a
+                predicate that takes the object. Conditions and phases are case-insensitive. After a change of a
+                Deployment, StatefulSet or DaemonSet, use "rolled out", which waits like `kubectl rollout status`:
+                a Deployment is "Available" while its old pods still serve. A condition may also be written as for
+                kubectl: "condition=Ready" or "condition=Ready=False".
+            label_selector: Waits until all objects that match, such as "app=web", are in the state; "" matches all.
+                Only "deleted" is reached if none matches.
+            count: The minimum number of objects that must match `label_selector`. Set it if a controller may still be
+                creating them.
+            namespace: The object's namespace.
+            timeout_s: How long to wait, in seconds of real time.
+
+        Returns:
+            The object in that state; {} if it was deleted. With `label_selector`, a list of the objects, by name.
+
+        Raises:
+            TimeoutError: The state was not reached. The message describes the object and what blocks it.
+            TypeError: A predicate has other parameters or is defined with `async def`. Or it returns something that is
+                always true, such as a coroutine.
+            ValueError: The reference, `until` or `count` is invalid, `until` is "deleted" and the resource is unknown,
+                or `until` is "rolled out" and the object has no rollouts.
+        """
+        wait: Callable[..., Any] = self.aio.wait  # no overload takes all arguments
+        return self._caller.call(
+            wait, reference, until, label_selector=label_selector, count=count, namespace=namespace, timeout_s=timeout_s
+        )

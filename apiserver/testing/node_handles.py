@@ -1,18 +1,65 @@
-"""The handles of simulated nodes, devices, pod selections and rules: blocking ones, and those of `AsyncLocalCluster`.
+"""The handles of simulated nodes, devices, pod selections and rules. Each has an asynchronous and a blocking form.
 
-This module imports the whole simulation of nodes, so it is loaded only when a command of node_commands.py returns a handle.
+This module does not import the simulation of nodes, which a test without pods never uses.
 """
 
 from __future__ import annotations
 
-import sys
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Generic, TypeVar
 
-from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
+from apiserver.client import Object
+from apiserver.nodes.simulated import Devices
 from kvcluster.support.configuration.argument_types import checked
-from kvcluster.support.process.loop_thread import BlockHandle, DirectHandle, Handle, blocking
+from kvcluster.support.faults.handles import AsyncRuleHandle, RuleHandle
+from kvcluster.support.process.callers import AsyncCaller, BlockingCaller, in_cluster_loop
+
+if TYPE_CHECKING:
+    from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
+
+T = TypeVar("T")
 
 
-class Rule(BlockHandle):
+class Lookup(Generic[T]):
+    """Finds the object of a handle once. Only the cluster's loop may do that, because it wakes the dormant nodes.
+
+    In that loop, the object is found at once, so a wrong name raises an error where it was written. A caller in another
+    loop must not wait, so there the first method of the handle finds the object.
+
+    Attributes:
+        found: The object, or None before it has been found.
+    """
+
+    def __init__(self, caller: AsyncCaller, find: Callable[[], T]) -> None:
+        caller.check_running()
+        self._find = find
+        self.found = find() if caller.is_in_loop else None
+
+    @checked
+    def get(self) -> T:
+        """Returns the object. Call it in the cluster's loop."""
+        if self.found is None:
+            self.found = self._find()
+        return self.found
+
+
+# -- rules for pods -----------------------------------------------------------------------------------------------------
+
+
+class AsyncRule(AsyncRuleHandle):
+    """The asynchronous form of `Rule`, as returned by the methods of `AsyncPods`.
+
+    Example:
+
+        async with await kube.aio.pods("app=web").image_pull_error(optional=True):
+            ...  # check that the code under test reports the failure
+    """
+
+    def __init__(self, caller: AsyncCaller, rule: PodRule) -> None:
+        super().__init__(caller, lambda: rule)
+
+
+class Rule(RuleHandle):
     """A behavior rule for simulated pods, as returned by the methods of `Pods`.
 
     Use it to make a failure temporary. The rule lasts until its `with` block exits, or until `end` is called.
@@ -25,24 +72,119 @@ class Rule(BlockHandle):
         rule.end()
     """
 
-    _inner: PodRule
 
-    @property
-    def is_over(self) -> bool:
-        """Whether the rule is no longer active."""
-        return self._inner.is_over
+class AsyncPods:
+    """The asynchronous form of `Pods`, as returned by `pods` of an `AsyncLocalCluster`.
 
-    def end(self) -> None:
-        """Ends the rule, so that the pods behave normally again. It is idempotent.
+    Example:
 
-        Raises:
-            UnusedFaultError: The rule has affected no pod, and is not optional. While another exception is being
-                handled, as in a `finally` clause, this is left for the end of the test.
+        async with AsyncLocalCluster() as cluster:
+            rule = await cluster.pods("app=web").crash_loop(optional=True)
+            await rule.end()
+    """
+
+    def __init__(self, caller: AsyncCaller, find_pods: Callable[[], PodSelection]) -> None:
+        self._caller = caller
+        self._pods = Lookup(caller, find_pods)
+
+    def __repr__(self) -> str:
+        return f"<{self._pods.found or 'pods'}>"
+
+    @in_cluster_loop
+    async def hold(self, *, optional: bool = False) -> AsyncRule:
+        """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating. See `Pods.hold`."""
+        rule = self._pods.get().hold(optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def slow_start(self, seconds: float, *, optional: bool = False) -> AsyncRule:
+        """Delays the start of the pods. See `Pods.slow_start`."""
+        rule = self._pods.get().slow_start(seconds, optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def image_pull_error(self, message: str = "", *, optional: bool = False) -> AsyncRule:
+        """Makes image pulls fail for pods that have not started (ErrImagePull, then ImagePullBackOff).
+
+        See `Pods.image_pull_error`.
         """
-        self.__exit__(*sys.exc_info())
+        rule = self._pods.get().image_pull_error(message, optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def keep_running(self, *, optional: bool = False) -> AsyncRule:
+        """Keeps the containers running. See `Pods.keep_running`."""
+        rule = self._pods.get().keep_running(optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def not_ready(self, *, optional: bool = False) -> AsyncRule:
+        """Keeps the containers running, but not ready, as if their readiness probes failed. See `Pods.not_ready`."""
+        rule = self._pods.get().not_ready(optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def crash_loop(self, exit_code: int = 1, *, optional: bool = False) -> AsyncRule:
+        """Makes the containers exit after every start (CrashLoopBackOff). See `Pods.crash_loop`."""
+        rule = self._pods.get().crash_loop(exit_code, optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def out_of_memory(self, *, optional: bool = False) -> AsyncRule:
+        """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
+
+        See `Pods.out_of_memory`.
+        """
+        rule = self._pods.get().out_of_memory(optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def fail(self, exit_code: int = 1, *, optional: bool = False) -> AsyncRule:
+        """Makes the containers of each pod fail once. See `Pods.fail`."""
+        rule = self._pods.get().fail(exit_code, optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def finish(self, *, optional: bool = False) -> AsyncRule:
+        """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
+
+        See `Pods.finish`.
+        """
+        rule = self._pods.get().finish(optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def handle_term(self, exit_code: int = 0, seconds: float = 0.0, *, optional: bool = False) -> AsyncRule:
+        """Makes the containers handle SIGTERM. Use it to test graceful shutdown. See `Pods.handle_term`."""
+        rule = self._pods.get().handle_term(exit_code, seconds, optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def use(
+        self, *, cpu: str = "", memory: str = "", together: bool = False, optional: bool = False
+    ) -> AsyncRule:
+        """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers. See `Pods.use`."""
+        rule = self._pods.get().use(cpu=cpu, memory=memory, together=together, optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def on_logs(
+        self, function: Callable[[Object, str], str | Iterable[str]], *, optional: bool = False
+    ) -> AsyncRule:
+        """Supplies the logs of the containers from a callback, which runs in a separate thread. See `Pods.on_logs`."""
+        rule = self._pods.get().on_logs(function, optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def on_exec(
+        self, function: Callable[[Object, str, list[str], str], str | tuple[int, str, str]], *, optional: bool = False
+    ) -> AsyncRule:
+        """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread. See `Pods.on_exec`."""
+        rule = self._pods.get().on_exec(function, optional=optional)
+        return AsyncRule(self._caller, rule)
 
 
-class Pods(Handle):
+class Pods:
     """A selection of existing and future simulated pods, as returned by `kube.pods`.
 
     Use it to script how the pods behave: they can start slowly, crash, run out of memory, and so on. Each method
@@ -55,22 +197,284 @@ class Pods(Handle):
             kube.advance(minutes=2)
     """
 
-    hold = blocking(PodSelection.hold, handle=Rule)
-    slow_start = blocking(PodSelection.slow_start, handle=Rule)
-    image_pull_error = blocking(PodSelection.image_pull_error, handle=Rule)
-    keep_running = blocking(PodSelection.keep_running, handle=Rule)
-    not_ready = blocking(PodSelection.not_ready, handle=Rule)
-    crash_loop = blocking(PodSelection.crash_loop, handle=Rule)
-    out_of_memory = blocking(PodSelection.out_of_memory, handle=Rule)
-    fail = blocking(PodSelection.fail, handle=Rule)
-    finish = blocking(PodSelection.finish, handle=Rule)
-    handle_term = blocking(PodSelection.handle_term, handle=Rule)
-    use = blocking(PodSelection.use, handle=Rule)
-    on_logs = blocking(PodSelection.on_logs, handle=Rule)
-    on_exec = blocking(PodSelection.on_exec, handle=Rule)
+    def __init__(self, caller: BlockingCaller, pods: AsyncPods) -> None:
+        self._caller = caller
+        self._pods = pods
+
+    def __repr__(self) -> str:
+        return repr(self._pods)
+
+    @checked
+    def hold(self, *, optional: bool = False) -> Rule:
+        """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating.
+
+        Args:
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule. The pods start when it ends.
+        """
+        rule = self._caller.call(self._pods.hold, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def slow_start(self, seconds: float, *, optional: bool = False) -> Rule:
+        """Delays the start of the pods.
+
+        Args:
+            seconds: The delay, in seconds of cluster time.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+
+        Raises:
+            ValueError: `seconds` is negative.
+        """
+        rule = self._caller.call(self._pods.slow_start, seconds, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def image_pull_error(self, message: str = "", *, optional: bool = False) -> Rule:
+        """Makes image pulls fail for pods that have not started (ErrImagePull, then ImagePullBackOff).
+
+        Args:
+            message: The registry's error. By default, the image is not found.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+        """
+        rule = self._caller.call(self._pods.image_pull_error, message, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def keep_running(self, *, optional: bool = False) -> Rule:
+        """Keeps the containers running.
+
+        Use it to observe a Job in progress, whose pods otherwise complete after a second.
+
+        Args:
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+        """
+        rule = self._caller.call(self._pods.keep_running, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def not_ready(self, *, optional: bool = False) -> Rule:
+        """Keeps the containers running, but not ready, as if their readiness probes failed.
+
+        Args:
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+        """
+        rule = self._caller.call(self._pods.not_ready, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def crash_loop(self, exit_code: int = 1, *, optional: bool = False) -> Rule:
+        """Makes the containers exit after every start (CrashLoopBackOff).
+
+        They are restarted with exponential backoff if the restartPolicy allows it.
+
+        Args:
+            exit_code: The exit code of the containers, from 0 to 255.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+
+        Raises:
+            ValueError: The exit code is out of range.
+        """
+        rule = self._caller.call(self._pods.crash_loop, exit_code, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def out_of_memory(self, *, optional: bool = False) -> Rule:
+        """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
+
+        Args:
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+        """
+        rule = self._caller.call(self._pods.out_of_memory, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def fail(self, exit_code: int = 1, *, optional: bool = False) -> Rule:
+        """Makes the containers of each pod fail once.
+
+        With restartPolicy Never, the pod fails. Otherwise the containers are restarted.
+
+        Args:
+            exit_code: The exit code of the containers, from 1 to 255.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+
+        Raises:
+            ValueError: The exit code is out of range.
+        """
+        rule = self._caller.call(self._pods.fail, exit_code, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def finish(self, *, optional: bool = False) -> Rule:
+        """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
+
+        Args:
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+        """
+        rule = self._caller.call(self._pods.finish, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def handle_term(self, exit_code: int = 0, seconds: float = 0.0, *, optional: bool = False) -> Rule:
+        """Makes the containers handle SIGTERM. Use it to test graceful shutdown.
+
+        Without this rule, they exit at once with code 143. After the grace period, they are killed with code 137.
+
+        Args:
+            exit_code: The exit code after SIGTERM, from 0 to 255.
+            seconds: The time from SIGTERM to the exit, in seconds of cluster time.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+
+        Raises:
+            ValueError: The exit code is out of range, or `seconds` is negative.
+        """
+        rule = self._caller.call(self._pods.handle_term, exit_code, seconds, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def use(self, *, cpu: str = "", memory: str = "", together: bool = False, optional: bool = False) -> Rule:
+        """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers.
+
+        Args:
+            cpu: A quantity such as "250m". With "", the CPU usage is unchanged.
+            memory: A quantity such as "64Mi". With "", the memory usage is unchanged.
+            together: Treats the values as totals and splits them evenly among the containers, as behind a load
+                balancer.
+            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+
+        Raises:
+            ValueError: A quantity is invalid.
+        """
+        rule = self._caller.call(self._pods.use, cpu=cpu, memory=memory, together=together, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def on_logs(self, function: Callable[[Object, str], str | Iterable[str]], *, optional: bool = False) -> Rule:
+        """Supplies the logs of the containers from a callback, which runs in a separate thread.
+
+        Args:
+            function: Called as `function(pod, container)`. It returns the log as a string or as lines. If it yields
+                lines, `kubectl logs -f` shows each one at once. A failed `assert` in it fails the test.
+            optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+
+        Raises:
+            TypeError: `function` has other parameters, or is defined with `async def`.
+        """
+        rule = self._caller.call(self._pods.on_logs, function, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def on_exec(
+        self, function: Callable[[Object, str, list[str], str], str | tuple[int, str, str]], *, optional: bool = False
+    ) -> Rule:
+        """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread.
+
+        Args:
+            function: Called as `function(pod, container, command, stdin)`. It returns stdout as a string, or a tuple of
+                exit code, stdout and stderr. A failed `assert` in it fails the test.
+            optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule, which applies until its `end` is called.
+
+        Raises:
+            TypeError: `function` has other parameters, is defined with `async def`, or is a generator function.
+        """
+        rule = self._caller.call(self._pods.on_exec, function, optional=optional)
+        return Rule(self._caller, rule)
 
 
-class Device(Handle):
+# -- devices ------------------------------------------------------------------------------------------------------------
+
+
+class AsyncDevice:
+    """The asynchronous form of `Device`, as returned by `AsyncNode.device`.
+
+    Example:
+
+        async with AsyncLocalCluster(devices="h100") as cluster:
+            await cluster.node("node-0").device("gpu-3").fail()
+    """
+
+    def __init__(self, caller: AsyncCaller, name: str, driver: str, find_device: Callable[[], DeviceHandle]) -> None:
+        self._caller = caller
+        self._name = name
+        self._driver = driver
+        self._device = Lookup(caller, find_device)
+
+    def __repr__(self) -> str:
+        return repr(self._device.found) if self._device.found else f"<device {self._name}>"
+
+    @property
+    def name(self) -> str:
+        """The device's name in the driver's ResourceSlices, such as "gpu-3"."""
+        return self._name
+
+    @property
+    def driver(self) -> str:
+        """The name of the DRA driver that publishes the device.
+
+        On `kube.aio`, it is the argument `driver` of `device` until one of the methods has been awaited.
+        """
+        return self._driver if self._device.found is None else self._device.found.driver
+
+    @in_cluster_loop
+    async def fail(self, taint: str = "") -> None:
+        """Makes the driver taint the device and report it as unhealthy. See `Device.fail`."""
+        await self._device.get().fail(taint)
+
+    @in_cluster_loop
+    async def busy(self) -> None:
+        """Prevents new allocations of the device, as if it were in use outside the cluster. See `Device.busy`."""
+        await self._device.get().busy()
+
+    @in_cluster_loop
+    async def remove(self) -> None:
+        """Removes the device from its pool. Pods that already have it keep running."""
+        await self._device.get().remove()
+
+    @in_cluster_loop
+    async def recover(self) -> None:
+        """Undoes `fail`, `busy` and `remove`: the device is healthy and allocatable again."""
+        await self._device.get().recover()
+
+
+class Device:
     """A DRA device of a simulated node, as returned by `kube.node(…).device`.
 
     Use it to test how workloads react when a device, such as a GPU, fails or disappears.
@@ -82,25 +486,125 @@ class Device(Handle):
         gpu.recover()
     """
 
-    _inner: DeviceHandle
+    def __init__(self, caller: BlockingCaller, device: AsyncDevice) -> None:
+        self._caller = caller
+        self._device = device
+
+    def __repr__(self) -> str:
+        return repr(self._device)
 
     @property
     def name(self) -> str:
         """The device's name in the driver's ResourceSlices, such as "gpu-3"."""
-        return self._inner.name
+        return self._device.name
 
     @property
     def driver(self) -> str:
         """The name of the DRA driver that publishes the device."""
-        return self._inner.driver
+        return self._device.driver
 
-    fail = blocking(DeviceHandle.fail)
-    busy = blocking(DeviceHandle.busy)
-    remove = blocking(DeviceHandle.remove)
-    recover = blocking(DeviceHandle.recover)
+    @checked
+    def fail(self, taint: str = "") -> None:
+        """Makes the driver taint the device and report it as unhealthy.
+
+        Use it to test how workloads react to a hardware fault.
+
+        Args:
+            taint: `KEY=VALUE:EFFECT`, as for `kubectl taint`. The default, `DRIVER/unhealthy:NoExecute`, evicts the
+                pods that use the device. NVIDIA's driver only keeps new pods away: `gpu.nvidia.com/xid=79:NoSchedule`.
+
+        Raises:
+            ValueError: The taint is malformed.
+            StatusError: The API server rejects the taint.
+        """
+        self._caller.call(self._device.fail, taint)
+
+    @checked
+    def busy(self) -> None:
+        """Prevents new allocations of the device, as if it were in use outside the cluster.
+
+        Pods that already have the device keep it.
+        """
+        self._caller.call(self._device.busy)
+
+    @checked
+    def remove(self) -> None:
+        """Removes the device from its pool. Pods that already have it keep running."""
+        self._caller.call(self._device.remove)
+
+    @checked
+    def recover(self) -> None:
+        """Undoes `fail`, `busy` and `remove`: the device is healthy and allocatable again."""
+        self._caller.call(self._device.recover)
 
 
-class Node(Handle):
+# -- nodes --------------------------------------------------------------------------------------------------------------
+
+
+class AsyncNode:
+    """The asynchronous form of `Node`, as returned by `node` and `add_node` of an `AsyncLocalCluster`.
+
+    Example:
+
+        async with AsyncLocalCluster() as cluster:
+            await cluster.node("node-0").fail()
+    """
+
+    def __init__(self, caller: AsyncCaller, name: str, find_node: Callable[[], NodeHandle]) -> None:
+        self._caller = caller
+        self._name = name
+        self._node = Lookup(caller, find_node)
+
+    def __repr__(self) -> str:
+        return repr(self._node.found) if self._node.found else f"<node {self._name}>"
+
+    @property
+    def name(self) -> str:
+        """The name of the Node object."""
+        return self._name
+
+    @checked
+    def device(self, name: str, driver: str = "") -> AsyncDevice:
+        """Returns a handle to fail, remove or recover one device of the node. See `Node.device`."""
+        return AsyncDevice(self._caller, name, driver, lambda: self._node.get().device(name, driver))
+
+    @in_cluster_loop
+    async def fail(self) -> None:
+        """Stops the node's kubelet, which sends no requests and no responses until `recover`. See `Node.fail`."""
+        self._node.get().fail()
+
+    @in_cluster_loop
+    async def recover(self) -> None:
+        """Restarts the node's kubelet, which reports its status and catches up on the changes to its pods."""
+        self._node.get().recover()
+
+    @in_cluster_loop
+    async def drain(self, *, force: bool = False, timeout_s: float = 30.0) -> None:
+        """Cordons the node, evicts its pods, and returns when they are gone. See `Node.drain`."""
+        await self._node.get().drain(force=force, timeout_s=timeout_s)
+
+    @in_cluster_loop
+    async def cordon(self) -> None:
+        """Marks the node as unschedulable, as `kubectl cordon` does."""
+        await self._node.get().cordon()
+
+    @in_cluster_loop
+    async def uncordon(self) -> None:
+        """Marks the node as schedulable again, as `kubectl uncordon` does."""
+        await self._node.get().uncordon()
+
+    @in_cluster_loop
+    async def remove(self) -> None:
+        """Deletes the Node object. The pod garbage collector then deletes the node's pods."""
+        await self._node.get().remove()
+
+    @in_cluster_loop
+    async def devices(self, devices: Devices) -> None:
+        """Replaces the devices of the node. See `Node.devices`."""
+        await self._node.get().devices(devices)
+
+
+class Node:
     """A simulated node, as returned by `kube.node` and `kube.add_node`.
 
     Use it to test node failure and maintenance.
@@ -113,54 +617,86 @@ class Node(Handle):
         node.recover()
     """
 
-    _inner: NodeHandle
+    def __init__(self, caller: BlockingCaller, node: AsyncNode) -> None:
+        self._caller = caller
+        self._node = node
+
+    def __repr__(self) -> str:
+        return repr(self._node)
 
     @property
     def name(self) -> str:
         """The name of the Node object."""
-        return self._inner.name
-
-    fail = blocking(NodeHandle.fail)
-    recover = blocking(NodeHandle.recover)
-    drain = blocking(NodeHandle.drain)
-    cordon = blocking(NodeHandle.cordon)
-    uncordon = blocking(NodeHandle.uncordon)
-    remove = blocking(NodeHandle.remove)
-    device = blocking(NodeHandle.device, handle=Device)
-    devices = blocking(NodeHandle.devices)
-
-
-class AsyncPods(DirectHandle, Pods):
-    """A selection of the pods of an `AsyncLocalCluster`. It has the methods of `Pods` as coroutines.
-
-    Example:
-
-        async with AsyncLocalCluster() as cluster:
-            rule = await cluster.pods("app=web").crash_loop(optional=True)
-            rule.end()
-    """
-
-
-class AsyncDevice(DirectHandle, Device):
-    """A device of an `AsyncLocalCluster`. It has the methods of `Device` as coroutines.
-
-    Example:
-
-        async with AsyncLocalCluster(devices="h100") as cluster:
-            await cluster.node("node-0").device("gpu-3").fail()
-    """
-
-
-class AsyncNode(DirectHandle, Node):
-    """A node of an `AsyncLocalCluster`. It has the methods of `Node` as coroutines, except that `device` needs no `await`.
-
-    Example:
-
-        async with AsyncLocalCluster() as cluster:
-            await cluster.node("node-0").fail()
-    """
+        return self._node.name
 
     @checked
-    def device(self, name: str, driver: str = "") -> AsyncDevice:  # type: ignore[override]
-        """Returns a handle for one of the node's devices. `Node.device` has the details."""
-        return AsyncDevice(self._inner.device(name, driver))
+    def device(self, name: str, driver: str = "") -> Device:
+        """Returns a handle to fail, remove or recover one device of the node.
+
+        Args:
+            name: The device's name in its ResourceSlice, such as "gpu-3".
+            driver: The driver's name. Required only if several drivers have a device of this name.
+
+        Raises:
+            ValueError: The name is unknown or ambiguous.
+        """
+        return Device(self._caller, self._caller.read(self._node.device, name, driver))
+
+    @checked
+    def fail(self) -> None:
+        """Stops the node's kubelet, which sends no requests and no responses until `recover`.
+
+        Use it to test failover. After 50 s of cluster time, the node becomes Unknown and is tainted. By default, its
+        pods are evicted 300 s later.
+        """
+        self._caller.call(self._node.fail)
+
+    @checked
+    def recover(self) -> None:
+        """Restarts the node's kubelet, which reports its status and catches up on the changes to its pods."""
+        self._caller.call(self._node.recover)
+
+    @checked
+    def drain(self, *, force: bool = False, timeout_s: float = 30.0) -> None:
+        """Cordons the node, evicts its pods, and returns when they are gone.
+
+        Like `kubectl drain --ignore-daemonsets --delete-emptydir-data`, it leaves DaemonSet pods alone and respects
+        PodDisruptionBudgets.
+
+        Args:
+            force: Also evicts pods that have no controller.
+            timeout_s: The timeout, in seconds of real time.
+
+        Raises:
+            ValueError: A pod has no controller and `force` is false. Nothing is evicted.
+            TimeoutError: Pods remain. The message lists them with the reasons.
+        """
+        self._caller.call(self._node.drain, force=force, timeout_s=timeout_s)
+
+    @checked
+    def cordon(self) -> None:
+        """Marks the node as unschedulable, as `kubectl cordon` does."""
+        self._caller.call(self._node.cordon)
+
+    @checked
+    def uncordon(self) -> None:
+        """Marks the node as schedulable again, as `kubectl uncordon` does."""
+        self._caller.call(self._node.uncordon)
+
+    @checked
+    def remove(self) -> None:
+        """Deletes the Node object. The pod garbage collector then deletes the node's pods."""
+        self._caller.call(self._node.remove)
+
+    @checked
+    def devices(self, devices: Devices) -> None:
+        """Replaces the devices of the node.
+
+        Args:
+            devices: A preset name such as "h100", a file, a YAML string, objects, or a sequence of these.
+
+        Raises:
+            ManifestError: The preset is unknown, or the manifests are invalid.
+            StatusError: The API server rejects an object.
+        """
+        self._caller.call(self._node.devices, devices)

@@ -138,42 +138,12 @@ class ObjectCommands:
     async def apply(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
         """Creates or updates objects with server-side apply, like `kubectl apply --server-side --force-conflicts`.
 
-        Objects are applied in order. After a CRD, it waits until the CRD is established, so custom resources can follow
-        in the same call. Nothing is added or repaired; for the manifests of an operator, see `install`. As with kubectl,
-        the last value of a duplicate key wins, and text or files without any object are an error.
-
-        Args:
-            manifests: A file, a directory, a YAML string, an object, or several of these.
-            namespace: The namespace for objects that do not specify one. The default is "default".
-
-        Returns:
-            The objects as the server has stored them.
-
-        Raises:
-            ManifestError: A manifest is unreadable, or its kind is not served in its API version.
-            StatusError: The server has rejected an object. The objects before it stay applied.
+        See `KubeCluster.apply`.
         """
         return await self._write_all(manifests, namespace, may_update=True)
 
     async def install(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
-        """Applies the manifests of an operator, and provides what they expect of a cluster.
-
-        A fake cluster issues cert-manager's certificates, ignores monitoring objects without a CRD, creates missing
-        namespaces, and applies webhooks last. It logs a note about what it has added or left out (docs/testing-reference.md). To
-        test that manifests are correct, use `apply`. On a real cluster, `install` only renders charts, and applies.
-
-        Args:
-            manifests: A file, a directory, a kustomization, a Helm chart, a YAML string, an object, or a list of these.
-            namespace: The namespace for objects that do not specify one. By default, a fake cluster chooses the namespace
-                in which the role bindings expect the ServiceAccounts, or else "default".
-
-        Returns:
-            The objects as the server has stored them.
-
-        Raises:
-            ManifestError: A manifest is unreadable, or its kind is not served in its API version.
-            StatusError: The server has rejected an object. The objects before it stay applied.
-        """
+        """Applies the manifests of an operator, and provides what they expect of a cluster. See `KubeCluster.install`."""
         return await self.apply(await self._render_packages(manifests, namespace), namespace=namespace)
 
     async def _render_packages(self, manifests: Manifests, namespace: str | None) -> Manifests:
@@ -184,19 +154,7 @@ class ObjectCommands:
         return render_charts(manifests, namespace or "default", version["gitVersion"])
 
     async def create(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
-        """Creates objects, like `kubectl create`. Unlike `apply`, it fails if an object exists.
-
-        Args:
-            manifests: A file, a directory, a YAML string, an object, or several of these.
-            namespace: The namespace for objects that do not specify one. The default is "default".
-
-        Returns:
-            The objects as the server has stored them, with their generated names.
-
-        Raises:
-            ManifestError: A manifest is unreadable, or its kind is not served in its API version.
-            StatusError: The server has rejected an object, for example with AlreadyExists. Those before it remain.
-        """
+        """Creates objects, like `kubectl create`. Unlike `apply`, it fails if an object exists. See `KubeCluster.create`."""
         return await self._write_all(manifests, namespace, may_update=False)
 
     async def _write_all(self, manifests: Manifests, namespace: str | None, *, may_update: bool) -> list[Object]:
@@ -231,23 +189,7 @@ class ObjectCommands:
         self, reference: str, patch: Patch, *, namespace: str = "default", patch_type: PatchType | None = None,
         label_selector: str | None = None,
     ) -> Object:  # fmt: skip
-        """Changes fields of an object, like `kubectl patch`.
-
-        Args:
-            reference: The object as kubectl names it, such as "deployment/blog".
-            patch: The fields to change, where None removes a field; or a list of JSON Patch operations.
-            namespace: The object's namespace.
-            patch_type: "strategic", "merge" or "json". By default, a dict is a strategic merge patch, which merges
-                lists such as `containers`. For custom resources it is a JSON merge patch, which replaces lists.
-            label_selector: Changes all objects that match, such as "app=web". `reference` is then a resource.
-
-        Returns:
-            The object as the server has stored it. With `label_selector`, a List with the objects in `items`.
-
-        Raises:
-            StatusError: The object does not exist, or the server has rejected the change.
-            ValueError: An argument is malformed, the resource is unknown, or `label_selector` matches nothing.
-        """
+        """Changes fields of an object, like `kubectl patch`. See `KubeCluster.patch`."""
         return await self._patch_selected(reference, namespace, label_selector, patch, patch_type)
 
     async def set_status(
@@ -255,20 +197,7 @@ class ObjectCommands:
     ) -> Object:
         """Changes fields of an object's status. Use it in place of a controller that does not run in the test.
 
-        The fields are merged as by `patch`. A controller that does run may overwrite them.
-
-        Args:
-            reference: The object as kubectl names it, such as "certificate/blog".
-            status: The fields of the status to change, such as `{"phase": "Ready"}`.
-            namespace: The object's namespace.
-            label_selector: Changes all objects that match, such as "app=web". `reference` is then a resource.
-
-        Returns:
-            The object as the server has stored it. With `label_selector`, a List with the objects in `items`.
-
-        Raises:
-            StatusError: The object does not exist, or the server has rejected the change.
-            ValueError: The reference is malformed or matches nothing, or the resource is unknown or has no status.
+        See `KubeCluster.set_status`.
         """
         return await self._patch_selected(reference, namespace, label_selector, {"status": status}, None, "status")
 
@@ -277,15 +206,7 @@ class ObjectCommands:
     ) -> None:
         """Sets the desired number of replicas, like `kubectl scale`. It does not wait for the pods.
 
-        Args:
-            reference: The object as kubectl names it, such as "deployment/blog".
-            replicas: The desired number of replicas.
-            namespace: The object's namespace.
-            label_selector: Changes all objects that match, such as "app=web". `reference` is then a resource.
-
-        Raises:
-            StatusError: The object does not exist, or the server has rejected the change.
-            ValueError: The reference is malformed or matches nothing, or the resource is unknown or cannot be scaled.
+        See `KubeCluster.scale`.
         """
         patch = {"spec": {"replicas": replicas}}
         await self._patch_selected(reference, namespace, label_selector, patch, "merge", "scale")
@@ -337,36 +258,13 @@ class ObjectCommands:
             raise
 
     async def get(self, reference: str, *, namespace: str = "default") -> Object | MaybeNone:
-        """Reads one object, like `kubectl get`.
-
-        Args:
-            reference: The object as kubectl names it, such as "pod/web-0".
-            namespace: The object's namespace.
-
-        Returns:
-            The object, or None if it does not exist.
-
-        Raises:
-            ValueError: The reference is malformed, or the resource is unknown.
-        """
+        """Reads one object, like `kubectl get`. See `KubeCluster.get`."""
         with ignoring_absence():
             return await self._run_on(reference, namespace, self._read)
         return None
 
     async def list(self, resource: str, *, namespace: str | None = None, label_selector: str = "") -> list[Object]:
-        """Lists the objects of a resource, like `kubectl get`.
-
-        Args:
-            resource: The resource as kubectl names it, such as "pods".
-            namespace: The namespace to list; None means all namespaces.
-            label_selector: A label selector, such as "app=web,tier!=cache".
-
-        Returns:
-            The matching objects.
-
-        Raises:
-            ValueError: The resource is unknown.
-        """
+        """Lists the objects of a resource, like `kubectl get`. See `KubeCluster.list`."""
 
         async def read() -> builtins.list[Object]:
             return await self._list(await self._resources.resolve(resource), namespace, label_selector)
@@ -378,19 +276,7 @@ class ObjectCommands:
     ) -> str:
         """Reads the log of a container, like `kubectl logs`. For simulated pods, `kube.pods(…).on_logs` supplies it.
 
-        Args:
-            reference: A pod, as "pod/web-0" or "web-0". A workload, such as "job/report", stands for its newest pod.
-            container: The container's name. The default is the pod's default container, or else its first one.
-            previous: Whether to read the log from before the container's last restart.
-            namespace: The object's namespace.
-
-        Returns:
-            The log so far, with a line break after each line.
-
-        Raises:
-            LookupError: The workload has no pods.
-            StatusError: The object or the container does not exist, or the container has not started.
-            ValueError: The reference is malformed, or names neither a pod nor a workload.
+        See `KubeCluster.logs`.
         """
         obj = await self._run_on(reference if "/" in reference else f"pod/{reference}", namespace, self._read)
         pod = obj if obj["kind"] == "Pod" else await find_newest_pod(self._client, obj)
@@ -399,15 +285,7 @@ class ObjectCommands:
     async def events(self, reference: str = "", *, namespace: str | None = None) -> builtins.list[Object]:
         """Lists Events, like `kubectl events`. Controllers record an Event a moment after the change that it reports.
 
-        Args:
-            reference: The object that the Events are about, such as "pod/web-0". The default is all objects.
-            namespace: The namespace. None means all namespaces, or "default" if an object is named.
-
-        Returns:
-            The Events of the core API group, with `type`, `reason` and `message`, oldest first.
-
-        Raises:
-            ValueError: The reference is malformed, or the resource is unknown.
+        See `KubeCluster.events`.
         """
         if reference:
             resource, name, scope = await self.reference(reference, namespace or "default")
@@ -423,21 +301,7 @@ class ObjectCommands:
         self, reference: str, *, namespace: str = "default", wait: bool = True, timeout_s: float = WAIT_S,
         label_selector: str | None = None,
     ) -> None:  # fmt: skip
-        """Deletes an object and waits until it is gone. Does nothing if it does not exist.
-
-        Dependents are deleted in the background, as with `kubectl delete`.
-
-        Args:
-            reference: The object as kubectl names it, such as "deployment/blog".
-            namespace: The object's namespace.
-            wait: Whether to wait. Pass False to inspect an object that a finalizer keeps.
-            timeout_s: How long to wait, in seconds of real time.
-            label_selector: Deletes all objects that match, such as "app=web". `reference` is then a resource.
-
-        Raises:
-            TimeoutError: The object still exists, for example because of a finalizer.
-            ValueError: The reference is malformed, or the resource is unknown.
-        """
+        """Deletes an object and waits until it is gone. Does nothing if it does not exist. See `KubeCluster.delete`."""
 
         async def send(target: Reference) -> Object:
             resource, name, scope = target
@@ -474,37 +338,7 @@ class ObjectCommands:
     ) -> Object | builtins.list[Object]:
         """Waits until an object reaches a state, like `kubectl wait`. Use it instead of sleeping or polling.
 
-        As in kubectl, a condition does not count while its `observedGeneration`, or else that of the status, is older
-        than the object's generation. An object also counts as deleted if a new object has taken its name.
-
-        If the resource is not served, it waits for its CRD too, which an operator may install. A wait for "deleted"
-        raises an error instead. That wait warns if the object is not in the namespace "default", but in another one.
-
-        Args:
-            reference: The object as kubectl names it, such as "deployment/blog". With `label_selector`, a resource,
-                such as "pods".
-            until: The state to wait for: a condition that becomes True ("Available", "Ready", "Complete"), a condition
-                with another status ("Ready=False"), a phase ("Running", "Succeeded"), "exists", "deleted", or a
-                predicate that takes the object. Conditions and phases are case-insensitive. After a change of a
-                Deployment, StatefulSet or DaemonSet, use "rolled out", which waits like `kubectl rollout status`:
-                a Deployment is "Available" while its old pods still serve. A condition may also be written as for
-                kubectl: "condition=Ready" or "condition=Ready=False".
-            label_selector: Waits until all objects that match, such as "app=web", are in the state; "" matches all.
-                Only "deleted" is reached if none matches.
-            count: The minimum number of objects that must match `label_selector`. Set it if a controller may still be
-                creating them.
-            namespace: The object's namespace.
-            timeout_s: How long to wait, in seconds of real time.
-
-        Returns:
-            The object in that state; {} if it was deleted. With `label_selector`, a list of the objects, by name.
-
-        Raises:
-            TimeoutError: The state was not reached. The message describes the object and what blocks it.
-            TypeError: A predicate has other parameters or is defined with `async def`. Or it returns something that is
-                always true, such as a coroutine.
-            ValueError: The reference, `until` or `count` is invalid, `until` is "deleted" and the resource is unknown,
-                or `until` is "rolled out" and the object has no rollouts.
+        See `KubeCluster.wait`.
         """
         check_wait_target(until)
         if count < 1 or (count > 1 and (label_selector is None or until == "deleted")):
@@ -541,23 +375,7 @@ class ObjectCommands:
     ) -> WebhookEndpoint:
         """Registers a webhook server that runs beside the test, from the operator's own manifests.
 
-        It applies the webhook configurations and CRDs, and ignores other objects, such as the Service. Each admission
-        or conversion webhook keeps its path, but gets the server's address and certificate, as in envtest.
-
-        Args:
-            manifests: A file, a directory, a YAML string, an object, or several of these, such as
-                `["config/webhook", "config/crd"]`.
-            cert_dir: The directory for the server's tls.crt and tls.key. They are generated unless they exist.
-            host: The address at which the API server reaches the server.
-            port: The server's port; 0 picks a free one.
-
-        Returns:
-            The address that the server must listen on, and its certificate files.
-
-        Raises:
-            ManifestError: A manifest is unreadable, or none has a webhook.
-            StatusError: The API server has rejected an object.
-            ValueError: An argument is invalid, or the existing certificate is not valid for `host`.
+        See `KubeCluster.install_webhooks`.
         """
         objects, endpoint = prepare_webhooks(load_manifests(manifests), cert_dir, host, port)
         await self.apply(objects)
@@ -566,18 +384,7 @@ class ObjectCommands:
     async def why(self, reference: str = "", *, namespace: str | None = None) -> str:
         """Explains why objects are not ready. Use it in assertion messages, or to debug a stuck rollout.
 
-        Args:
-            reference: One object, such as "deployment/blog". The default is all objects except running Jobs; the
-                store's alarms and members that are down are then listed first.
-            namespace: The namespace. None means all namespaces, or "default" if an object is named.
-
-        Returns:
-            One line for each object that is not ready. Lines that start with "warning: " follow, and lines that start
-            with "unknown: " for what could not be examined. "" if all are ready. If the store has no quorum, a line
-            that names the members that are down.
-
-        Raises:
-            StatusError: The named object does not exist.
+        See `KubeCluster.why`.
         """
         from apiserver.diagnosis.health import fetch_health  # noqa: PLC0415 - few tests need the diagnosis
         from apiserver.diagnosis.report import report_cluster, report_object  # noqa: PLC0415 - few tests need the diagnosis
@@ -594,16 +401,7 @@ class ObjectCommands:
     async def dump(self, *resources: str, namespace: str | None = None) -> str:
         """Exports objects as YAML that `apply` accepts. Server-set metadata, such as UIDs, is omitted.
 
-        Args:
-            *resources: The resources to export, such as "configmaps". The default is all that can be created, except
-                nodes, events and leases.
-            namespace: The namespace of namespaced objects; None means all namespaces.
-
-        Returns:
-            A multi-document YAML string.
-
-        Raises:
-            ValueError: A resource is unknown.
+        See `KubeCluster.dump`.
         """
         discovery = await self._resources.refresh()
         if resources:

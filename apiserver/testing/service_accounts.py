@@ -1,10 +1,12 @@
-"""Builds the kubeconfig of a ServiceAccount. It uses only the Kubernetes API, so it also works with a real cluster."""
+"""The ServiceAccount of `env(service_account=…)`: its kubeconfig, and the check that a client has used that kubeconfig."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 
 from apiserver.client import Client, Object, path_of
+from kvcluster.support.faults.rules import FaultRules
 
 _UNKNOWN_USER_ACCESS = {
     "apiVersion": "authorization.k8s.io/v1",
@@ -16,6 +18,8 @@ _UNKNOWN_USER_ACCESS = {
 
 async def build_account_kubeconfig(client: Client, admin_kubeconfig: Object, service_account: str, token_s: int) -> str:
     """Returns a kubeconfig, as JSON, with a new token of the ServiceAccount and no other credentials.
+
+    It uses only the Kubernetes API, so it also works with a real cluster.
 
     Args:
         client: An administrator's client.
@@ -52,3 +56,53 @@ async def build_account_kubeconfig(client: Client, admin_kubeconfig: Object, ser
             "contexts": [{"name": name, "context": {"cluster": cluster["name"], "user": name, "namespace": namespace}}],
         }
     )
+
+
+class AccountUse:
+    """Fails a block of `env(service_account=…)` in which another client has sent a request, but the ServiceAccount has not.
+
+    The usual cause is a client that was built before the block. That client stays an administrator, so the test would pass
+    although the ServiceAccount lacks a permission. The check is a rule of the cluster's faults, so it is reported and
+    waived as an unused fault is.
+
+    Args:
+        service_account: The ServiceAccount, as "NAMESPACE/NAME".
+        find_rules: Returns the cluster's fault rules. A restore replaces them.
+
+    Attributes:
+        is_over: Whether the block has ended.
+    """
+
+    def __init__(self, service_account: str, find_rules: Callable[[], FaultRules]) -> None:
+        self.is_over = False
+        self._service_account = service_account
+        self._user = f"system:serviceaccount:{service_account.replace('/', ':')}"
+        self._find_rules = find_rules
+        self._was_used = False
+        self._other_request = ""
+        self._rules: FaultRules | None = None  # those that expect a request of the ServiceAccount
+
+    def note_request(self, user: str, summary: str) -> None:
+        """Takes a request of a client. Those of the cluster's own commands and components must not be passed."""
+        if self.is_over or self._was_used:
+            return
+        if user == self._user:
+            self._was_used = True
+            if self._rules is not None:
+                self._rules.unchecked.pop(self, None)
+        elif self._rules is None:
+            self._other_request = summary
+            self._rules = self._find_rules()
+            self._rules.expect_hit(self)
+
+    def check(self) -> None:
+        """Raises UnusedFaultError, once, if only other clients have sent requests."""
+        if self._rules is not None:
+            self._rules.check_rule(self)
+
+    def explain(self) -> str:
+        return (
+            f"inside env(service_account={self._service_account!r}), that ServiceAccount sent no request, but another client "
+            f"did: {self._other_request}. A client that was built before the block keeps its credentials, so build your "
+            "client inside the block."
+        )

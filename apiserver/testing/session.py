@@ -22,10 +22,8 @@ import pytest
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.testing.access import arguments_of, backend_of, thread_of
 from apiserver.testing.aio import LocalBackend
-from apiserver.testing.env_blocks import EnvBlock, end_env_blocks, list_unentered_blocks
-from apiserver.testing.sync import LocalCluster
-from kvcluster.support.faults.handles import with_fault_rules
-from kvcluster.support.faults.rules import FaultRules
+from apiserver.testing.env_blocks import EnvBlock, end_env_blocks
+from apiserver.testing.local import LocalCluster
 from kvcluster.testing.fixture import read_markers
 from kvcluster.testing.unused_faults import check_faults_of
 
@@ -56,9 +54,10 @@ class SessionScopes:
     """Saves and restores a cluster as pytest enters and leaves the scope of a test. A test may stop the cluster."""
 
     def __init__(self, cluster: LocalCluster) -> None:
-        self._facade = cluster
+        self._kube = cluster
         self._thread = thread_of(cluster)
         self._cluster = backend_of(cluster)
+        self._environment = cluster.aio._environment
         self._before_test: ClusterSnapshot | None = None
         """The state to restore after the running test; None between tests."""
         self._restored: ClusterSnapshot | None = None
@@ -91,11 +90,11 @@ class SessionScopes:
         if self._before_test is None:
             # pytest runs finalizers in reverse order. This is the first one, so it runs after those of all fixtures.
             test.addfinalizer(partial(self._end_test, request))
-            check_faults_of(test, self._facade)
-            self._wider_env_blocks = set(list_unentered_blocks(self._thread))
+            check_faults_of(test, self._kube)
+            self._wider_env_blocks = set(self._environment.list_unentered_blocks())
 
         # The faults that exist now are those of wider fixtures. A test does not fail if it never hits one of them.
-        with_fault_rules(self._facade, FaultRules.waive)
+        self._kube._checks.waive_faults()
 
         # If nothing but the last restore has happened, the baseline is kept. Saving it again would make a late write of
         # the previous test permanent, for example one by its operator.
@@ -105,7 +104,7 @@ class SessionScopes:
 
         # The fixture `kube` checks its arguments, but a test may have a marker and use only the session's cluster.
         if FIXTURE in declared and "kube" not in declared:
-            check_arguments(self._facade, read_markers(test, "kube"))
+            check_arguments(self._kube, read_markers(test, "kube"))
 
     def _end_test(self, request: pytest.FixtureRequest | None) -> None:
         """Restores the state that `begin_test` has saved, if the test has used the cluster."""
@@ -113,7 +112,7 @@ class SessionScopes:
         self._before_test = None
         if not self._thread.is_running:
             return
-        end_env_blocks(set(list_unentered_blocks(self._thread)) - self._wider_env_blocks)
+        end_env_blocks(set(self._environment.list_unentered_blocks()) - self._wider_env_blocks)
         if request is not None:
             # Unlike the test, the request also knows the fixtures that `getfixturevalue` has added.
             fixtures_with_cluster = {FIXTURE, *self.hidden_dependents}
@@ -147,9 +146,9 @@ class SessionScopes:
         before_setup = self._thread.run(self._cluster.save)
         rules = self._cluster.fault_injector.faults.rules
         rules_of_test = self._thread.run(set, rules.unchecked)
-        earlier_env_blocks = set(list_unentered_blocks(self._thread))
+        earlier_env_blocks = set(self._environment.list_unentered_blocks())
         yield
-        self._wider_env_blocks |= set(list_unentered_blocks(self._thread)) - earlier_env_blocks
+        self._wider_env_blocks |= set(self._environment.list_unentered_blocks()) - earlier_env_blocks
         self._thread.run(rules.waive, except_for=rules_of_test)  # the test need not hit the fixture's faults
         after_setup = self._thread.run(self._cluster.save)
 

@@ -42,12 +42,14 @@ from apiserver.protocols.capability_url import HOST, CapabilityUrl
 from apiserver.protocols.method_calls import ApiMethod, call_method
 from apiserver.server.fault_injection import LoggedRequest
 from apiserver.testing.aio import LocalBackend
-from apiserver.testing.backend import AsyncKubeCluster
-from apiserver.testing.sync import LocalCluster
+from apiserver.testing.local_async import AsyncLocalCluster
+from apiserver.testing.node_handles import AsyncNode
 from apiserver.testing.webhooks import WebhookEndpoint
 from kvcluster.support.configuration.arguments import list_arguments
 from kvcluster.support.errors import UnusedFaultError
+from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.rules import FaultRule
+from kvcluster.support.process.callers import DirectCaller
 from kvcluster.support.process.listening import BACKLOG
 
 SHUTDOWN_S = 0.2
@@ -59,6 +61,8 @@ Each holds a copy of the store, and a suite cannot free them, so one for each te
 """
 READ_ONLY = (["filter"], ["count"])
 """The read-only methods, which GET may call."""
+IN_PROCESS_METHODS = ("client", "dashboard", "env", "run_operator", "start", "stop")
+"""The methods of a cluster that are not served, because they or their results belong to the process of a test."""
 STATUSES: dict[type[Exception], int] = {
     LookupError: 404,
     ValueError: 400,
@@ -88,10 +92,11 @@ class ApiHandler:
         self._rules: dict[str, FaultRule[Any] | PodRule] = {}
         self._snapshots: dict[str, ClusterSnapshot] = {}
         self.address = CapabilityUrl("that `apiserver up --json` prints as test_url")
-        inner = AsyncKubeCluster(cluster)  # what the methods of LocalCluster call in the event loop
+        kube = AsyncLocalCluster._for_backend(cluster, DirectCaller())
         self._methods = {
-            name: ApiMethod(method, partial(method.in_loop, inner))
-            for name, method in inspect.getmembers(LocalCluster, lambda member: hasattr(member, "in_loop"))
+            name: ApiMethod(method, partial(method, kube))
+            for name, method in inspect.getmembers(AsyncLocalCluster, inspect.isfunction)
+            if not name.startswith("_") and name not in IN_PROCESS_METHODS
         }
         self._methods["advance"] = cluster.control.advance
 
@@ -185,6 +190,8 @@ class ApiHandler:
 
     def _encode(self, result: Any) -> Any:
         """Converts a result to a JSON value. Rules and snapshots are assigned an ID."""
+        if isinstance(result, AsyncFault):
+            result = result._first
         if isinstance(result, FaultRule | PodRule):
             id = next(self._ids)
             self._rules[id] = result
@@ -195,7 +202,7 @@ class ApiHandler:
             if len(self._snapshots) > MAX_SNAPSHOTS:
                 del self._snapshots[next(iter(self._snapshots))]
             return {"id": id}
-        if isinstance(result, NodeHandle):
+        if isinstance(result, AsyncNode):
             return {"name": result.name}
         if isinstance(result, WebhookEndpoint):
             return {name: self._encode(value) for name, value in result._asdict().items()}

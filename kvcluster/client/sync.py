@@ -16,13 +16,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterator
 from functools import wraps
-from typing import Any, ParamSpec, Self
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
-from kvcluster.client.interface import WatchBatch
+from kvcluster.client.interface import WatchBatch, Watcher
 from kvcluster.client.remote import RemoteClient
 from kvcluster.client.remote import connect as connect_async
 from kvcluster.client.watch import RemoteWatcher
-from kvcluster.support.process.loop_thread import Handle, LoopCaller, LoopThread, blocking
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.process.loop_thread import LoopThread
 
 __all__ = [
     "SyncClient",
@@ -32,9 +33,20 @@ __all__ = [
 
 
 P = ParamSpec("P")
+R = TypeVar("R")
 
 
-class SyncWatcher(Handle):
+def blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]) -> Callable[Concatenate[Any, P], R]:
+    """Returns the blocking form of a method of the `_inner` object, with the same arguments, errors and docstring."""
+
+    @wraps(method, updated=())
+    def call(self: Any, /, *arguments: Any, **options: Any) -> Any:
+        return self._thread.run(method, self._inner, *arguments, **options)
+
+    return checked(call)
+
+
+class SyncWatcher:
     """An open watch: iterate over its batches, or call `next` with a timeout.
 
     Example:
@@ -44,7 +56,9 @@ class SyncWatcher(Handle):
             batch = watcher.next(timeout_s=5)
     """
 
-    _inner: RemoteWatcher
+    def __init__(self, thread: LoopThread, watcher: Watcher) -> None:
+        self._thread = thread
+        self._inner = watcher
 
     def __enter__(self) -> Self:
         return self
@@ -78,8 +92,8 @@ class SyncWatcher(Handle):
     close = blocking(RemoteWatcher.close)
 
 
-class SyncClient(LoopCaller):
-    """A blocking facade with the methods of RemoteClient. Create it with `connect`.
+class SyncClient:
+    """The blocking form of RemoteClient, with the same methods. Create it with `connect`.
 
     Example:
 
@@ -101,11 +115,32 @@ class SyncClient(LoopCaller):
 
     def close(self) -> None:
         """Closes all watches and connections. Idempotent."""
-        if self._thread.is_running:
-            self._thread.run(self._inner.close)
-            self._thread.stop()
+        self._thread.stop(self._inner.close)
 
-    watch = blocking(RemoteClient.watch, handle=SyncWatcher)
+    @checked
+    def watch(
+        self,
+        key: bytes,
+        range_end: bytes = b"",
+        *,
+        start_revision: int = 0,
+        prev_kv: bool = False,
+        progress_notify: bool = False,
+    ) -> SyncWatcher:
+        """Opens a watch. It returns once the server has confirmed it, so no later change is missed.
+
+        Args:
+            key: The key, or the start of the range.
+            range_end: The exclusive end of the range. Empty for a single key.
+            start_revision: The first revision to report. 0 means the next one.
+            prev_kv: Include the previous version in each event.
+            progress_notify: Also deliver periodic progress notifications.
+
+        Returns:
+            The watcher. Close it, or use it in a `with` statement.
+        """
+        options = {"start_revision": start_revision, "prev_kv": prev_kv, "progress_notify": progress_notify}
+        return SyncWatcher(self._thread, self._thread.run(self._inner.watch, key, range_end, **options))
 
     get = blocking(RemoteClient.get)
     range = blocking(RemoteClient.range)

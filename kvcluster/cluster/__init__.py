@@ -6,7 +6,7 @@ processes. They are imported lazily, because stopping a cluster of processes nee
 in_process/  Cluster and AsyncCluster
 processes/   ProcessCluster
 status/      the status, the logs and the timeline of a running cluster
-methods      declares the methods that all three classes have
+methods      the methods that AsyncCluster and ProcessCluster share
 faults       implements those that inject faults
 shortcuts    implements those that read and write strings
 roles        resolves "leader" and "follower" to members

@@ -4,8 +4,8 @@
     await cluster.lose_leader()
     await cluster.heal()
 
-A member is a name, a number as in partition([0], [1, 2]), "leader" or "follower" (roles.py). methods.py makes these
-the methods of each cluster class. in_process/request_faults.py has the faults of single requests.
+A member is a name, a number as in partition([0], [1, 2]), "leader" or "follower" (roles.py). The methods of the
+cluster classes call those of this module. in_process/request_faults.py has the faults of single requests.
 
 Upstream: the failure cases of etcd's tests/functional.
 """
@@ -58,11 +58,7 @@ class ClusterFaults(ABC, Generic[Id]):
     async def lose_leader(self) -> Id:
         """Forces a failover: isolates the leader until the other members have elected a new one.
 
-        Returns:
-            The new leader.
-
-        Raises:
-            ValueError: The cluster has fewer than three members, so the rest would have no quorum.
+        See `Cluster.lose_leader`.
         """
         if len(self._names()) < 3:
             raise ValueError("a cluster needs three members to elect another leader")
@@ -77,15 +73,7 @@ class ClusterFaults(ABC, Generic[Id]):
 
     @checked
     async def partition(self, *groups: MemberRef | Sequence[MemberRef]) -> None:
-        """Partitions the network between groups of members, until `heal`.
-
-        Args:
-            *groups: The groups, as in partition([0], [1, 2]) or partition("m0", "m1,m2"). Unlisted members form one
-                more group.
-
-        Raises:
-            ValueError: A member is in two groups.
-        """
+        """Partitions the network between groups of members, until `heal`. See `Cluster.partition`."""
         split: list[Sequence[MemberRef]] = [
             group.split(",") if isinstance(group, str) else [group] if isinstance(group, int) else list(group)
             for group in groups
@@ -102,15 +90,7 @@ class ClusterFaults(ABC, Generic[Id]):
 
     @checked
     async def delay_member(self, member: MemberRef, delay_s: float) -> None:
-        """Adds latency to all messages between a member and its peers.
-
-        Args:
-            member: The member.
-            delay_s: The added latency in seconds. 0 removes it.
-
-        Raises:
-            ValueError: The delay is negative.
-        """
+        """Adds latency to all messages between a member and its peers. See `Cluster.delay_member`."""
         if delay_s < 0:
             raise ValueError(f"the delay must not be negative: {delay_s:g} s")
         (name,) = await self._resolve(member)
@@ -119,15 +99,7 @@ class ClusterFaults(ABC, Generic[Id]):
 
     @checked
     async def drop(self, member: MemberRef, share: float) -> None:
-        """Drops random messages between a member and its peers.
-
-        Args:
-            member: The member.
-            share: The fraction to drop, from 0 to 1. 0 stops the loss.
-
-        Raises:
-            ValueError: The fraction is out of range.
-        """
+        """Drops random messages between a member and its peers. See `Cluster.drop`."""
         if not 0 <= share <= 1:
             raise ValueError(f"the message loss rate must be from 0 to 1, not {share:g}")
         (name,) = await self._resolve(member)
@@ -150,26 +122,13 @@ class ClusterFaults(ABC, Generic[Id]):
 
     @checked
     async def compact(self, revision: int = 0) -> None:
-        """Compacts the history. Watches that need older revisions fail with CompactedError.
-
-        Args:
-            revision: The oldest revision to keep. 0 means the latest.
-        """
+        """Compacts the history. Watches that need older revisions fail with CompactedError. See `Cluster.compact`."""
         async with self.open_client() as client:
             await client.compact(revision or (await client.get(b"\0")).revision)
 
     @checked
     async def expire(self, lease: int | str | bytes) -> None:
-        """Expires a lease now, as if its owner had stopped renewing it. Its keys are deleted.
-
-        Args:
-            lease: The lease ID, or a key that is attached to the lease.
-
-        Raises:
-            LeaseNotFoundError: The lease does not exist.
-            KeyError: The key does not exist.
-            ValueError: The key has no lease.
-        """
+        """Expires a lease now, as if its owner had stopped renewing it. Its keys are deleted. See `Cluster.expire`."""
         async with self.open_client() as client:
             if isinstance(lease, str | bytes):
                 lease = await _find_lease(client, lease.encode() if isinstance(lease, str) else lease)

@@ -1,25 +1,34 @@
-"""The methods that `Cluster`, `AsyncCluster` and `ProcessCluster` have in common."""
+"""The methods that `AsyncCluster` and `ProcessCluster` have in common. `Cluster` has their blocking forms."""
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from typing import Generic
 from urllib.parse import urlsplit
 
-from kvcluster.cluster.faults import ClusterFaults
+from kvcluster.cluster.faults import ClusterFaults, Id
+from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.shortcuts import Shortcuts
-from kvcluster.support.process.loop_thread import LoopCaller, blocking
+from kvcluster.support.process.callers import AsyncCaller, in_cluster_loop
 
 
-class ClusterMethods(LoopCaller):
-    """Declares each method once. The subclass decides whether it blocks, or is a coroutine."""
+class ClusterMethods(ABC, Generic[Id]):
+    """The address of a cluster, the faults of its members and its network, and the shortcuts for keys."""
+
+    faults: ClusterFaults[Id]
+    _shortcuts: Shortcuts
+    _caller: AsyncCaller
 
     @property
+    @abstractmethod
     def urls(self) -> list[str]:
         """The client URL of each member."""
-        raise NotImplementedError
 
     @property
     def url(self) -> str:
         """The client URL of the first member. Raises RuntimeError if that member has no port."""
+        self._caller.check_running()
         urls = self.urls
         if not urls or not urls[0]:
             raise RuntimeError("the cluster has no port: it is not running, or it is an AsyncCluster without port=0")
@@ -35,18 +44,72 @@ class ClusterMethods(LoopCaller):
         """The port of `url`."""
         return int(self.url.rpartition(":")[2])
 
-    kill = blocking(ClusterFaults.kill, of="faults")
-    pause = blocking(ClusterFaults.pause, of="faults")
-    resume = blocking(ClusterFaults.resume, of="faults")
-    partition = blocking(ClusterFaults.partition, of="faults")
-    heal = blocking(ClusterFaults.heal, of="faults")
-    delay_member = blocking(ClusterFaults.delay_member, of="faults")
-    drop = blocking(ClusterFaults.drop, of="faults")
-    fill_quota = blocking(ClusterFaults.fill_quota, of="faults")
-    free_quota = blocking(ClusterFaults.free_quota, of="faults")
-    compact = blocking(ClusterFaults.compact, of="faults")
-    expire = blocking(ClusterFaults.expire, of="faults")
+    @in_cluster_loop
+    async def kill(self, member: MemberRef) -> None:
+        """Crashes a member, without a leadership transfer. A process gets SIGKILL, and any other member is stopped."""
+        await self.faults.kill(member)
 
-    put = blocking(Shortcuts.put, of="_shortcuts")
-    get = blocking(Shortcuts.get, of="_shortcuts")
-    keys = blocking(Shortcuts.keys, of="_shortcuts")
+    @in_cluster_loop
+    async def pause(self, member: MemberRef) -> None:
+        """Freezes a member, as SIGSTOP does. It keeps its connections, and receives its messages once it is resumed."""
+        await self.faults.pause(member)
+
+    @in_cluster_loop
+    async def resume(self, member: MemberRef) -> None:
+        """Resumes a paused member, which then receives the queued messages."""
+        await self.faults.resume(member)
+
+    @in_cluster_loop
+    async def partition(self, *groups: MemberRef | Sequence[MemberRef]) -> None:
+        """Partitions the network between groups of members, until `heal`. See `Cluster.partition`."""
+        await self.faults.partition(*groups)
+
+    @in_cluster_loop
+    async def heal(self) -> None:
+        """Heals the network: reverts `partition`, `delay_member` and `drop`."""
+        await self.faults.heal()
+
+    @in_cluster_loop
+    async def delay_member(self, member: MemberRef, delay_s: float) -> None:
+        """Adds latency to all messages between a member and its peers. See `Cluster.delay_member`."""
+        await self.faults.delay_member(member, delay_s)
+
+    @in_cluster_loop
+    async def drop(self, member: MemberRef, share: float) -> None:
+        """Drops random messages between a member and its peers. See `Cluster.drop`."""
+        await self.faults.drop(member, share)
+
+    @in_cluster_loop
+    async def fill_quota(self) -> None:
+        """Raises the NOSPACE alarm on the leader, as an exceeded quota does. Writes are rejected until `free_quota`."""
+        await self.faults.fill_quota()
+
+    @in_cluster_loop
+    async def free_quota(self) -> None:
+        """Disarms all NOSPACE alarms, which reverts `fill_quota`."""
+        await self.faults.free_quota()
+
+    @in_cluster_loop
+    async def compact(self, revision: int = 0) -> None:
+        """Compacts the history. Watches that need older revisions fail with CompactedError. See `Cluster.compact`."""
+        await self.faults.compact(revision)
+
+    @in_cluster_loop
+    async def expire(self, lease: int | str | bytes) -> None:
+        """Expires a lease now, as if its owner had stopped renewing it. Its keys are deleted. See `Cluster.expire`."""
+        await self.faults.expire(lease)
+
+    @in_cluster_loop
+    async def put(self, key: str | bytes, value: str | bytes) -> int:
+        """Writes a key. See `Cluster.put`."""
+        return await self._shortcuts.put(key, value)
+
+    @in_cluster_loop
+    async def get(self, key: str | bytes) -> str | None:
+        """Reads a key. See `Cluster.get`."""
+        return await self._shortcuts.get(key)
+
+    @in_cluster_loop
+    async def keys(self, prefix: str | bytes = b"") -> list[str]:
+        """Lists keys. See `Cluster.keys`."""
+        return await self._shortcuts.keys(prefix)

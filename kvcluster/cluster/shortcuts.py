@@ -23,40 +23,18 @@ class Shortcuts:
         self._open_client = open_client
 
     async def put(self, key: str | bytes, value: str | bytes) -> int:
-        """Writes a key.
-
-        Args:
-            key: The key. A string is encoded as UTF-8.
-            value: The value. A string is encoded as UTF-8.
-
-        Returns:
-            The revision of the write.
-        """
+        """Writes a key. See `Cluster.put`."""
         async with self._open_client() as client:
             return (await client.put(to_bytes(key), to_bytes(value))).revision
 
     async def get(self, key: str | bytes) -> str | None:
-        """Reads a key.
-
-        Args:
-            key: The key.
-
-        Returns:
-            The value as a string, with invalid UTF-8 escaped by backslashes, or None if the key does not exist.
-        """
+        """Reads a key. See `Cluster.get`."""
         async with self._open_client() as client:
             kv = (await client.get(to_bytes(key))).kv
         return None if kv is None else to_string(kv.value)
 
     async def keys(self, prefix: str | bytes = b"") -> list[str]:
-        """Lists keys.
-
-        Args:
-            prefix: The prefix of the keys. By default, all keys.
-
-        Returns:
-            The keys as strings, sorted.
-        """
+        """Lists keys. See `Cluster.keys`."""
         start = to_bytes(prefix)
         async with self._open_client() as client:
             response = await client.range(start or b"\0", prefix_end(start), keys_only=True)

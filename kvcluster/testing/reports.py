@@ -9,11 +9,14 @@ import inspect
 import sys
 from collections.abc import Callable, Generator
 from types import TracebackType
-from typing import Any
+from typing import Any, TypeVar
 
 import pytest
 
+from kvcluster.support.faults.checks import find_checks
 from kvcluster.support.terminal import sanitize
+
+C = TypeVar("C")
 
 SECTIONS = pytest.StashKey[dict[str, Callable[[str], str]]]()
 """The stash key for the functions that build the sections of a failure report, by title.
@@ -25,13 +28,21 @@ HIDDEN_LIBRARIES = ("asyncio", "concurrent", "contextlib", "uvloop")
 """Packages whose frames are also hidden when this project has called them."""
 
 
-def add_section(request: pytest.FixtureRequest, arguments: dict[str, Any], describe: Callable[[str], str]) -> None:
-    """Adds a section to the report if the test fails. Its title names the fixture and the arguments."""
+def add_section(
+    request: pytest.FixtureRequest, arguments: dict[str, Any], cluster: C, describe: Callable[[C, str], str]
+) -> None:
+    """Adds a section about a cluster to the report if the test fails. Its title names the fixture and the arguments."""
+
+    def build_section(context: str) -> str:
+        if (checks := find_checks(cluster)) is not None:
+            checks.check_responsive()
+        return describe(cluster, context)
+
     plugins, plugin = request.config.pluginmanager, sys.modules[__name__]
     if not plugins.is_registered(plugin):
         plugins.register(plugin)
     listed = ", ".join(f"{name}={value!r}" for name, value in sorted(arguments.items()))
-    request.node.stash.setdefault(SECTIONS, {})[f"{request.fixturename}: {listed}"] = describe
+    request.node.stash.setdefault(SECTIONS, {})[f"{request.fixturename}: {listed}"] = build_section
 
 
 def _hide_frames(error: BaseException) -> None:

@@ -5,23 +5,22 @@ It also fails a test in whose callback a check has failed, and issues the warnin
 The check is part of the test's call, so pytest reports a failure, and not an error in a teardown. A test that fails or
 is skipped is not checked, not even when its fixtures end their faults.
 
-This module is a pytest plugin, which the first test with a cluster registers. It has no assertions: PYTEST_DONT_REWRITE.
+This module is a pytest plugin, which the first test with a cluster registers. PYTEST_DONT_REWRITE.
 """
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Generator
+from contextlib import suppress
 
 import pytest
 
 from kvcluster.errors import UnusedFaultError
-from kvcluster.support.faults.handles import issue_warnings, take_unstarted_calls, with_fault_rules
-from kvcluster.support.faults.rules import FaultRules
-from kvcluster.support.process.loop_thread import SyncFacade
+from kvcluster.support.faults.checks import Checks, find_checks
 
-CLUSTERS = pytest.StashKey[list[SyncFacade]]()
-"""The stash key for the clusters of a test."""
+CHECKS = pytest.StashKey[list[Checks]]()
+"""The stash key for the checks of the clusters that our fixtures have given to a test."""
 
 
 def register(config: pytest.Config) -> None:
@@ -30,57 +29,58 @@ def register(config: pytest.Config) -> None:
         plugins.register(plugin)
 
 
-def check_faults_of(test: pytest.Item, cluster: SyncFacade) -> None:
+def check_faults_of(test: pytest.Item, cluster: object) -> None:
     """Checks the faults of a cluster at the end of the test."""
     register(test.config)
-    cluster._thread.failed_checks.expect()
-    test.stash.setdefault(CLUSTERS, []).append(cluster)
+    checks = find_checks(cluster)
+    assert checks is not None
+    checks.failed_checks.expect()
+    test.stash.setdefault(CHECKS, []).append(checks)
 
 
-def _list_clusters(test: pytest.Item) -> list[SyncFacade]:
-    """Returns the clusters of our fixtures, and those that the user's own fixtures provide."""
-    clusters = list(test.stash.get(CLUSTERS, ()))
+def _list_checks(test: pytest.Item) -> list[Checks]:
+    """Returns the checks of the clusters of our fixtures, and of those that the user's own fixtures provide."""
+    found = list(test.stash.get(CHECKS, ()))
     for value in (getattr(test, "funcargs", None) or {}).values():
-        if isinstance(value, SyncFacade):
-            clusters.append(value)
-    return clusters
+        checks = find_checks(value)
+        if checks is not None and checks not in found:
+            found.append(checks)
+    return found
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
-    for cluster in _list_clusters(item):
-        cluster._thread.failed_checks.expect()
+    for checks in _list_checks(item):
+        checks.failed_checks.expect()
     try:
         yield
     except BaseException as error:
-        for cluster in _list_clusters(item):
-            cluster._thread.failed_checks.add_to(error)
+        for checks in _list_checks(item):
+            checks.failed_checks.add_to(error)
         raise
-    for cluster in _list_clusters(item):
-        cluster._thread.failed_checks.check()
+    for checks in _list_checks(item):
+        checks.failed_checks.check()
 
     messages = []
-    for cluster in _list_clusters(item):
-        messages += take_unstarted_calls(cluster)
-    for cluster in item.stash.get(CLUSTERS, ()):
+    for checks in _list_checks(item):
+        messages += checks.unstarted_calls.take_messages()
+    for checks in item.stash.get(CHECKS, ()):
         try:
-            with_fault_rules(cluster, FaultRules.check)
+            checks.check_faults()
         except UnusedFaultError as error:
             messages.append(str(error))
     if messages:
         pytest.fail("\n".join(messages), pytrace=False)  # no line of the test has raised it
 
-    for cluster in _list_clusters(item):
-        issue_warnings(cluster)
+    for checks in _list_checks(item):
+        checks.issue_warnings()
 
 
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
     if call.excinfo is not None:
         # The user's own fixtures check their clusters when they leave the `with` block.
-        for cluster in _list_clusters(item):
-            with_fault_rules(cluster, FaultRules.waive)
-            take_unstarted_calls(cluster)
-            cluster._thread.failed_checks.waive()
-            cluster._take_warnings()
-    if call.when == "teardown" and CLUSTERS in item.stash:
-        del item.stash[CLUSTERS]  # pytest keeps all items, which would keep their clusters in memory
+        for checks in _list_checks(item):
+            with suppress(TimeoutError):  # a callback blocks the cluster, which the stop will report
+                checks.waive()
+    if call.when == "teardown" and CHECKS in item.stash:
+        del item.stash[CHECKS]  # pytest keeps all items, which would keep their clusters in memory

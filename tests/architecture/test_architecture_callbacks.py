@@ -23,6 +23,10 @@ from tests.builders import workload
 pytestmark = pytest.mark.integration
 
 EXEMPT = {
+    ("AsyncDevice", "find_device"): "Only the library creates it.",
+    ("AsyncNode", "find_node"): "Only the library creates it.",
+    ("AsyncPods", "find_pods"): "Only the library creates it.",
+    ("AsyncRequests", "find_log"): "Only the library creates it.",
     ("EmbeddedClient", "find"): "Only the library creates it.",
     ("NodeToStatus", "find"): "Only the library creates it.",
     ("NodeToStatus", "check"): "Only the library creates it.",

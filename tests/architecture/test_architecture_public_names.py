@@ -14,7 +14,6 @@ pytestmark = pytest.mark.integration  # it imports the applications
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = ("README.md", "docs/*.md", "examples/**/*.md", "examples/**/*.py", "tests/**/*.py")
 """The reference in docs/api is left out, because it is generated from the public names."""
-BEING_REMOVED = {"AwaitableCluster", "AwaitableOperator"}
 
 
 def read_words() -> set[str]:
@@ -35,7 +34,7 @@ def test_each_public_name_is_in_a_guide_an_example_or_a_test():
     reference = "".join(path.read_text() for path in sorted(ROOT.glob("docs/api/*.md")))
     modules = [import_module(name) for name in re.findall(r"^::: (\S+)", reference, re.MULTILINE)]
     assert modules
-    words = read_words() | BEING_REMOVED
+    words = read_words()
     unused = []
     for module in modules:
         for name in module.__all__:

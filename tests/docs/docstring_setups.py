@@ -84,7 +84,7 @@ SETUPS = {
     "apiserver.testing.kube": SITE,
     "apiserver.testing.objects": CLUSTER,
     "apiserver.testing.operator.runner": HANDLES + SITE + OPERATOR,
-    "apiserver.testing.sync": SITE,
+    "apiserver.testing.local": SITE,
     "apiserver.controllers.manager": CLUSTER,
     "apiserver.diagnosis.changes": CLUSTER + "await fleet.node('node-0').cordon()",
     "apiserver.diagnosis.history": CLUSTER,
@@ -123,11 +123,10 @@ data = peer.take_output()
 import kvcluster
 cluster = await stack.enter_async_context(kvcluster.AsyncCluster(members=3))
 """,
-    "kvcluster.cluster.in_process.methods": "from kvcluster import AsyncCluster, Cluster",
+    "kvcluster.cluster.in_process.handles": "from kvcluster import AsyncCluster, Cluster",
     "kvcluster.cluster.in_process.request_log": "import kvcluster\netcd = stack.enter_context(kvcluster.Cluster())",
     "kvcluster.support.configuration.arguments": """
 from apiserver.testing.aio import LocalBackend
-from kvcluster.support.process.loop_thread import SyncFacade
 """,
     "kvcluster.support.configuration.settings": "from apiserver.config import AuditConfig",
     "kvcluster.bench": ETCD + "import asyncio",

@@ -21,7 +21,7 @@ from apiserver.explore.reporting.claims import explain_outcome, find_outcome
 from apiserver.explore.results import ExplorationError, ExplorationInterrupted
 from apiserver.explore.steps import read_scenario
 from apiserver.features import KubernetesVersion
-from apiserver.testing.sync import LocalCluster
+from apiserver.testing.local import LocalCluster
 from kvcluster.cli.running import UsageError
 from kvcluster.support.configuration.settings import parse_duration, split_list
 from kvcluster.support.process.listening import raise_open_files_limit

@@ -13,14 +13,13 @@ from contextlib import suppress
 from typing import Any
 
 from apiserver.errors import StatusError
-from apiserver.explore.cluster_copy import RESTART, Call, ClusterCopy
+from apiserver.explore.cluster_copy import RESTART, Call, ClusterCopy, Effect
 from apiserver.explore.results import Step
 from apiserver.explore.running.messages import ScenarioStatus
 from apiserver.explore.running.situation import Situation
 from apiserver.explore.running.waiting import holds_reads
 from apiserver.testing.operator.durations import POLL_S, QUIET_S
 from apiserver.testing.operator.supervisor import Supervisor
-from kvcluster.support.process.loop_thread import Effect
 from kvcluster.support.timing import unpatched
 
 

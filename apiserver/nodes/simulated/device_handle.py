@@ -49,27 +49,13 @@ class DeviceHandle:
         return f"<device {self.name} of {self._node.name}>"
 
     async def fail(self, taint: str = "") -> None:
-        """Makes the driver taint the device and report it as unhealthy.
-
-        Use it to test how workloads react to a hardware fault.
-
-        Args:
-            taint: `KEY=VALUE:EFFECT`, as for `kubectl taint`. The default, `DRIVER/unhealthy:NoExecute`, evicts the
-                pods that use the device. NVIDIA's driver only keeps new pods away: `gpu.nvidia.com/xid=79:NoSchedule`.
-
-        Raises:
-            ValueError: The taint is malformed.
-            StatusError: The API server rejects the taint.
-        """
+        """Makes the driver taint the device and report it as unhealthy. See `Device.fail`."""
         added = _parse_taint(taint or f"{self.driver}/unhealthy:NoExecute")
         self._node.devices.taint(self._keys, added)
         await self._changed("Unhealthy", added["key"])
 
     async def busy(self) -> None:
-        """Prevents new allocations of the device, as if it were in use outside the cluster.
-
-        Pods that already have the device keep it.
-        """
+        """Prevents new allocations of the device, as if it were in use outside the cluster. See `Device.busy`."""
         self._node.devices.taint(self._keys, _parse_taint(f"{self.driver}/busy:NoSchedule"))
         await self._publish()
 

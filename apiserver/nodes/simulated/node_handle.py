@@ -58,11 +58,7 @@ class NodeHandle:
         return f"<node {self.name}{', failed' if self._node.failed else ''}>"
 
     def fail(self) -> None:
-        """Stops the node's kubelet, which sends no requests and no responses until `recover`.
-
-        Use it to test failover. After 50 s of cluster time, the node becomes Unknown and is tainted. By default, its
-        pods are evicted 300 s later.
-        """
+        """Stops the node's kubelet, which sends no requests and no responses until `recover`. See `Node.fail`."""
         self._node.failed = True
         # This timer keeps the cluster from counting as idle before any component has detected the failure.
         self._node.detection_timer = self._clock.call_later(DETECTION_S, lambda: None)
@@ -75,45 +71,17 @@ class NodeHandle:
         self._on_health_change(self.name)
 
     async def devices(self, devices: Devices) -> None:
-        """Replaces the devices of the node.
-
-        Args:
-            devices: A preset name such as "h100", a file, a YAML string, objects, or a sequence of these.
-
-        Raises:
-            ManifestError: The preset is unknown, or the manifests are invalid.
-            StatusError: The API server rejects an object.
-        """
+        """Replaces the devices of the node. See `Node.devices`."""
         self._check()
         await self._nodes.replace_devices(self._node, DeviceSource(devices))
 
     def device(self, name: str, driver: str = "") -> DeviceHandle:
-        """Returns a handle to fail, remove or recover one device of the node.
-
-        Args:
-            name: The device's name in its ResourceSlice, such as "gpu-3".
-            driver: The driver's name. Required only if several drivers have a device of this name.
-
-        Raises:
-            ValueError: The name is unknown or ambiguous.
-        """
+        """Returns a handle to fail, remove or recover one device of the node. See `Node.device`."""
         key = self._node.devices.find(name, driver)
         return DeviceHandle(self._node, key, self._nodes, self._on_health_change)
 
     async def drain(self, *, force: bool = False, timeout_s: float = 30.0) -> None:
-        """Cordons the node, evicts its pods, and returns when they are gone.
-
-        Like `kubectl drain --ignore-daemonsets --delete-emptydir-data`, it leaves DaemonSet pods alone and respects
-        PodDisruptionBudgets.
-
-        Args:
-            force: Also evicts pods that have no controller.
-            timeout_s: The timeout, in seconds of real time.
-
-        Raises:
-            ValueError: A pod has no controller and `force` is false. Nothing is evicted.
-            TimeoutError: Pods remain. The message lists them with the reasons.
-        """
+        """Cordons the node, evicts its pods, and returns when they are gone. See `Node.drain`."""
         self._check()
         await drain(self._client, self.name, force=force, timeout_s=timeout_s)
 

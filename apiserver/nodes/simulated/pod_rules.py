@@ -89,10 +89,11 @@ class PodRule:
         Raises:
             UnusedFaultError: The rule has affected no pod, and is not optional.
         """
-        self._stop()
+        self.stop()
         self.owner.check_used(self)
 
-    def _stop(self) -> None:
+    def stop(self) -> None:
+        """Ends the rule without a check."""
         if not self.is_over:
             self.is_over = True
             self.owner.remove(self)
@@ -128,7 +129,7 @@ class PodRule:
         if error_type is None:
             self.end()
         else:
-            self._stop()  # the block's own exception says more
+            self.stop()  # the block's own exception says more
 
     def __repr__(self) -> str:
         return f"<{self.method} for {self.pods}{', over' if self.is_over else ''}>"
@@ -175,29 +176,11 @@ class PodSelection:
         )
 
     def hold(self, *, optional: bool = False) -> PodRule:
-        """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating.
-
-        Args:
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule. The pods start when it ends.
-        """
+        """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating. See `Pods.hold`."""
         return self._rules.add("hold", self, HOLD, optional=optional)
 
     def slow_start(self, seconds: float, *, optional: bool = False) -> PodRule:
-        """Delays the start of the pods.
-
-        Args:
-            seconds: The delay, in seconds of cluster time.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
-
-        Raises:
-            ValueError: `seconds` is negative.
-        """
+        """Delays the start of the pods. See `Pods.slow_start`."""
         if seconds < 0:
             raise ValueError(f"seconds {seconds}: it must not be negative")
         return self._rules.add("slow_start", self, Override({"start_s": seconds}), optional=optional)
@@ -205,82 +188,31 @@ class PodSelection:
     def image_pull_error(self, message: str = "", *, optional: bool = False) -> PodRule:
         """Makes image pulls fail for pods that have not started (ErrImagePull, then ImagePullBackOff).
 
-        Args:
-            message: The registry's error. By default, the image is not found.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
+        See `Pods.image_pull_error`.
         """
         return self._rules.add("image_pull_error", self, fail_pulls(message), optional=optional)
 
     def keep_running(self, *, optional: bool = False) -> PodRule:
-        """Keeps the containers running.
-
-        Use it to observe a Job in progress, whose pods otherwise complete after a second.
-
-        Args:
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
-        """
+        """Keeps the containers running. See `Pods.keep_running`."""
         return self._rules.add("keep_running", self, KEEP_RUNNING, optional=optional)
 
     def not_ready(self, *, optional: bool = False) -> PodRule:
-        """Keeps the containers running, but not ready, as if their readiness probes failed.
-
-        Args:
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
-        """
+        """Keeps the containers running, but not ready, as if their readiness probes failed. See `Pods.not_ready`."""
         return self._rules.add("not_ready", self, NOT_READY, optional=optional)
 
     def crash_loop(self, exit_code: int = 1, *, optional: bool = False) -> PodRule:
-        """Makes the containers exit after every start (CrashLoopBackOff).
-
-        They are restarted with exponential backoff if the restartPolicy allows it.
-
-        Args:
-            exit_code: The exit code of the containers, from 0 to 255.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
-
-        Raises:
-            ValueError: The exit code is out of range.
-        """
+        """Makes the containers exit after every start (CrashLoopBackOff). See `Pods.crash_loop`."""
         return self._rules.add("crash_loop", self, crash(_validate_exit_code(exit_code)), optional=optional)
 
     def out_of_memory(self, *, optional: bool = False) -> PodRule:
         """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
 
-        Args:
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
+        See `Pods.out_of_memory`.
         """
         return self._rules.add("out_of_memory", self, crash(137, "OOMKilled"), optional=optional)
 
     def fail(self, exit_code: int = 1, *, optional: bool = False) -> PodRule:
-        """Makes the containers of each pod fail once.
-
-        With restartPolicy Never, the pod fails. Otherwise the containers are restarted.
-
-        Args:
-            exit_code: The exit code of the containers, from 1 to 255.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
-
-        Raises:
-            ValueError: The exit code is out of range.
-        """
+        """Makes the containers of each pod fail once. See `Pods.fail`."""
         if _validate_exit_code(exit_code) == 0:
             raise ValueError("exit_code 0 is not a failure; use finish()")
         return self._rules.add("fail", self, exit_once(exit_code), optional=optional)
@@ -288,51 +220,19 @@ class PodSelection:
     def finish(self, *, optional: bool = False) -> PodRule:
         """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
 
-        Args:
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
+        See `Pods.finish`.
         """
         return self._rules.add("finish", self, exit_once(0), optional=optional)
 
     def handle_term(self, exit_code: int = 0, seconds: float = 0.0, *, optional: bool = False) -> PodRule:
-        """Makes the containers handle SIGTERM. Use it to test graceful shutdown.
-
-        Without this rule, they exit at once with code 143. After the grace period, they are killed with code 137.
-
-        Args:
-            exit_code: The exit code after SIGTERM, from 0 to 255.
-            seconds: The time from SIGTERM to the exit, in seconds of cluster time.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
-
-        Raises:
-            ValueError: The exit code is out of range, or `seconds` is negative.
-        """
+        """Makes the containers handle SIGTERM. Use it to test graceful shutdown. See `Pods.handle_term`."""
         if seconds < 0:
             raise ValueError(f"seconds {seconds}: it must not be negative")
         on_term = Override({"on_term": Exit(seconds, _validate_exit_code(exit_code))})
         return self._rules.add("handle_term", self, on_term, optional=optional)
 
     def use(self, *, cpu: str = "", memory: str = "", together: bool = False, optional: bool = False) -> PodRule:
-        """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers.
-
-        Args:
-            cpu: A quantity such as "250m". With "", the CPU usage is unchanged.
-            memory: A quantity such as "64Mi". With "", the memory usage is unchanged.
-            together: Treats the values as totals and splits them evenly among the containers, as behind a load
-                balancer.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
-
-        Raises:
-            ValueError: A quantity is invalid.
-        """
+        """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers. See `Pods.use`."""
         cpu_nanos = milli_value(cpu) * 1_000_000 if cpu else None
         memory_bytes = int_value(memory) if memory else None
 
@@ -349,36 +249,12 @@ class PodSelection:
         return self._rules.add("use", self, measure, optional=optional)
 
     def on_logs(self, function: LogFunction, *, optional: bool = False) -> PodRule:
-        """Supplies the logs of the containers from a callback, which runs in a separate thread.
-
-        Args:
-            function: Called as `function(pod, container)`. It returns the log as a string or as lines. If it yields
-                lines, `kubectl logs -f` shows each one at once. A failed `assert` in it fails the test.
-            optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
-
-        Raises:
-            TypeError: `function` has other parameters, or is defined with `async def`.
-        """
+        """Supplies the logs of the containers from a callback, which runs in a separate thread. See `Pods.on_logs`."""
         check_callback("function", function, ["pod", "container"], may_yield=True)
         return self._rules.add("on_logs", self, function, optional=optional)
 
     def on_exec(self, function: ExecFunction, *, optional: bool = False) -> PodRule:
-        """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread.
-
-        Args:
-            function: Called as `function(pod, container, command, stdin)`. It returns stdout as a string, or a tuple of
-                exit code, stdout and stderr. A failed `assert` in it fails the test.
-            optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
-
-        Returns:
-            The rule, which applies until its `end` is called.
-
-        Raises:
-            TypeError: `function` has other parameters, is defined with `async def`, or is a generator function.
-        """
+        """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread. See `Pods.on_exec`."""
         check_callback("function", function, ["pod", "container", "command", "stdin"])
         return self._rules.add("on_exec", self, function, optional=optional)
 

@@ -125,23 +125,7 @@ class ApiFaults:
         retry_after: int | None = None,
         **requests: Unpack[FaultMatch],
     ) -> FaultRule[RequestMatcher]:
-        """Makes matching requests fail with an error response, without serving them.
-
-        Use it to test retries, backoff and the handling of conflicts.
-
-        Args:
-            status: The HTTP status code, such as 409 or 503.
-            reason: The reason in the Status object. By default, the one that Kubernetes sends.
-            message: The message in the Status object. By default, the one that Kubernetes sends.
-            retry_after: The Retry-After header, in seconds.
-            **requests: The `FaultMatch` fields, which select the requests.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
-        """
+        """Makes matching requests fail with an error response, without serving them. See `LocalCluster.fail`."""
         make_error = build_rejection(status, reason, message, retry_after)
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
@@ -152,20 +136,7 @@ class ApiFaults:
 
     @recorded
     def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
-        """Delays matching requests before they are served, at most until the rule ends.
-
-        Use it to test a client against a slow server.
-
-        Args:
-            seconds: The delay, in seconds of the cluster's clock.
-            **requests: The `FaultMatch` fields, which select the requests.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
-        """
+        """Delays matching requests before they are served, at most until the rule ends. See `LocalCluster.delay`."""
         check_delay(seconds)
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
@@ -176,19 +147,7 @@ class ApiFaults:
 
     @recorded
     def hang(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
-        """Blocks matching requests until the rule ends, and then serves them.
-
-        Use it to test client timeouts, or to force a race. After a minute of real time, the server responds with 504.
-
-        Args:
-            **requests: The `FaultMatch` fields, which select the requests.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
-        """
+        """Blocks matching requests until the rule ends, and then serves them. See `LocalCluster.hang`."""
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
             await rule.hold(self._clock)
@@ -198,20 +157,7 @@ class ApiFaults:
 
     @recorded
     def cut(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
-        """Serves matching requests, but breaks the connection in the middle of the response.
-
-        Use it to test that retries are idempotent: the write takes effect, but the client does not learn that.
-        Over HTTP/2, only the stream of the request is reset.
-
-        Args:
-            **requests: The `FaultMatch` fields, which select the requests.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
-        """
+        """Serves matching requests, but breaks the connection in the middle of the response. See `LocalCluster.cut`."""
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
             response = await serve(request)
@@ -223,17 +169,7 @@ class ApiFaults:
     def lose_response(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Serves matching requests, but breaks the connection before any byte of the response is sent.
 
-        Use it to test that retries are idempotent. Unlike with `cut`, the client does not even see the status code.
-        Over HTTP/2, only the stream of the request is reset.
-
-        Args:
-            **requests: The `FaultMatch` fields, which select the requests.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
+        See `LocalCluster.lose_response`.
         """
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
@@ -245,21 +181,7 @@ class ApiFaults:
     def fence(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Serves one request without responding, and then blocks all further requests from its process.
 
-        Use it to test a crash at an exact point: wait for the rule, and then kill the client. To the cluster, the client
-        has died right after this request, however long the kill takes. Its requests hang until the rule ends; then their
-        connections break, and they are never served. Requests that were already being served are completed.
-
-        Args:
-            **requests: The `FaultMatch` fields, which select the request: the first that matches, or the `nth`. `user`
-                or `process` is required. Only the sender of that request is fenced: its ServiceAccount token if it has
-                one, and otherwise its user.
-
-        Returns:
-            The active rule, which has one hit once the request has been served. Use it as a context manager, or call
-            its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
+        See `LocalCluster.fence`.
         """
         if not requests.get("user") and not requests.get("process"):
             raise ValueError("fence needs user=: the name with which the client authenticates; or process=")
@@ -289,18 +211,7 @@ class ApiFaults:
     def goaway(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Serves matching requests, but first sends a graceful GOAWAY on their HTTP/2 connection.
 
-        Use it to test a client against an API server that restarts, or that has --goaway-chance. The requests and watches
-        that are open on the connection go on. The client must send further requests on a new connection.
-
-        Args:
-            **requests: The `FaultMatch` fields, which select the requests. Only requests over HTTP/2 count, so the
-                client must use TLS.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
+        See `LocalCluster.goaway`.
         """
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
@@ -314,19 +225,7 @@ class ApiFaults:
     def silence_connections(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Silences the HTTP/2 connections on which a matching watch is open now, until the rule ends.
 
-        Use it to test that a client notices a dead connection, as behind a load balancer that has forgotten it. The
-        connection stays open, but sends no events and no responses, and responds to no ping. New connections work.
-
-        Args:
-            **watches: The `WatchMatch` fields, which select the watches. Only watches over HTTP/2 count, so the client
-                must use TLS.
-
-        Returns:
-            The active rule, whose `hits` is the number of those watches. Use it as a context manager, or call its `end`.
-
-        Raises:
-            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
-            ValueError: An argument is invalid.
+        See `LocalCluster.silence_connections`.
         """
         return self.watches.silence(**watches)
 
@@ -334,57 +233,20 @@ class ApiFaults:
 
     @recorded
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
-        """Breaks the connections of the matching watches that are open now.
-
-        Use it to test that a client reconnects and resumes its watch. Over HTTP/2, only the streams of the watches are reset.
-
-        Args:
-            **watches: The `WatchMatch` fields, which select the watches.
-
-        Returns:
-            The rule, which has already ended. Its `hits` is the number of dropped watches.
-
-        Raises:
-            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
-            ValueError: An argument is invalid.
-        """
+        """Breaks the connections of the matching watches that are open now. See `LocalCluster.drop_watches`."""
         return self.watches.drop(**watches)
 
     @recorded
     async def expire_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Expires every resourceVersion up to now for matching watches, as a compaction does.
 
-        Use it to test that a client relists. Open watches fail with 410, and so do new watches that start at an expired
-        resourceVersion, until the rule ends.
-
-        Args:
-            **watches: The `WatchMatch` fields, which select the watches.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
+        See `LocalCluster.expire_watches`.
         """
         return await self.watches.expire(**watches)
 
     @recorded
     def delay_watches(self, seconds: float, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
-        """Delays each event of matching watches.
-
-        Use it to test a controller whose informer cache lags. Events that are still delayed when the rule ends are sent
-        at once.
-
-        Args:
-            seconds: The delay, in seconds of the cluster's clock.
-            **watches: The `WatchMatch` fields, which select the watches.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
-        """
+        """Delays each event of matching watches. See `LocalCluster.delay_watches`."""
         check_delay(seconds)
         return self.watches.hold(self.watches.add(f"delay_watches {seconds:g}", NO_EVENT, watches), seconds)
 
@@ -394,18 +256,7 @@ class ApiFaults:
     ) -> FaultRule[RequestMatcher]:
         """Holds back the events of matching watches until the rule ends, and then sends them all, in order.
 
-        Use it to test a controller with a stale informer cache.
-
-        Args:
-            after: The request with which the fault starts, such as `{"verb": "create", "resource": "pods", "nth": 2}`.
-                Its own event is held back too. By default, the fault starts at once.
-            **watches: The `WatchMatch` fields, which select the watches.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
+        See `LocalCluster.hold_events`.
         """
         held = self.watches.add("hold_events", NO_EVENT, watches)
         if after is None:
@@ -425,34 +276,13 @@ class ApiFaults:
 
     @recorded
     def lag(self, resource_version: int | str, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
-        """Serves stale state to clients, like an API server whose watch cache lags behind.
-
-        Use it to test a controller that restarts and first sees objects that it has already changed or deleted. As in
-        Kubernetes, only lists with `resourceVersion=0` can be stale; client-go's informers start with one. The watches
-        that follow these lists receive their events when the rule ends.
-
-        Args:
-            resource_version: The resourceVersion of the older state. Any object's resourceVersion names a state of the
-                whole cluster. If it has been compacted, the lists fail with 410.
-            **watches: The `WatchMatch` fields, which select the lists and watches.
-
-        Returns:
-            The active rule, whose `hits` counts stale lists and held events. Use it as a context manager, or call its
-            `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
-        """
+        """Serves stale state to clients, like an API server whose watch cache lags behind. See `LocalCluster.lag`."""
         if not str(resource_version).isdecimal() or not int(resource_version):
             raise ValueError(f"resource_version {resource_version!r}: it must be a whole number, at least 1")
         return self.watches.lag(int(resource_version), **watches)
 
     def clear(self) -> None:
-        """Ends all fault rules. Delayed and hanging requests are then served.
-
-        Raises:
-            UnusedFaultError: A fault has had no effect, and is not optional.
-        """
+        """Ends all fault rules. Delayed and hanging requests are then served. See `LocalCluster.end_faults`."""
         self.rules.stop_all()
         self.rules.check_ended()
 

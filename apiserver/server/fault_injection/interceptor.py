@@ -46,6 +46,7 @@ class ApiFaultInjector:
         requests: The request log.
         faults: The methods that inject faults.
         inspector: Sees each request of a client right before the faults do; or None.
+        on_client_request: Called with the name of the authenticated user and each request of a client; or None.
     """
 
     def __init__(
@@ -58,6 +59,7 @@ class ApiFaultInjector:
         self.requests = RequestLog(server.registry, clock)
         self.faults = ApiFaults(server.registry, clock, FaultRules(self.requests.buffer, seed))
         self.inspector: Inspector | None = None
+        self.on_client_request: Callable[[str, Request], None] | None = None
         self._server = server
         self._before_request = before_request
         self._tracked: dict[str, ClientActivity] = {}  # by process
@@ -73,6 +75,8 @@ class ApiFaultInjector:
             serve = partial(self.inspector, serve=serve, probe=probe)
         user = await authenticate_early(request)
         request.process = find_token_id(user) or user.name
+        if self.on_client_request is not None:
+            self.on_client_request(user.name, request)
         activity = self._tracked.get(request.process)
         return await self.requests(request, serve if activity is None else partial(activity, serve=serve))
 

@@ -243,7 +243,7 @@ class RequestLog:
     def _find_in_flight(self) -> list[LoggedRequest]:
         return [
             LoggedRequest(number, time_s, 0.0, request, None, self._registry.features)
-            for number, (time_s, request) in self._in_flight.items()
+            for number, (time_s, request) in self._in_flight.copy().items()  # another thread may be printing the log
         ]
 
     # ---- queries ----
@@ -256,31 +256,11 @@ class RequestLog:
         return len(self.buffer.of_clients)
 
     def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
-        """Finds logged requests.
-
-        Args:
-            **match: The `Match` fields, which select the requests.
-
-        Returns:
-            The matching requests, oldest first.
-
-        Raises:
-            ValueError: The verb or the resource is unknown.
-        """
+        """Finds logged requests. See `Requests.filter`."""
         return self.buffer.find(RequestMatcher(self._registry.catalog, **match))
 
     def count(self, **match: Unpack[Match]) -> int:
-        """Counts logged requests.
-
-        Args:
-            **match: The `Match` fields, which select the requests.
-
-        Returns:
-            The number of matching requests.
-
-        Raises:
-            ValueError: The verb or the resource is unknown.
-        """
+        """Counts logged requests. See `Requests.count`."""
         return len(self.filter(**match))
 
     def __str__(self) -> str:
@@ -295,35 +275,11 @@ class RequestLog:
         return summarize_log(len(self))
 
     def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
-        """Formats the most recent requests as a table, for debugging.
-
-        Args:
-            count: The maximum number of rows.
-            **match: The `Match` fields, which select the requests.
-
-        Returns:
-            The table. The status "none" means that there is no response, or none yet.
-
-        Raises:
-            ValueError: The verb or the resource is unknown.
-        """
+        """Formats the most recent requests as a table, for debugging. See `Requests.tail`."""
         return self.buffer.tail(count, RequestMatcher(self._registry.catalog, **match))
 
     async def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
-        """Waits until enough requests match. Requests from before the call count too.
-
-        Args:
-            count: The number of requests to wait for.
-            timeout_s: The timeout, in seconds of real time.
-            **match: The `Match` fields, which select the requests.
-
-        Returns:
-            All matching requests, oldest first.
-
-        Raises:
-            TimeoutError: Too few requests arrived. The message lists the most recent requests.
-            ValueError: The verb or the resource is unknown.
-        """
+        """Waits until enough requests match. Requests from before the call count too. See `Requests.wait`."""
         matcher = RequestMatcher(self._registry.catalog, **match)
         return await self.buffer.wait(count, timeout_s, matcher, lambda: self.tail(5))
 

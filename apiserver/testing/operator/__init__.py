@@ -1,6 +1,7 @@
 """Runs an operator as a process against a fake cluster, for `kube.run_operator`, `apiserver load` and `explore`.
 
 runner        `kube.run_operator`: one operator during a test, which fails if the operator exits
+handles       what `run_operator` returns, as an asynchronous and as a blocking object
 supervisor    starts and restarts the process
 observer      takes samples of the process, of its requests and of the cluster
 samples       the type of those samples

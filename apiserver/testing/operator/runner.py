@@ -1,6 +1,6 @@
 """`kube.run_operator`: runs an operator during a test, in place of its pod and with the rights of its ServiceAccount.
 
-OperatorRunner lives in the cluster's event loop, and Operator is its facade. The Supervisor starts the process, the Observer
+OperatorRunner lives in the cluster's event loop, and handles.py has its handles. The Supervisor starts the process, the Observer
 samples it, and `judge_client` says when it is idle. An operator that exits by itself is not restarted, as it would be in
 `explore`: the test fails.
 """
@@ -9,10 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import warnings
 from collections.abc import Callable
 from contextlib import AsyncExitStack, closing
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING
 
 from apiserver.testing.objects import WAIT_S
 from apiserver.testing.operator.deployment import choose_deployment
@@ -29,7 +28,7 @@ from apiserver.testing.operator.observer import Observer
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
 from apiserver.testing.operator.redaction import LOG_LINES, read_hidden_values, redact
 from apiserver.testing.operator.supervisor import Command, Supervisor
-from kvcluster.support.process.loop_thread import AsyncFacade, SyncFacade, blocking
+from kvcluster.support.process.lifecycle import finish
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
@@ -77,6 +76,7 @@ class OperatorRunner:
         self._is_exit_reported = False
         self._exit_message = ""
         self._finding_exit = asyncio.Lock()
+        self._starting = asyncio.Lock()
 
     @property
     def supervisor(self) -> Supervisor:
@@ -85,17 +85,18 @@ class OperatorRunner:
         return self._open_supervisor
 
     async def start(self) -> None:
-        if self.is_running:
-            raise RuntimeError("the operator is already running")
+        """Starts the operator. Call `abort` if that fails or is cancelled."""
         self.is_running = True
         if self not in self._cluster.operators:
             self._cluster.operators.append(self)
-        try:
+        async with self._starting:
             await self.open()
-        except BaseException:
+
+    async def abort(self) -> None:
+        """Waits until a start that has failed or was cancelled has ended, and kills the operator."""
+        async with self._starting:
             self.is_running = False
             await self.close()
-            raise
 
     async def stop(self) -> None:
         """Kills the operator.
@@ -108,7 +109,7 @@ class OperatorRunner:
         try:
             await self.check_exit()
         finally:
-            await asyncio.shield(self.close())
+            await finish(self.close())
 
     async def open(self) -> None:
         """Starts the operator on the present control plane."""
@@ -234,13 +235,7 @@ class OperatorRunner:
         return False
 
     async def kill(self) -> None:
-        """Kills the operator and its descendants with SIGKILL. It stays down until `restart`.
-
-        Its Leases are released, so that its successor becomes the leader at once.
-
-        Raises:
-            AssertionError: The operator had exited by itself, and no earlier call has raised this error.
-        """
+        """Kills the operator and its descendants with SIGKILL. It stays down until `restart`. See `Operator.kill`."""
         await self.check_exit(is_once=True)
         await self.supervisor.kill()
         self._exit_message = ""
@@ -253,9 +248,7 @@ class OperatorRunner:
     async def restart(self) -> None:
         """Kills the operator if it is running, starts a new process, and waits for it as the `with` statement does.
 
-        Raises:
-            AssertionError: The operator has exited by itself.
-            TimeoutError: The new process has not started in time.
+        See `Operator.restart`.
         """
         await self.kill()
         await self._start_process()
@@ -263,15 +256,7 @@ class OperatorRunner:
     async def wait_idle(self, *, timeout_s: float = WAIT_S) -> None:
         """Waits until the operator and the cluster have had no work for 1.2 s, as `explore` does before each step.
 
-        Use it before you assert that something has not happened. If the operator's last request has failed, its retry
-        is awaited for up to 10 s. A longer timer of the operator is not awaited.
-
-        Args:
-            timeout_s: The timeout in seconds, without those in which the operator waits for a CPU.
-
-        Raises:
-            AssertionError: The operator has exited.
-            TimeoutError: Objects keep changing, or the operator stays busy.
+        See `Operator.wait_idle`.
         """
         supervisor, history = self.supervisor, self._history
         history.note_change()  # the test may have done something that leaves no trace, such as ending a fault
@@ -292,8 +277,7 @@ class OperatorRunner:
     def logs(self) -> str:
         """Reads the standard output and standard error of all processes of the operator. It also works after the block.
 
-        Returns:
-            The output. Unlike a failure report, it shows the values of Secrets that the operator has logged.
+        See `Operator.logs`.
         """
         return "".join(f"{line}\n" for line in self._read_log())
 
@@ -326,70 +310,3 @@ class OperatorRunner:
 
     async def _add_evidence(self, message: str) -> str:
         return f"{message}\n\n{await self.describe()}"
-
-
-class Operator(SyncFacade):
-    """An operator that runs as a process during a `with` block, as returned by `kube.run_operator`.
-
-    If it exits by itself, the call that the test is waiting for raises AssertionError with its log. So does the end of the
-    block, unless the test has called `kill` or `restart` since. If RBAC has denied a request, the end of the block issues a
-    warning that names the missing rule. A `reset` or `restore` of the cluster restarts it.
-
-    Example:
-
-        with kube.run_operator(["./bin/manager"]) as operator:
-            kube.apply("site.yaml")
-            operator.restart()
-            operator.wait_idle()
-            print(operator.logs())
-    """
-
-    _inner: OperatorRunner
-
-    kill = blocking(OperatorRunner.kill)
-    restart = blocking(OperatorRunner.restart)
-    wait_idle = blocking(OperatorRunner.wait_idle)
-    logs = blocking(OperatorRunner.logs)
-
-    @property
-    def process(self) -> str:
-        """A pattern for the names of the operator's processes. Pass it to a fault or the request log as `process=`."""
-        return self._inner.supervisor.processes
-
-    def start(self) -> None:
-        """Starts the operator, as the `with` statement does. `run_operator` lists the errors."""
-        self._thread.unstarted_calls.mark_started(self._inner)
-        self._thread.run(self._inner.start)
-
-    def stop(self) -> None:
-        """Kills the operator, as the end of the block does. Does nothing if it is not running.
-
-        Raises:
-            AssertionError: It has exited by itself, and was not killed or restarted since.
-        """
-        if self._thread.is_running and self._inner.is_running:
-            self._thread.run(self._inner.stop)
-            self._warn_of_missing_rules()
-
-    async def __aenter__(self) -> Self:
-        self._thread.unstarted_calls.mark_started(self._inner)
-        await self._thread.run_from_loop(self._inner.start)
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self._inner.note_failure(error[1])
-        self.stop()
-
-    def _warn_of_missing_rules(self) -> None:
-        for missing in self._inner.list_missing_rules():
-            warnings.warn(f"a request of the operator was denied: {missing}", stacklevel=4)  # the `with` statement
-
-
-class AwaitableOperator(AsyncFacade, Operator):
-    """An `Operator` whose methods are coroutines, as returned by `kube.aio.run_operator`.
-
-    Example:
-
-        async with kube.aio.run_operator(["./bin/manager"]) as operator:
-            await operator.wait_idle()
-    """

@@ -1,22 +1,21 @@
-"""RealNamespace: the backend of a KubeCluster on a real cluster. Methods that need the fake cluster skip the test."""
+"""RealNamespace: the backend of a KubeCluster on a real cluster."""
 
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NoReturn, cast
+from typing import Any
 from urllib.parse import urlsplit
 
 from apiserver.client import Client
-from apiserver.testing.real.cleanup import release_scope
+from apiserver.testing.real.cleanup import CLEANUP_S, release_scope
 from apiserver.testing.real.commands import ScopedCommands
 from apiserver.testing.real.run import NAMESPACES, Scope
 from apiserver.testing.real.transport import USER_AGENT, KubeconfigTransport, ScopedTransport, save_kubeconfig
-from apiserver.testing.sync import LocalCluster
 from kvcluster.support.kubeconfig import ContextDocument
-from kvcluster.support.process.loop_thread import blocking
+from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.timing import unpatched
 
@@ -34,7 +33,7 @@ def format_skip_reason(need: str) -> str:
 
 
 class RealNamespace:
-    """The namespace of a test or session in a real cluster. `stop` deletes it, and everything else that was created.
+    """The namespace of a test or session in a real cluster. Its stop deletes it, and everything else that was created.
 
     Args:
         kubeconfig: A kubeconfig with one context.
@@ -43,8 +42,6 @@ class RealNamespace:
 
     account_token_s = 6 * 3600
     """A real credential should expire soon after the tests. Six hours is the limit of a job on GitHub's runners."""
-    fault_rules = None
-    """No fault can be injected into a real cluster."""
 
     def __init__(self, kubeconfig: ContextDocument, scope: Scope) -> None:
         self.scope = scope
@@ -56,6 +53,9 @@ class RealNamespace:
         self._client = Client(self._transport, user_agent=USER_AGENT)
         self._objects = ScopedCommands(self._client, scope)
         self._state = "not started"
+        # The deletion waits for the real cluster, not for a callback, and has a timeout of its own that names the objects.
+        steps = [self._transport.close, self._delete_objects, self.remove_files]
+        self.lifecycle = Lifecycle("the cluster", steps, CLEANUP_S + STOP_TIMEOUT_S)
 
     @property
     def summary(self) -> str:
@@ -82,21 +82,20 @@ class RealNamespace:
     def objects(self) -> ScopedCommands:
         return self._objects
 
-    async def start(self) -> None:
+    async def start_for_test(self) -> None:
         await self._client.create(NAMESPACES, {"metadata": {"name": self.scope.namespace, "labels": LABELS}})
         with suppress(TimeoutError):  # the cluster may have no controllers
             await self.objects.wait("serviceaccount/default", timeout_s=SERVICE_ACCOUNT_S)
         self._state = "running"
 
-    async def stop(self) -> None:
+    async def _delete_objects(self) -> None:
         """Deletes the created objects. It does not wait for the namespace; the end of the run waits for all of them."""
-        try:
-            await self._transport.close()
-            async with Client(KubeconfigTransport(self.kubeconfig_path), user_agent=USER_AGENT) as client:
-                await release_scope(client, self.scope)
-        finally:
-            self._state = "stopped"
-            self._directory.cleanup()
+        self._state = "stopped"
+        async with Client(KubeconfigTransport(self.kubeconfig_path), user_agent=USER_AGENT) as client:
+            await release_scope(client, self.scope)
+
+    def remove_files(self) -> None:
+        self._directory.cleanup()
 
     async def read_version(self) -> str:
         """Returns the server's version, such as "1.34"."""
@@ -111,21 +110,5 @@ class RealNamespace:
     def now_s(self) -> float:
         return unpatched.time()
 
-    def end_faults(self) -> None:
-        """Does nothing. A fixture may call `kube.end_faults()` after each test, which must not skip those tests."""
-
-    def find_substitute(self, name: str) -> Callable[..., object] | None:
-        """Returns a method that skips the test, in place of a method of LocalCluster."""
-        if name == "end_faults":
-            return cast(Callable[..., object], blocking(RealNamespace.end_faults, of="backend"))
-        member = getattr(LocalCluster, name, None)
-        if member is None:
-            return None
-
-        def skip(*_: object, **__: object) -> NoReturn:
-            self.scope.skip(format_skip_reason(f"kube.{name}"))
-
-        # A method skips the test when it is called. A property such as `kube.requests` is only read, so it must skip now.
-        if not callable(member):
-            skip()
-        return skip
+    def expect_use(self, service_account: str) -> None:
+        """Returns None, because a real cluster does not show the requests of its clients."""

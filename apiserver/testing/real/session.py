@@ -9,18 +9,17 @@ from typing import Any
 
 from apiserver.client import Object, load_manifests
 from apiserver.testing.aio import LocalBackend
-from apiserver.testing.backend import AsyncKubeCluster
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.packages import has_chart, render_charts
+from apiserver.testing.real.cluster import RealCluster
 from apiserver.testing.real.namespace import RealNamespace, format_skip_reason
 from apiserver.testing.real.run import Run, Scope, Skip
 from kvcluster.support.configuration.arguments import check_call
 from kvcluster.support.kubeconfig import ContextDocument
-from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing.virtual_clock import build_clock
 
 NAMESPACE_PREFIX = "pytest-"
-IGNORED_ARGUMENTS = ("apply", "authorization", "install", "seed", "tls", "tune_gc")
+IGNORED_ARGUMENTS = ("apply", "authorization", "install", "seed", "stop_timeout_s", "tls", "tune_gc")
 """The arguments of a marker with which a test runs on every real cluster. `check_marker` decides about the others."""
 
 
@@ -40,9 +39,9 @@ class RealSession:
         self._skip = skip
         self._run = run
         self._applied: list[Object] = []
-        self._thread = LoopThread("the cluster")
         self._namespace = self._new_namespace()
-        self.cluster = KubeCluster(self._thread, AsyncKubeCluster(self._namespace))
+        self.cluster = RealCluster(self._namespace)
+        self._thread = self.cluster._caller.thread
 
     def __enter__(self) -> RealSession:
         self.cluster.start()
@@ -102,6 +101,6 @@ class RealSession:
     @contextmanager
     def open_test(self, arguments: Mapping[str, Any]) -> Iterator[KubeCluster]:
         """Yields the cluster of one test, with a new namespace. Deletes the test's objects when the block exits."""
-        with KubeCluster(LoopThread("the cluster"), AsyncKubeCluster(self._new_namespace())) as cluster:
+        with RealCluster(self._new_namespace()) as cluster:
             self.apply(cluster, arguments)
             yield cluster

@@ -1,8 +1,8 @@
 """Clusters whose members run in the caller's process, on an in-memory network.
 
-aio               AsyncCluster, in the caller's event loop
-sync              Cluster, which runs an AsyncCluster in a background thread
-methods           the methods that both have in common
+aio               AsyncCluster
+sync              Cluster: its blocking form, which runs an AsyncCluster in a background thread
+handles           the request log, as both classes return it
 members           the members: one driver each
 snapshots         saves and restores the state of all members
 faults            faults of members and of the network

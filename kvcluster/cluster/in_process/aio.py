@@ -1,4 +1,4 @@
-"""AsyncCluster: an in-process etcd cluster in the caller's event loop, with fault injection.
+"""AsyncCluster: an in-process etcd cluster for coroutines, with fault injection.
 
     async with AsyncCluster(members=3) as cluster:
         client = cluster.client()                # uses the leader; client(member=1) uses one member
@@ -12,7 +12,7 @@ A stopped member keeps its log and vote, as a member with a disk would: `start_m
 replays the log and catches up. Ports opened by `listen` are opened again with the member.
 
 An AsyncCluster belongs to the event loop that started it; elsewhere it and its clients raise WrongLoopError. `Cluster`
-(sync.py) can be used from every thread and event loop.
+(sync.py) runs one in a thread. That instance is `Cluster.aio`, and can be used from every event loop.
 
 A client that follows the leader moves its watches off a stopped member at once. It also moves them off a member that has had no
 leader for 3 election timeouts, as soon as another member has a leader (etcd closes such streams too: require-leader).
@@ -31,30 +31,39 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from random import Random
+from typing import TYPE_CHECKING, Self, Unpack
 
 from kvcluster import pb
 from kvcluster.cluster.in_process.faults import LocalFaults
+from kvcluster.cluster.in_process.handles import AsyncRequests
 from kvcluster.cluster.in_process.members import LocalMember, LocalMembers
-from kvcluster.cluster.in_process.methods import AsyncRequests, InProcessMethods
 from kvcluster.cluster.in_process.request_faults import RequestFaults
+from kvcluster.cluster.in_process.request_matching import FaultMatch, WatchMatch
 from kvcluster.cluster.in_process.snapshots import Snapshots
+from kvcluster.cluster.methods import ClusterMethods
 from kvcluster.cluster.replacement import promote
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.shortcuts import Shortcuts
 from kvcluster.cluster.status.members import MemberStatus, fill_in_lags, query_status
 from kvcluster.embedded import EmbeddedClient
-from kvcluster.errors import ConfigError, StoppedError
+from kvcluster.errors import ConfigError, EtcdError, StoppedError
 from kvcluster.member import Applied, Member, MemberConfig, MemberRecord, member_id, ops
-from kvcluster.raft import MemoryStorage
+from kvcluster.raft import MemoryStorage, Snapshot
 from kvcluster.server import Driver
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.faults.checks import Checks
+from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.process.callers import AsyncCaller, DirectCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
-from kvcluster.support.process.loop_thread import DirectCaller
+from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.timers import LoopClock
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
+
+if TYPE_CHECKING:
+    from kvcluster.client.remote import RemoteClient
 
 MAX_MEMBERS = 9
 """etcd recommends at most seven; two more leave room for replacements. A larger cluster is rejected."""
@@ -69,15 +78,17 @@ An ordinary election takes fewer.
 """
 
 
-class AsyncCluster(DirectCaller, InProcessMethods):
-    """An in-process etcd cluster in the caller's event loop. `async with` starts and stops it.
+class AsyncCluster(ClusterMethods[int]):
+    """An in-process etcd cluster for coroutines. `async with` starts and stops it.
 
-    Use it in asyncio tests that want clients without sockets. It works only in the event loop that started it;
-    `Cluster` works from any thread. Methods take a member as its number (from 0), its name, such as "m0", or as
+    An instance that you create runs in your event loop, and works only there. Use it in asyncio tests that want clients
+    without sockets. `aio` of a `Cluster` is an instance that runs in a thread, and works from any event loop.
+
+    Methods take a member as its number (from 0), its name, such as "m0", or as
     "leader" or "follower". A role that no member has at the moment raises ValueError; `wait_leader` waits for an election.
 
-    It has the methods of `Cluster` as coroutines, except that `leader` needs no `await`. `url` needs `port=0`, the faults
-    and the log of requests need `intercept_requests=True`, and `advance` needs a `Cluster`.
+    It has the methods of `Cluster` as coroutines, except that `leader` needs no `await`. In your own event loop, `url`
+    needs `port=0`, the faults and the log of requests need `intercept_requests=True`, and `advance` raises RuntimeError.
 
     Example:
 
@@ -101,6 +112,7 @@ class AsyncCluster(DirectCaller, InProcessMethods):
         snapshot_entries: int = 10_000,
         tune_gc: bool = False,
         intercept_requests: bool = False,
+        stop_timeout_s: float = STOP_TIMEOUT_S,
     ) -> None:
         """Configures the cluster without starting it.
 
@@ -123,10 +135,11 @@ class AsyncCluster(DirectCaller, InProcessMethods):
                 freed meanwhile.
             intercept_requests: Whether requests to the client ports are logged, and can have faults. For `Cluster`,
                 the default is True.
+            stop_timeout_s: The deadline of the stop, in seconds. Then the stop releases the ports, and raises TimeoutError.
 
         Raises:
             ConfigError: A setting is out of range.
-            ValueError: `time` is invalid.
+            ValueError: `time` or `stop_timeout_s` is invalid.
         """
         if not 1 <= members <= MAX_MEMBERS:
             raise ConfigError(f"members must be from 1 to {MAX_MEMBERS}, not {members}")
@@ -159,15 +172,18 @@ class AsyncCluster(DirectCaller, InProcessMethods):
         """The last known leader, which clients try first."""
         self._clients: weakref.WeakSet[EmbeddedClient] = weakref.WeakSet()
         self._ticked: asyncio.Future[None] | None = None
-        self._was_started = False
         self._gc_tuner = GcTuner(max_young=MAX_YOUNG_EMBEDDED) if tune_gc else None
-        self.faults = LocalFaults(self, self._members)
+        self.faults: LocalFaults = LocalFaults(self, self._members)
         self._shortcuts = Shortcuts(self.faults.open_client)
         self.snapshots = Snapshots(self, self._members, self._clients, self._gc_tuner, self._restoring)
+        self._caller = DirectCaller()
+        self._checks = Checks(None, lambda: self._fault_rules)
+        self._lifecycle = Lifecycle("the cluster", [self._stop_members, self._release], stop_timeout_s)
 
-    @property
-    def _inner(self) -> AsyncCluster:
-        return self
+    def _use_caller(self, caller: AsyncCaller) -> None:
+        """Makes the methods reach the cluster through another caller, because the cluster runs in a thread."""
+        self._caller = caller
+        self._checks.thread = caller.thread
 
     def __repr__(self) -> str:
         return format_repr(self, lambda: self._summary)
@@ -178,7 +194,7 @@ class AsyncCluster(DirectCaller, InProcessMethods):
         urls = [url for url in self.urls if url]
         if self._members.is_stopped:
             state = "stopped"
-        elif not self._was_started:
+        elif not self._lifecycle.was_started:
             state = "not started"
         elif urls:
             state = f"running at {urls[0]}"
@@ -187,56 +203,64 @@ class AsyncCluster(DirectCaller, InProcessMethods):
         time = "real" if self.clock is None else self.clock.mode
         return f"{state}, members={len(self._members)}, time={time}"
 
-    async def __aenter__(self) -> AsyncCluster:
+    # -- lifecycle -------------------------------------------------------------------------------------------------
+
+    async def __aenter__(self) -> Self:
         await self.start()
         return self
 
-    async def __aexit__(self, error_type: object, *_: object) -> None:
-        try:
-            # After an exception, a fault is probably unused only because the block has ended early.
-            if error_type is None and self._fault_rules is not None:
-                self._fault_rules.check()
-        finally:
-            await self.stop()
+    async def __aexit__(self, error_type: object, error: object, traceback: object) -> None:
+        with self._checks.ending_block(error) as check:
+            await self._caller.stop(self._lifecycle, check)
 
-    # -- lifecycle -------------------------------------------------------------------------------------------------
-
+    @must_be_awaited
     async def start(self) -> None:
         """Starts all members, and returns once they have a leader and have published their names.
+
+        If the start fails or is cancelled, the members are stopped again.
 
         Raises:
             TimeoutError: The cluster did not become ready.
             RuntimeError: It was started before. A cluster can be started only once.
         """
-        if self._was_started:
-            raise RuntimeError("a cluster can be started only once; create another one")
-        self._was_started = True
-        try:
-            if self._gc_tuner is not None:
-                self._gc_tuner.start()
-            drivers = [self._members.start(member) for member in self._members]
-            drivers[0].member.campaign()  # skips the election timeout, because all members have started
-            async with asyncio.timeout(READY_TIMEOUT_S):
-                for driver in drivers:
-                    await driver.until(partial(_is_ready, driver.member))
-                await self.wait_leader()
-            await self.snapshots.set_baseline()
-            if self._port is not None:
-                for member in range(len(self)):
-                    await self.listen(member, 0 if member else self._port)
-        except BaseException:
-            await self.stop()
-            raise
+        await self._caller.start(self._lifecycle, self._start)
 
+    async def _start(self) -> None:
+        if self._gc_tuner is not None:
+            self._gc_tuner.start()
+        drivers = [self._members.start(member) for member in self._members]
+        drivers[0].member.campaign()  # skips the election timeout, because all members have started
+        async with asyncio.timeout(READY_TIMEOUT_S):
+            for driver in drivers:
+                await driver.until(partial(_is_ready, driver.member))
+            await self.wait_leader()
+        await self.snapshots.set_baseline()
+        if self._port is not None:
+            for member in range(len(self)):
+                await self.listen(member, 0 if member else self._port)
+
+    @must_be_awaited
     async def stop(self) -> None:
-        """Stops all members permanently. Calls in flight and watches fail with StoppedError. Idempotent."""
-        self._members.check_loop()
+        """Stops all members permanently. Calls in flight and watches fail with StoppedError. Idempotent.
+
+        A cancellation does not end the stop. It is raised when the stop has ended.
+
+        Raises:
+            TimeoutError: The stop has taken longer than `stop_timeout_s`. The ports are released nevertheless.
+        """
+        if self._caller.thread is None:
+            self._members.check_loop()
+        await self._caller.stop(self._lifecycle)
+
+    async def _stop_members(self) -> None:
         self._members.is_stopped = True
         if self._request_faults is not None:
             self._request_faults.reject_all()
+        # All members stop at the same time. So a member whose clients are slow to leave keeps no other port open.
+        await asyncio.gather(*(self._stop(member) for member in self._members.all if member.driver is not None))
+
+    def _release(self) -> None:
         for member in self._members.all:
-            if member.driver is not None:
-                await self._stop(member)
             member.ports.release()
         for client in list(self._clients):
             client.on_stopped()
@@ -250,15 +274,9 @@ class AsyncCluster(DirectCaller, InProcessMethods):
         with nullcontext() if self._request_faults is None else self._request_faults.restoring():
             yield
 
+    @in_cluster_loop
     async def stop_member(self, member: MemberRef) -> None:
-        """Stops one member and keeps its storage. Its pending calls fail with "server stopped".
-
-        Args:
-            member: The member's number or name.
-
-        Raises:
-            ValueError: The member is not running.
-        """
+        """Stops one member and keeps its storage. Its pending calls fail with "server stopped". See `Cluster.stop_member`."""
         self._members.check_loop()
         local_member = self._members[member]
         local_member.running.member.finish_applying()
@@ -271,16 +289,9 @@ class AsyncCluster(DirectCaller, InProcessMethods):
             client.move_watches(stopped)
         self._wake_waiters()
 
+    @in_cluster_loop
     async def start_member(self, member: MemberRef) -> None:
-        """Starts a stopped member with its previous storage and ports.
-
-        Args:
-            member: The member's number or name.
-
-        Raises:
-            ValueError: The member is running or paused, or the cluster was stopped.
-            ConfigError: Another process has taken its port.
-        """
+        """Starts a stopped member with its previous storage and ports. See `Cluster.start_member`."""
         self._members.check_loop()
         (name,) = self._members.resolve(member, down_state="exited")
         local_member = self._members[name]
@@ -292,12 +303,9 @@ class AsyncCluster(DirectCaller, InProcessMethods):
         for client in list(self._clients):
             client.resume_watches()
 
+    @in_cluster_loop
     async def restart_member(self, member: MemberRef) -> None:
-        """Stops a member if it is running, and starts it again.
-
-        Args:
-            member: The member's number or name.
-        """
+        """Stops a member if it is running, and starts it again. See `Cluster.restart_member`."""
         name = self._members[member].name
         if self.is_running(name):
             await self.stop_member(name)
@@ -344,13 +352,16 @@ class AsyncCluster(DirectCaller, InProcessMethods):
     @property
     def requests(self) -> AsyncRequests:
         """The request log since the start or the last restore. Raises RuntimeError without `intercept_requests`."""
-        return AsyncRequests(self._intercepted.log)
+        self._caller.check_running()
+        log = self._intercepted.log
+        return AsyncRequests(self._caller, lambda: log)
 
     @property
     def _virtual_clock(self) -> VirtualClock:
         if self.clock is None:
             raise RuntimeError(
-                "the clock cannot be advanced in the caller's event loop; use Cluster, and await its `aio`"
+                "the clock cannot be advanced in the caller's event loop; "
+                "use `async with Cluster() as etcd` and `await etcd.aio.advance(…)`"
             )
         return self.clock
 
@@ -382,6 +393,7 @@ class AsyncCluster(DirectCaller, InProcessMethods):
         """
         return self._members[member].running.member
 
+    @in_cluster_loop
     async def status(self) -> list[MemberStatus]:
         """Returns the status of each member, as `kvcluster status` shows it."""
         responses = []
@@ -391,7 +403,7 @@ class AsyncCluster(DirectCaller, InProcessMethods):
             url = member.ports.opened[0][0] if member.ports.opened else ""
             row = MemberStatus(member.name, os.getpid(), url, driver is not None, state)
             responses.append(
-                (row._replace(error=state), 0) if state else await query_status(self.client(member.name), row)
+                (row._replace(error=state), 0) if state else await query_status(self._embed_client(member.name), row)
             )
         return fill_in_lags(responses)
 
@@ -399,21 +411,9 @@ class AsyncCluster(DirectCaller, InProcessMethods):
         """Returns the number of the leader with the highest term, or None. A paused leader does not count."""
         return self._members.leader()
 
-    @checked
+    @in_cluster_loop
     async def wait_leader(self, *, other_than: MemberRef | None = None, timeout_s: float = LEADER_TIMEOUT_S) -> int:
-        """Waits until a quorum follows a leader.
-
-        Args:
-            other_than: The number or name of a former leader to ignore.
-            timeout_s: The timeout, in seconds of real time.
-
-        Returns:
-            The leader's number.
-
-        Raises:
-            StoppedError: No member is running.
-            TimeoutError: No such leader was elected. The message has the state of each member.
-        """
+        """Waits until a quorum follows a leader. See `Cluster.wait_leader`."""
         members = self._members
         members.check_loop()
         ignored = None if other_than is None else members.index_of(other_than, may_be_removed=True)
@@ -436,14 +436,37 @@ class AsyncCluster(DirectCaller, InProcessMethods):
 
     # -- clients ----------------------------------------------------------------------------------------------------
 
-    def client(self, member: MemberRef | None = None) -> EmbeddedClient:
-        """Returns an embedded client, which needs no sockets.
+    def client(self, member: MemberRef | None = None) -> EmbeddedClient | RemoteClient:
+        """Returns a client for the caller's event loop.
+
+        If the cluster runs in that loop, the result is an embedded client, which needs no sockets. `aio` of a `Cluster`
+        returns a client of the ports instead. The request log and the faults apply to that client, and you must close it.
 
         Args:
             member: The number or name of a member to pin the client to. While that member is stopped, calls raise
                 StoppedError and watches wait. By default the client follows the leader, and works while any member
                 runs.
+
+        Raises:
+            RuntimeError: The cluster runs in a thread, and has no port without TLS.
         """
+        if self._caller.is_in_loop:
+            return self._embed_client(member)
+        from kvcluster.client.endpoints import TlsConfig  # noqa: PLC0415 - most clusters need no network client
+        from kvcluster.client.pool import build_pool  # noqa: PLC0415 - as above
+        from kvcluster.client.remote import RemoteClient  # noqa: PLC0415 - as above
+
+        self._caller.check_running()
+        return RemoteClient(build_pool(self._list_plain_urls(member), TlsConfig()))
+
+    def _list_plain_urls(self, member: MemberRef | None) -> list[str]:
+        members = self._members if member is None else [self._members[member]]
+        urls = [url for local_member in members for url, tls in local_member.ports.opened if not tls.is_on]
+        if not urls:
+            raise RuntimeError("a client in another event loop needs a port without TLS; open one with `listen`")
+        return urls
+
+    def _embed_client(self, member: MemberRef | None = None) -> EmbeddedClient:
         find = self._find_leader if member is None else partial(_find_running, self._members[member])
         client = EmbeddedClient(find, timeout_s=self._timeout_s, progress_interval_s=self._progress_interval_s)
         self._clients.add(client)
@@ -462,7 +485,7 @@ class AsyncCluster(DirectCaller, InProcessMethods):
                 return local_member.driver
         raise StoppedError
 
-    @checked
+    @in_cluster_loop
     async def listen(
         self,
         member: MemberRef = 0,
@@ -515,27 +538,13 @@ class AsyncCluster(DirectCaller, InProcessMethods):
 
     # -- members ----------------------------------------------------------------------------------------------------
 
-    @checked
+    @in_cluster_loop
     async def add_member(self, *, learner: bool = False) -> int:
-        """Adds a member as a learner, and promotes it once it has caught up.
-
-        If the other members listen for clients, the new one does too, on a free port.
-
-        Args:
-            learner: Leave the member a learner.
-
-        Returns:
-            The new member's number.
-
-        Raises:
-            TooManyLearnersError: The cluster has reached its limit of learners.
-            UnhealthyClusterError: The cluster is not healthy enough for the change.
-            TimeoutError: The member did not join in time.
-        """
+        """Adds a member as a learner, and promotes it once it has caught up. See `Cluster.add_member`."""
         first = self._members[await self.wait_leader()]
         number = len(self._members.all)
         name = f"m{number}"
-        id = (await self.client().member_add([_peer_url(name)], is_learner=True)).id
+        id = (await self._embed_client().member_add([_peer_url(name)], is_learner=True)).id
         leading = self._find_leader().member
         records = tuple(record._replace(name=name) if record.id == id else record for record in leading.members())
         config = replace(first.config, id=id, members=records, joins_cluster_id=leading.cluster_id)
@@ -548,53 +557,32 @@ class AsyncCluster(DirectCaller, InProcessMethods):
             await self.promote(number)
         return number
 
+    @in_cluster_loop
     async def promote(self, member: MemberRef) -> None:
-        """Promotes a learner to a voter once it has caught up.
-
-        Args:
-            member: The learner's number or name.
-
-        Raises:
-            TimeoutError: It did not catch up in time.
-        """
+        """Promotes a learner to a voter once it has caught up. See `Cluster.promote`."""
         async with asyncio.timeout(READY_TIMEOUT_S):
-            await promote(self.client(), self._members[member].config.id)
+            await promote(self._embed_client(), self._members[member].config.id)
 
+    @in_cluster_loop
     async def remove_member(self, member: MemberRef) -> None:
         """Removes a member from the cluster and stops it. A leader first transfers leadership.
 
-        Args:
-            member: The member's number or name.
-
-        Raises:
-            ValueError: It is the only member.
-            NotEnoughStartedMembersError: The removal would cause quorum loss.
+        See `Cluster.remove_member`.
         """
         local_member = self._members[member]
         if len(self) == 1:
             raise ValueError(f"member {member} is the only one")
         if self._members[await self.wait_leader()] is local_member:
             await self.move_leader()
-        await self.client().member_remove(local_member.config.id)
+        await self._embed_client().member_remove(local_member.config.id)
         local_member.is_removed = True
         if local_member.driver is not None:
             await self._stop(local_member)
         local_member.ports.release()
 
+    @in_cluster_loop
     async def move_leader(self, member: MemberRef | None = None) -> int:
-        """Transfers leadership.
-
-        Args:
-            member: The new leader's number or name. By default, any other voter.
-
-        Returns:
-            The new leader's number.
-
-        Raises:
-            ValueError: No other member can lead.
-            BadLeaderTransfereeError: That member cannot lead.
-            RequestTimeoutError: The transfer timed out.
-        """
+        """Transfers leadership. See `Cluster.move_leader`."""
         old_leader = self._members[await self.wait_leader()]
         if member is None:
             member = next(
@@ -604,8 +592,95 @@ class AsyncCluster(DirectCaller, InProcessMethods):
             if member is None:
                 raise ValueError("no other member can lead")
         number = self._members.index_of(member)
-        await self.client(old_leader.name).move_leader(self._members[number].config.id)
+        await self._embed_client(old_leader.name).move_leader(self._members[number].config.id)
         return number
+
+    @in_cluster_loop
+    async def lose_leader(self) -> int:
+        """Forces a failover: isolates the leader until the other members have elected a new one.
+
+        See `Cluster.lose_leader`.
+        """
+        return await self.faults.lose_leader()
+
+    # -- faults of requests -----------------------------------------------------------------------------------------
+
+    @in_cluster_loop
+    async def fail(
+        self, status: str | int | type[EtcdError] = "Unavailable", *, message: str = "", **requests: Unpack[FaultMatch]
+    ) -> AsyncFault:
+        """Makes matching requests fail without serving them. If the request is part of a stream, the stream fails.
+
+        See `Cluster.fail`.
+        """
+        rule = self._intercepted.fail(status, message=message, **requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> AsyncFault:
+        """Delays matching requests before they are served, at most until the rule ends. See `Cluster.delay`."""
+        rule = self._intercepted.delay(seconds, **requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def hang(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
+        """Blocks matching requests until the rule ends, and then serves those whose clients still wait.
+
+        See `Cluster.hang`.
+        """
+        rule = self._intercepted.hang(**requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def lose_response(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
+        """Serves matching requests, but tells the client only that the connection was lost. See `Cluster.lose_response`."""
+        rule = self._intercepted.lose_response(**requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def drop_watches(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
+        """Breaks the streams of the matching watches that are open now, with all other watches on these streams.
+
+        See `Cluster.drop_watches`.
+        """
+        rule = self._intercepted.drop_watches(**watches)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def end_faults(self) -> None:
+        """Ends all faults of requests. Delayed and hanging requests are then served. `heal` ends those of the network.
+
+        See `Cluster.end_faults`.
+        """
+        self._intercepted.clear()
+
+    # -- snapshots and time -----------------------------------------------------------------------------------------
+
+    @in_cluster_loop
+    async def snapshot(self) -> Snapshot:
+        """Takes a snapshot of the whole state for `restore`: keys, history, revision, leases and users."""
+        return await self.snapshots.create()
+
+    @in_cluster_loop
+    async def restore(self, snapshot: Snapshot) -> None:
+        """Restores a snapshot on all members, starts stopped members, ends all faults, and clears the request log.
+
+        See `Cluster.restore`.
+        """
+        await self.snapshots.restore(snapshot)
+
+    @in_cluster_loop
+    async def reset(self) -> None:
+        """Restores the baseline: by default, the empty store after the start."""
+        await self.snapshots.reset()
+
+    @in_cluster_loop
+    async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
+        """Advances the cluster's clock by the sum of the arguments, so that leases expire. Raft keeps the real time.
+
+        See `Cluster.advance`.
+        """
+        await self._virtual_clock.advance(seconds, minutes=minutes, hours=hours, days=days)
 
 
 def _can_lead(member: LocalMember) -> bool:

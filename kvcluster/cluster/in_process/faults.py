@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Protocol
 
+from kvcluster.client import UnaryCalls
 from kvcluster.cluster.faults import ClusterFaults, HasLeader
 from kvcluster.cluster.in_process.members import LocalMembers
 from kvcluster.cluster.roles import MemberRef
-from kvcluster.embedded import EmbeddedClient
 from kvcluster.links import Links
 
 
@@ -18,7 +18,7 @@ class HasMembers(HasLeader[int], Protocol):
 
     async def stop_member(self, member: MemberRef) -> None: ...
 
-    def client(self) -> EmbeddedClient: ...
+    def client(self) -> UnaryCalls: ...
 
 
 class LocalFaults(ClusterFaults[int]):
@@ -49,6 +49,6 @@ class LocalFaults(ClusterFaults[int]):
         yield self._members.network.links
 
     @asynccontextmanager
-    async def open_client(self) -> AsyncIterator[EmbeddedClient]:
+    async def open_client(self) -> AsyncIterator[UnaryCalls]:
         with self._members.explaining_timeouts():
             yield self._cluster.client()

@@ -231,11 +231,11 @@ class LocalMembers:
 
     def leader(self) -> int | None:
         """Returns the number of the leader with the highest term, or None. A paused leader does not count."""
-        leading = [
-            (member.driver.member.term, number)
-            for number, member in enumerate(self.all)
-            if member.driver is not None and member.driver.member.is_leader and not member.driver.is_paused
-        ]
+        leading = []
+        for number, member in enumerate(self.all):
+            driver = member.driver  # only once, because `etcd.aio.leader()` calls this from another thread
+            if driver is not None and driver.member.is_leader and not driver.is_paused:
+                leading.append((driver.member.term, number))
         return max(leading)[1] if leading else None
 
     def followed_leader(self) -> int | None:

@@ -63,19 +63,7 @@ class RequestFaults:
     ) -> FaultRule[RequestMatcher]:
         """Makes matching requests fail without serving them. If the request is part of a stream, the stream fails.
 
-        Use it to test retries and error handling.
-
-        Args:
-            status: A gRPC status, as a name such as "Unavailable" or as its number. Or a class of `kvcluster.errors`,
-                such as `NoLeaderError`, for the status and the message that etcd sends.
-            message: The message of the status.
-            **requests: The `FaultMatch` fields, which select the requests.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
+        See `Cluster.fail`.
         """
         code, default_message = _find_status(status)
 
@@ -85,20 +73,7 @@ class RequestFaults:
         return self._add(f"fail {codes.NAMES[code]}", action, requests)
 
     def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
-        """Delays matching requests before they are served, at most until the rule ends.
-
-        Use it to test a client against a slow server. `delay_member` slows down the messages between members instead.
-
-        Args:
-            seconds: The delay, in seconds of the cluster's clock.
-            **requests: The `FaultMatch` fields, which select the requests.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
-        """
+        """Delays matching requests before they are served, at most until the rule ends. See `Cluster.delay`."""
         check_delay(seconds)
 
         async def action(rule: StoreRule, exchange: Exchange) -> None:
@@ -109,16 +84,7 @@ class RequestFaults:
     def hang(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Blocks matching requests until the rule ends, and then serves those whose clients still wait.
 
-        Use it to test client timeouts, or a client whose renewals do not arrive. On a stream, later messages wait too.
-
-        Args:
-            **requests: The `FaultMatch` fields, which select the requests.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
+        See `Cluster.hang`.
         """
 
         async def action(rule: StoreRule, exchange: Exchange) -> None:
@@ -127,20 +93,7 @@ class RequestFaults:
         return self._add("hang", action, requests)
 
     def lose_response(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
-        """Serves matching requests, but tells the client only that the connection was lost.
-
-        Use it to test that retries are idempotent: a write takes effect, but the client does not learn that. A gRPC call
-        fails with Unavailable, and the gateway closes the connection.
-
-        Args:
-            **requests: The `FaultMatch` fields, which select the requests.
-
-        Returns:
-            The active rule. Use it as a context manager, or call its `end`.
-
-        Raises:
-            ValueError: An argument is invalid.
-        """
+        """Serves matching requests, but tells the client only that the connection was lost. See `Cluster.lose_response`."""
 
         async def action(rule: StoreRule, exchange: Exchange) -> None:
             exchange.loses_response = True
@@ -150,16 +103,7 @@ class RequestFaults:
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Breaks the streams of the matching watches that are open now, with all other watches on these streams.
 
-        Use it to test that a client resumes its watch, and misses no event.
-
-        Args:
-            **watches: The `WatchMatch` fields, which select the watches.
-
-        Returns:
-            The rule, which has already ended. Its `hits` is the number of matching watches.
-
-        Raises:
-            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
+        See `Cluster.drop_watches`.
         """
         options, match = split_frequency(watches)
         matcher = RequestMatcher(method="Watch", **match)
@@ -183,8 +127,7 @@ class RequestFaults:
     def clear(self) -> None:
         """Ends all faults of requests. Delayed and hanging requests are then served. `heal` ends those of the network.
 
-        Raises:
-            UnusedFaultError: A fault has had no effect, and is not optional.
+        See `Cluster.end_faults`.
         """
         self.rules.stop_all()
         self.rules.check()

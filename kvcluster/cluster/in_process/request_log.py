@@ -8,6 +8,7 @@ only leaves a tuple in `arrivals`; entries are built from these on demand.
 
 from __future__ import annotations
 
+import threading
 from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Any, Unpack
@@ -124,6 +125,7 @@ class RequestLog:
 
     def __init__(self) -> None:
         self.arrivals: deque[tuple[str, str, ServiceCall, bytes]] = deque(maxlen=MAX_REQUESTS)
+        self._taking = threading.Lock()  # `len`, `iter` and `str` may be called in another thread
         self.is_used = False
         """Whether a query or a fault needs an entry as soon as a request arrives."""
         self.buffer: RequestBuffer[LoggedRequest] = RequestBuffer(("MEMBER", "METHOD", "KEYS", "STATUS", "FAULT"))
@@ -139,8 +141,9 @@ class RequestLog:
         return entry
 
     def _take_arrivals(self) -> None:
-        while self.arrivals:
-            self._add(*self.arrivals.popleft())
+        with self._taking:
+            while self.arrivals:
+                self._add(*self.arrivals.popleft())
 
     def use(self) -> RequestBuffer[LoggedRequest]:
         """Returns all entries, and keeps them up to date from now on."""
@@ -163,72 +166,31 @@ class RequestLog:
 
     @property
     def summary(self) -> str:
-        """The number of requests, for `repr`. Unlike the methods, it can be read from any thread."""
-        # `len` would turn the arrivals into entries, which only the cluster's thread may do.
+        """The number of requests, for `repr`. Unlike `len`, it changes nothing."""
         count = len(self.buffer.of_clients) + len(self.arrivals)
         return summarize_log(min(count, MAX_REQUESTS))
 
     def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
-        """Finds logged requests.
-
-        Args:
-            **match: The `Match` fields, which select the requests.
-
-        Returns:
-            The matching requests, oldest first.
-
-        Raises:
-            ValueError: The method is unknown.
-        """
+        """Finds logged requests. See `Requests.filter`."""
         return self.use().find(RequestMatcher(**match))
 
     def count(self, **match: Unpack[Match]) -> int:
-        """Counts logged requests.
-
-        Args:
-            **match: The `Match` fields, which select the requests.
-
-        Returns:
-            The number of matching requests.
-
-        Raises:
-            ValueError: The method is unknown.
-        """
+        """Counts logged requests. See `Requests.count`."""
         return len(self.filter(**match))
 
     def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
-        """Formats the most recent requests as a table, for debugging. It shows no values.
-
-        Args:
-            count: The maximum number of rows.
-            **match: The `Match` fields, which select the requests.
-
-        Returns:
-            The table.
-
-        Raises:
-            ValueError: The method is unknown.
-        """
+        """Formats the most recent requests as a table, for debugging. It shows no values. See `Requests.tail`."""
         return self.use().tail(count, RequestMatcher(**match))
 
     async def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
         """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
 
-        Args:
-            count: The number of requests to wait for.
-            timeout_s: The timeout, in seconds of real time.
-            **match: The `Match` fields, which select the requests.
-
-        Returns:
-            All matching requests, oldest first.
-
-        Raises:
-            TimeoutError: Too few requests arrived. The message lists the most recent requests.
-            ValueError: The method is unknown.
+        See `Requests.wait`.
         """
         return await self.use().wait(count, timeout_s, RequestMatcher(**match), lambda: self.tail(5))
 
     def clear(self) -> None:
         """Removes all requests from the log."""
-        self.arrivals.clear()
-        self.buffer.clear()
+        with self._taking:
+            self.arrivals.clear()
+            self.buffer.clear()

@@ -60,16 +60,7 @@ class Snapshots:
     async def restore(self, snapshot: Snapshot) -> None:
         """Restores a snapshot on all members, starts stopped members, ends all faults, and clears the request log.
 
-        Watches of embedded clients fail with CompactedError. Other clients lose their connection. They must open new
-        watches, because the old ones would resume at a future revision. An `advance` in progress is aborted.
-
-        Args:
-            snapshot: An earlier snapshot of this cluster.
-
-        Raises:
-            WrongLoopError: It was called from another event loop.
-            ValueError: The cluster was stopped, or the snapshot is from another one.
-            UnusedFaultError: A fault has had no effect, and is not optional. The snapshot is restored nevertheless.
+        See `Cluster.restore`.
         """
         self._members.check_loop()
         member_ids = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}

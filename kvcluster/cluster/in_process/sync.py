@@ -12,63 +12,26 @@ Calls block until they are done; `await etcd.aio.lose_leader()` is the same for 
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Sequence
+from typing import Any, Self, Unpack
 
-from kvcluster.cluster.in_process.aio import AsyncCluster
-from kvcluster.cluster.in_process.methods import InProcessMethods, Requests
+from kvcluster.cluster.in_process.aio import LEADER_TIMEOUT_S, AsyncCluster
+from kvcluster.cluster.in_process.handles import Requests
+from kvcluster.cluster.in_process.request_matching import FaultMatch, WatchMatch
+from kvcluster.cluster.roles import MemberRef
+from kvcluster.cluster.status.members import MemberStatus
+from kvcluster.errors import EtcdError
+from kvcluster.raft import Snapshot
+from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.arguments import with_arguments_of
-from kvcluster.support.faults.handles import check_faults_and_stop
-from kvcluster.support.process.loop_thread import AsyncFacade, LoopThread, SyncFacade, blocking
+from kvcluster.support.faults.handles import Fault
+from kvcluster.support.process.callers import BlockingCaller, ThreadCaller
+from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.virtual_clock import Time, build_clock
 
 
-class ClusterFacade(InProcessMethods, SyncFacade):
-    """The methods of `Cluster` and of its awaitable form."""
-
-    _inner: AsyncCluster
-
-    def __repr__(self) -> str:
-        return format_repr(self, lambda: self._inner._summary)
-
-    def __exit__(self, *error: object) -> None:
-        check_faults_and_stop(self, error[1])
-
-    @property
-    def urls(self) -> list[str]:
-        """The client URL of each member."""
-        return self._inner.urls
-
-    @property
-    def url(self) -> str:
-        """The client URL of the first member."""
-        self._check_started()
-        return super().url
-
-    status = blocking(AsyncCluster.status)
-    leader = blocking(AsyncCluster.leader)
-    wait_leader = blocking(AsyncCluster.wait_leader)
-    move_leader = blocking(AsyncCluster.move_leader)
-    stop_member = blocking(AsyncCluster.stop_member)
-    start_member = blocking(AsyncCluster.start_member)
-    restart_member = blocking(AsyncCluster.restart_member)
-    add_member = blocking(AsyncCluster.add_member)
-    promote = blocking(AsyncCluster.promote)
-    remove_member = blocking(AsyncCluster.remove_member)
-
-    @property
-    def requests(self) -> Requests:
-        """The requests to the client ports since the start or the last `reset`. `put`, `get` and `keys` send none."""
-        self._check_started()
-        return Requests(self._thread, self._inner._intercepted.log)
-
-    @property
-    def aio(self) -> AwaitableCluster:
-        """The same methods as coroutines. `await etcd.aio.lose_leader()` does not block the caller's event loop."""
-        return AwaitableCluster(self._thread, self._inner)
-
-
-class Cluster(ClusterFacade):
+class Cluster:
     """An in-process etcd cluster in a background thread. `with` or `async with` starts and stops it.
 
     Use it as the etcd of a test or script: any etcd client can connect to `url`. It can be started only once. Methods
@@ -87,15 +50,501 @@ class Cluster(ClusterFacade):
         self, *, time: Time = "real", port: int | None = None, intercept_requests: bool = True, **options: Any
     ) -> None:
         clock = build_clock(time)
-        inner = AsyncCluster(time=clock, port=port or 0, intercept_requests=intercept_requests, **options)
-        super().__init__(LoopThread("the cluster", clock.new_event_loop), inner)
+        self._aio = AsyncCluster(time=clock, port=port or 0, intercept_requests=intercept_requests, **options)
+        self._lifecycle = self._aio._lifecycle
+        self._checks = self._aio._checks
+        thread = LoopThread("the cluster", clock.new_event_loop, self._lifecycle.timeout_s)
+        self._aio._use_caller(ThreadCaller(thread))
+        self._caller = BlockingCaller(thread)
 
+    def __repr__(self) -> str:
+        return format_repr(self, lambda: self._aio._summary)
 
-class AwaitableCluster(AsyncFacade, ClusterFacade):
-    """A Cluster whose methods are coroutines.
+    @property
+    def aio(self) -> AsyncCluster:
+        """The same cluster, for coroutines. `await etcd.aio.lose_leader()` does not block the caller's event loop."""
+        return self._aio
 
-    Example:
+    # -- start and stop -------------------------------------------------------------------------------------------------
 
-        async with Cluster(members=1) as etcd:
-            await etcd.aio.put("greeting", "hello")
-    """
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, error_type: object, error: object, traceback: object) -> None:
+        with self._checks.ending_block(error) as check:
+            self._caller.stop(self._lifecycle, check)
+
+    async def __aenter__(self) -> Self:
+        await self.aio.start()
+        return self
+
+    async def __aexit__(self, error_type: object, error: object, traceback: object) -> None:
+        await self.aio.__aexit__(error_type, error, traceback)
+
+    def start(self) -> None:
+        """Starts all members, and waits until they have a leader. After an error or Ctrl-C, they are stopped again.
+
+        Raises:
+            RuntimeError: The cluster was started before.
+            TimeoutError: The cluster did not become ready.
+        """
+        self._caller.start(self._lifecycle, self.aio._start)
+
+    def stop(self) -> None:
+        """Stops the cluster. Does nothing if it is not running, or in a process that was forked after its start.
+
+        Unlike the end of a `with` block, it does not check whether each fault has had an effect.
+
+        Raises:
+            TimeoutError: The stop has taken longer than `stop_timeout_s`. The ports are released nevertheless.
+        """
+        self._caller.stop(self._lifecycle)
+
+    # -- addresses and state --------------------------------------------------------------------------------------------
+
+    @property
+    def urls(self) -> list[str]:
+        """The client URL of each member."""
+        return self.aio.urls
+
+    @property
+    def url(self) -> str:
+        """The client URL of the first member."""
+        return self.aio.url
+
+    @property
+    def host(self) -> str:
+        """The host of `url`, for clients that take no URL."""
+        return self.aio.host
+
+    @property
+    def port(self) -> int:
+        """The port of `url`."""
+        return self.aio.port
+
+    @property
+    def requests(self) -> Requests:
+        """The requests to the client ports since the start or the last `reset`. `put`, `get` and `keys` send none."""
+        return Requests(self._caller, self.aio.requests)
+
+    @checked
+    def leader(self) -> int | None:
+        """Returns the number of the leader with the highest term, or None. A paused leader does not count."""
+        return self._caller.read(self.aio.leader)
+
+    @checked
+    def status(self) -> list[MemberStatus]:
+        """Returns the status of each member, as `kvcluster status` shows it."""
+        return self._caller.call(self.aio.status)
+
+    @checked
+    def wait_leader(self, *, other_than: MemberRef | None = None, timeout_s: float = LEADER_TIMEOUT_S) -> int:
+        """Waits until a quorum follows a leader.
+
+        Args:
+            other_than: The number or name of a former leader to ignore.
+            timeout_s: The timeout, in seconds of real time.
+
+        Returns:
+            The leader's number.
+
+        Raises:
+            StoppedError: No member is running.
+            TimeoutError: No such leader was elected. The message has the state of each member.
+        """
+        return self._caller.call(self.aio.wait_leader, other_than=other_than, timeout_s=timeout_s)
+
+    # -- members --------------------------------------------------------------------------------------------------------
+
+    @checked
+    def move_leader(self, member: MemberRef | None = None) -> int:
+        """Transfers leadership.
+
+        Args:
+            member: The new leader's number or name. By default, any other voter.
+
+        Returns:
+            The new leader's number.
+
+        Raises:
+            ValueError: No other member can lead.
+            BadLeaderTransfereeError: That member cannot lead.
+            RequestTimeoutError: The transfer timed out.
+        """
+        return self._caller.call(self.aio.move_leader, member)
+
+    @checked
+    def stop_member(self, member: MemberRef) -> None:
+        """Stops one member and keeps its storage. Its pending calls fail with "server stopped".
+
+        Args:
+            member: The member's number or name.
+
+        Raises:
+            ValueError: The member is not running.
+        """
+        self._caller.call(self.aio.stop_member, member)
+
+    @checked
+    def start_member(self, member: MemberRef) -> None:
+        """Starts a stopped member with its previous storage and ports.
+
+        Args:
+            member: The member's number or name.
+
+        Raises:
+            ValueError: The member is running or paused, or the cluster was stopped.
+            ConfigError: Another process has taken its port.
+        """
+        self._caller.call(self.aio.start_member, member)
+
+    @checked
+    def restart_member(self, member: MemberRef) -> None:
+        """Stops a member if it is running, and starts it again.
+
+        Args:
+            member: The member's number or name.
+        """
+        self._caller.call(self.aio.restart_member, member)
+
+    @checked
+    def add_member(self, *, learner: bool = False) -> int:
+        """Adds a member as a learner, and promotes it once it has caught up.
+
+        If the other members listen for clients, the new one does too, on a free port.
+
+        Args:
+            learner: Leave the member a learner.
+
+        Returns:
+            The new member's number.
+
+        Raises:
+            TooManyLearnersError: The cluster has reached its limit of learners.
+            UnhealthyClusterError: The cluster is not healthy enough for the change.
+            TimeoutError: The member did not join in time.
+        """
+        return self._caller.call(self.aio.add_member, learner=learner)
+
+    @checked
+    def promote(self, member: MemberRef) -> None:
+        """Promotes a learner to a voter once it has caught up.
+
+        Args:
+            member: The learner's number or name.
+
+        Raises:
+            TimeoutError: It did not catch up in time.
+        """
+        self._caller.call(self.aio.promote, member)
+
+    @checked
+    def remove_member(self, member: MemberRef) -> None:
+        """Removes a member from the cluster and stops it. A leader first transfers leadership.
+
+        Args:
+            member: The member's number or name.
+
+        Raises:
+            ValueError: It is the only member.
+            NotEnoughStartedMembersError: The removal would cause quorum loss.
+        """
+        self._caller.call(self.aio.remove_member, member)
+
+    # -- faults of members, of the network and of the store, and shortcuts for keys -------------------------------------
+
+    @checked
+    def lose_leader(self) -> int:
+        """Forces a failover: isolates the leader until the other members have elected a new one.
+
+        Returns:
+            The new leader.
+
+        Raises:
+            ValueError: The cluster has fewer than three members, so the rest would have no quorum.
+        """
+        return self._caller.call(self.aio.lose_leader)
+
+    @checked
+    def kill(self, member: MemberRef) -> None:
+        """Crashes a member, without a leadership transfer. A process gets SIGKILL, and any other member is stopped."""
+        self._caller.call(self.aio.kill, member)
+
+    @checked
+    def pause(self, member: MemberRef) -> None:
+        """Freezes a member, as SIGSTOP does. It keeps its connections, and receives its messages once it is resumed."""
+        self._caller.call(self.aio.pause, member)
+
+    @checked
+    def resume(self, member: MemberRef) -> None:
+        """Resumes a paused member, which then receives the queued messages."""
+        self._caller.call(self.aio.resume, member)
+
+    @checked
+    def partition(self, *groups: MemberRef | Sequence[MemberRef]) -> None:
+        """Partitions the network between groups of members, until `heal`.
+
+        Args:
+            *groups: The groups, as in partition([0], [1, 2]) or partition("m0", "m1,m2"). Unlisted members form one
+                more group.
+
+        Raises:
+            ValueError: A member is in two groups.
+        """
+        self._caller.call(self.aio.partition, *groups)
+
+    @checked
+    def heal(self) -> None:
+        """Heals the network: reverts `partition`, `delay_member` and `drop`."""
+        self._caller.call(self.aio.heal)
+
+    @checked
+    def delay_member(self, member: MemberRef, delay_s: float) -> None:
+        """Adds latency to all messages between a member and its peers.
+
+        Args:
+            member: The member.
+            delay_s: The added latency in seconds. 0 removes it.
+
+        Raises:
+            ValueError: The delay is negative.
+        """
+        self._caller.call(self.aio.delay_member, member, delay_s)
+
+    @checked
+    def drop(self, member: MemberRef, share: float) -> None:
+        """Drops random messages between a member and its peers.
+
+        Args:
+            member: The member.
+            share: The fraction to drop, from 0 to 1. 0 stops the loss.
+
+        Raises:
+            ValueError: The fraction is out of range.
+        """
+        self._caller.call(self.aio.drop, member, share)
+
+    @checked
+    def fill_quota(self) -> None:
+        """Raises the NOSPACE alarm on the leader, as an exceeded quota does. Writes are rejected until `free_quota`."""
+        self._caller.call(self.aio.fill_quota)
+
+    @checked
+    def free_quota(self) -> None:
+        """Disarms all NOSPACE alarms, which reverts `fill_quota`."""
+        self._caller.call(self.aio.free_quota)
+
+    @checked
+    def compact(self, revision: int = 0) -> None:
+        """Compacts the history. Watches that need older revisions fail with CompactedError.
+
+        Args:
+            revision: The oldest revision to keep. 0 means the latest.
+        """
+        self._caller.call(self.aio.compact, revision)
+
+    @checked
+    def expire(self, lease: int | str | bytes) -> None:
+        """Expires a lease now, as if its owner had stopped renewing it. Its keys are deleted.
+
+        Args:
+            lease: The lease ID, or a key that is attached to the lease.
+
+        Raises:
+            LeaseNotFoundError: The lease does not exist.
+            KeyError: The key does not exist.
+            ValueError: The key has no lease.
+        """
+        self._caller.call(self.aio.expire, lease)
+
+    @checked
+    def put(self, key: str | bytes, value: str | bytes) -> int:
+        """Writes a key.
+
+        Args:
+            key: The key. A string is encoded as UTF-8.
+            value: The value. A string is encoded as UTF-8.
+
+        Returns:
+            The revision of the write.
+        """
+        return self._caller.call(self.aio.put, key, value)
+
+    @checked
+    def get(self, key: str | bytes) -> str | None:
+        """Reads a key.
+
+        Args:
+            key: The key.
+
+        Returns:
+            The value as a string, with invalid UTF-8 escaped by backslashes, or None if the key does not exist.
+        """
+        return self._caller.call(self.aio.get, key)
+
+    @checked
+    def keys(self, prefix: str | bytes = b"") -> list[str]:
+        """Lists keys.
+
+        Args:
+            prefix: The prefix of the keys. By default, all keys.
+
+        Returns:
+            The keys as strings, sorted.
+        """
+        return self._caller.call(self.aio.keys, prefix)
+
+    # -- faults of requests ---------------------------------------------------------------------------------------------
+
+    @checked
+    def fail(
+        self, status: str | int | type[EtcdError] = "Unavailable", *, message: str = "", **requests: Unpack[FaultMatch]
+    ) -> Fault:
+        """Makes matching requests fail without serving them. If the request is part of a stream, the stream fails.
+
+        Use it to test retries and error handling.
+
+        Args:
+            status: A gRPC status, as a name such as "Unavailable" or as its number. Or a class of `kvcluster.errors`,
+                such as `NoLeaderError`, for the status and the message that etcd sends.
+            message: The message of the status.
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.fail, status, message=message, **requests)
+        return Fault(self._caller, fault)
+
+    @checked
+    def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> Fault:
+        """Delays matching requests before they are served, at most until the rule ends.
+
+        Use it to test a client against a slow server. `delay_member` slows down the messages between members instead.
+
+        Args:
+            seconds: The delay, in seconds of the cluster's clock.
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.delay, seconds, **requests)
+        return Fault(self._caller, fault)
+
+    @checked
+    def hang(self, **requests: Unpack[FaultMatch]) -> Fault:
+        """Blocks matching requests until the rule ends, and then serves those whose clients still wait.
+
+        Use it to test client timeouts, or a client whose renewals do not arrive. On a stream, later messages wait too.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.hang, **requests)
+        return Fault(self._caller, fault)
+
+    @checked
+    def lose_response(self, **requests: Unpack[FaultMatch]) -> Fault:
+        """Serves matching requests, but tells the client only that the connection was lost.
+
+        Use it to test that retries are idempotent: a write takes effect, but the client does not learn that. A gRPC call
+        fails with Unavailable, and the gateway closes the connection.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.lose_response, **requests)
+        return Fault(self._caller, fault)
+
+    @checked
+    def drop_watches(self, **watches: Unpack[WatchMatch]) -> Fault:
+        """Breaks the streams of the matching watches that are open now, with all other watches on these streams.
+
+        Use it to test that a client resumes its watch, and misses no event.
+
+        Args:
+            **watches: The `WatchMatch` fields, which select the watches.
+
+        Returns:
+            The rule, which has already ended. Its `hits` is the number of matching watches.
+
+        Raises:
+            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
+        """
+        fault = self._caller.call(self.aio.drop_watches, **watches)
+        return Fault(self._caller, fault)
+
+    @checked
+    def end_faults(self) -> None:
+        """Ends all faults of requests. Delayed and hanging requests are then served. `heal` ends those of the network.
+
+        Raises:
+            UnusedFaultError: A fault has had no effect, and is not optional.
+        """
+        self._caller.call(self.aio.end_faults)
+
+    # -- snapshots and time ---------------------------------------------------------------------------------------------
+
+    @checked
+    def snapshot(self) -> Snapshot:
+        """Takes a snapshot of the whole state for `restore`: keys, history, revision, leases and users."""
+        return self._caller.call(self.aio.snapshot)
+
+    @checked
+    def restore(self, snapshot: Snapshot) -> None:
+        """Restores a snapshot on all members, starts stopped members, ends all faults, and clears the request log.
+
+        Watches of embedded clients fail with CompactedError. Other clients lose their connection. They must open new
+        watches, because the old ones would resume at a future revision. An `advance` in progress is aborted.
+
+        Args:
+            snapshot: An earlier snapshot of this cluster.
+
+        Raises:
+            WrongLoopError: It was called from another event loop.
+            ValueError: The cluster was stopped, or the snapshot is from another one.
+            UnusedFaultError: A fault has had no effect, and is not optional. The snapshot is restored nevertheless.
+        """
+        self._caller.call(self.aio.restore, snapshot)
+
+    @checked
+    def reset(self) -> None:
+        """Restores the baseline: by default, the empty store after the start."""
+        self._caller.call(self.aio.reset)
+
+    @checked
+    def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
+        """Advances the cluster's clock by the sum of the arguments, so that leases expire. Raft keeps the real time.
+
+        Args:
+            seconds: The seconds to add.
+            minutes: The minutes to add.
+            hours: The hours to add.
+            days: The days to add, of 24 hours each.
+
+        Raises:
+            ValueError: The sum is negative, or the result would be after the year 9999.
+            RuntimeError: Another `advance` is running, the cluster was restored meanwhile, or it is an `AsyncCluster` in
+                the caller's own event loop.
+        """
+        self._caller.call(self.aio.advance, seconds, minutes=minutes, hours=hours, days=days)

@@ -54,8 +54,9 @@ from kvcluster.cluster.status.members import MemberStatus, cluster_status, etcdc
 from kvcluster.errors import ConfigError
 from kvcluster.links import Links
 from kvcluster.support.configuration.argument_types import checked, checked_except
+from kvcluster.support.process.callers import DirectCaller
 from kvcluster.support.process.daemon import POLL_S, is_running, terminate_processes
-from kvcluster.support.process.loop_thread import DirectCaller, blocking
+from kvcluster.support.process.lifecycle import Lifecycle, finish
 from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing import unpatched
@@ -66,7 +67,7 @@ PORT_ATTEMPTS = 3
 """Another process can take a free port before a member binds it. That is rare, so the third failure is raised."""
 
 
-class ProcessCluster(DirectCaller, ClusterMethods):
+class ProcessCluster(ClusterMethods[str]):
     """An etcd cluster whose members are local processes, named m0, m1, …
 
     Use it for real crashes, signals and data on disk. `async with` starts and stops it, and the members exit even if
@@ -138,7 +139,9 @@ class ProcessCluster(DirectCaller, ClusterMethods):
         self._credentials = credentials
         self._owns_state_dir = False
         """Whether `stop` may terminate the processes in the state directory."""
-        self.faults = ProcessFaults(self, self._directory, self._connect)
+        self._caller = DirectCaller()
+        self._lifecycle = self._build_lifecycle()
+        self.faults: ProcessFaults = ProcessFaults(self, self._directory, self._connect)
         self._shortcuts = Shortcuts(self.faults.open_client)
         if faults and self._planner.peer_scheme == "https":
             raise ConfigError("link fault injection requires peer connections without TLS")
@@ -163,10 +166,6 @@ class ProcessCluster(DirectCaller, ClusterMethods):
         cluster._has_proxy = cluster._directory.proxy() is not None
         cluster._planner = MemberPlanner.from_member(cluster._directory, first)
         return cluster
-
-    @property
-    def _inner(self) -> ProcessCluster:
-        return self
 
     def __repr__(self) -> str:
         return format_repr(self, self._summarize)
@@ -255,6 +254,7 @@ class ProcessCluster(DirectCaller, ClusterMethods):
         """
         async with self._directory.claim(self.data_dir):
             self._owns_state_dir = True
+            self._lifecycle = self._build_lifecycle()  # unlike the other clusters, this one can be started again
             self._detaches = False  # if this process is killed during the start, it leaves no part of a cluster running
             try:
                 self._directory.write_secret()
@@ -262,7 +262,7 @@ class ProcessCluster(DirectCaller, ClusterMethods):
                     await self._try_start()
             except BaseException:
                 self._owns_state_dir = False
-                await self._terminate_all()
+                await finish(self._terminate_all())  # while the claim keeps other commands out
                 raise
         self._detaches = not exit_with_parent
         self._detach()
@@ -289,17 +289,31 @@ class ProcessCluster(DirectCaller, ClusterMethods):
         """Terminates all members, including those added later, and releases the state directory. Idempotent.
 
         It first waits for a change of the members that is under way. If another command has stopped this cluster, a later
-        cluster in the same state directory is left alone.
+        cluster in the same state directory is left alone. A cancellation does not end the stop. It is raised when the stop
+        has ended.
+
+        Raises:
+            ClusterError: A process cannot be terminated.
+            TimeoutError: The stop has taken 25 s, because another command is changing the members. The processes that this
+                object has started are killed nevertheless.
         """
         if not self._owns_state_dir:
             return
         try:
-            with suppress(NoClusterError):
-                async with self._directory.locked():
-                    await self._terminate_all()
-                    self._directory.clear()
-        finally:
-            await self._children.kill_all()  # the state directory may be gone, or another command may keep its lock
+            await self._lifecycle.stop()
+        except Exception:
+            self._lifecycle = self._build_lifecycle()  # the caller may try again
+            raise
+
+    def _build_lifecycle(self) -> Lifecycle:
+        # The second step is for a state directory that is gone, or whose lock another command keeps.
+        return Lifecycle("the cluster", [self._stop_recorded_members, self._children.kill_all])
+
+    async def _stop_recorded_members(self) -> None:
+        with suppress(NoClusterError):
+            async with self._directory.locked():
+                await self._terminate_all()
+                self._directory.clear()
         self._owns_state_dir = False
 
     @property
@@ -579,7 +593,17 @@ class ProcessCluster(DirectCaller, ClusterMethods):
         """
         return etcdctl_environment(self.members if name == "" else [self.member(name)])
 
-    lose_leader = blocking(ProcessFaults.lose_leader, of="faults")
+    async def lose_leader(self) -> str:
+        """Forces a failover: isolates the leader until the other members have elected a new one.
+
+        Returns:
+            The name of the new leader.
+
+        Raises:
+            ClusterError: The cluster was started without `faults`.
+            ValueError: The cluster has fewer than three members, so the rest would have no quorum.
+        """
+        return await self.faults.lose_leader()
 
     @checked_except("other_than")
     async def wait_leader(self, *, other_than: MemberRef | None = None, timeout_s: float | None = None) -> str:

@@ -18,6 +18,8 @@ from pathlib import Path
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, TypeVar, Union, cast, get_args, get_origin, get_type_hints, is_typeddict
 
+from kvcluster.support.configuration.arguments import check_call
+
 F = TypeVar("F", bound=Callable[..., Any])
 
 PLAIN_TYPES = (str, bytes, int, float, NoneType, dict, list, tuple)
@@ -33,17 +35,28 @@ MAX_VALUE_CHARS = 60
 
 
 def checked(function: F) -> F:
-    """Makes a function or a coroutine function raise TypeError for an argument of the wrong type."""
+    """Makes a function or a coroutine function raise TypeError for an argument of the wrong type.
+
+    The TypeError for a misspelt argument suggests the right name.
+    """
 
     @functools.wraps(function)
     def call(*arguments: object, **options: object) -> object:
         check_types(function, arguments, options)
-        return function(*arguments, **options)
+        try:
+            return function(*arguments, **options)
+        except TypeError:
+            check_call(function, arguments, options)
+            raise
 
     @functools.wraps(function)
     async def call_async(*arguments: object, **options: object) -> object:
         check_types(function, arguments, options)
-        return await function(*arguments, **options)
+        try:
+            return await function(*arguments, **options)
+        except TypeError:
+            check_call(function, arguments, options)
+            raise
 
     return cast(F, call_async if inspect.iscoroutinefunction(function) else call)
 

@@ -1,6 +1,6 @@
 """Signature helpers: forwards a constructor's arguments, and suggests the right name for a misspelt one.
 
-    class LocalCluster(SyncFacade):
+    class LocalCluster:
         @with_arguments_of(LocalBackend)
         def __init__(self, **options: Any) -> None: ...
 
@@ -70,6 +70,8 @@ def check_call(
         accepted = list_arguments(function)
     except (NameError, TypeError, ValueError):  # any name is allowed, or the signature cannot be inspected
         return
+    if function.__name__ == "__init__":
+        title = title or function.__qualname__.removesuffix(".__init__")
     title = title or f"{function.__name__}()"
     for name in options:
         if name not in accepted:

@@ -2,7 +2,8 @@
 
 rules        how often and for how long a fault applies, and the check that it had an effect
 request_log  keeps the latest requests, and finds those that come nearest to a selection
-handles      the blocking forms of a rule, of a request log and of a cluster with faults
+handles      the handles of a rule and of a request log, asynchronous and blocking
+checks       what the end of a test checks: unused faults, forgotten calls and failed callbacks
 
 Each server brings its own requests, selections and effects: kvcluster/cluster/in_process/request_faults.py and
 apiserver/server/fault_injection/.

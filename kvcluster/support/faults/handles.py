@@ -1,21 +1,141 @@
-"""The blocking forms of fault injection, for `Cluster` and `LocalCluster`. They can be used from any thread."""
+"""The handles of injected faults and of request logs, which the store and the fake Kubernetes cluster share.
+
+A handle stands for an object in the cluster's event loop. An asynchronous handle has that object and the AsyncCaller of its
+cluster. A blocking handle has the asynchronous handle and the BlockingCaller (kvcluster/support/process/callers.py).
+"""
 
 from __future__ import annotations
 
-import os
 import sys
-import warnings
 from collections.abc import Callable, Iterator
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Protocol, Self, TypeVar
 
-from kvcluster.support.faults.rules import FaultRule, FaultRules
-from kvcluster.support.process.loop_thread import BlockHandle, Handle, LoopThread, SyncFacade, blocking
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.faults.rules import FaultRule
+from kvcluster.support.process.callers import AsyncCaller, BlockingCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.reprs import format_repr
 
-Entry = TypeVar("Entry")
+Entry = TypeVar("Entry", covariant=True)
 
 
-class Fault(BlockHandle):
+class EndingRule(Protocol):
+    """A rule that is in effect until it ends: a FaultRule, or a rule for simulated pods."""
+
+    is_over: bool
+
+    def stop(self) -> None:
+        """Ends the rule without a check."""
+
+    def __exit__(self, error_type: object, *_: object) -> None: ...
+
+
+class AsyncRuleHandle:
+    """What `AsyncFault` and the `AsyncRule` of simulated pods have in common.
+
+    Args:
+        caller: The caller of the cluster.
+        find_rule: Returns the rule. A reset replaces the rules of the baseline.
+    """
+
+    def __init__(self, caller: AsyncCaller, find_rule: Callable[[], EndingRule]) -> None:
+        self._caller = caller
+        self._find_rule = find_rule
+
+    def __repr__(self) -> str:
+        return repr(self._find_rule())
+
+    @property
+    def is_over(self) -> bool:
+        """Whether it has expired, or was ended."""
+        return self._find_rule().is_over
+
+    @must_be_awaited
+    async def end(self) -> None:
+        """Ends it, and releases the requests, events or pods that it holds. This method is idempotent.
+
+        Raises:
+            UnusedFaultError: It has had no effect, and is not optional. While another exception is being handled, as in
+                a `finally` clause, this is left for the end of the test.
+        """
+        await self.__aexit__(*sys.exc_info())
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    @in_cluster_loop
+    async def __aexit__(self, error_type: object, *_: object) -> None:
+        self._find_rule().__exit__(error_type)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        """A plain `with` cannot wait for a cluster in another thread. So the end of the test checks the rule's effect."""
+        thread = self._caller.thread
+        if thread is None or thread.is_current:
+            self._find_rule().__exit__(error_type)
+        else:
+            thread.submit(lambda: self._find_rule().stop())
+
+
+class RuleHandle:
+    """The blocking form of `AsyncRuleHandle`."""
+
+    def __init__(self, caller: BlockingCaller, rule: AsyncRuleHandle) -> None:
+        self._caller = caller
+        self._rule = rule
+
+    def __repr__(self) -> str:
+        return repr(self._rule)
+
+    @property
+    def is_over(self) -> bool:
+        """Whether it has expired, or was ended."""
+        return self._rule.is_over
+
+    @checked
+    def end(self) -> None:
+        """Ends it, and releases the requests, events or pods that it holds. This method is idempotent.
+
+        Raises:
+            UnusedFaultError: It has had no effect, and is not optional. While another exception is being handled, as in
+                a `finally` clause, this is left for the end of the test.
+        """
+        self.__exit__(*sys.exc_info())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        self._caller.call(self._rule.__aexit__, error_type)
+
+
+class AsyncFault(AsyncRuleHandle):
+    """The asynchronous form of `Fault`, as returned by `fail` and the other faults of an asynchronous cluster.
+
+    Example:
+
+        async with await kube.aio.fail(verb="create", resource="jobs", status=500, optional=True) as fault:
+            ...  # run the code under test
+        print(fault.hits)
+    """
+
+    def __init__(self, caller: AsyncCaller, rule: FaultRule[Any]) -> None:
+        super().__init__(caller, lambda: rule.current)
+        self._first = rule
+
+    @property
+    def hits(self) -> int:
+        """The number of requests that the fault has affected. For delayed watches, it counts events."""
+        return self._first.current.hits
+
+    @in_cluster_loop
+    async def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
+        """Waits until the rule has been applied, for example until a request hangs. See `Fault.wait`."""
+        await self._first.current.wait(hits, timeout_s)
+
+
+class Fault(RuleHandle):
     """An injected fault, as returned by `fail`, `delay`, `hang` and other methods of the fixtures `kube` and `etcd`.
 
     Use it to limit the fault to a `with` block, or to wait until the code under test has hit it. Without a block, the
@@ -28,100 +148,78 @@ class Fault(BlockHandle):
         print(fault.hits)
     """
 
-    def __init__(self, thread: LoopThread, inner: FaultRule[Any]) -> None:
-        self._thread = thread
-        self._first = inner
-
-    @property
-    def _inner(self) -> FaultRule[Any]:
-        return self._first.current
+    _rule: AsyncFault
 
     @property
     def hits(self) -> int:
         """The number of requests that the fault has affected. For delayed watches, it counts events."""
-        return self._inner.hits
+        return self._rule.hits
 
-    @property
-    def is_over(self) -> bool:
-        """Whether the fault has expired or was removed with `end`."""
-        return self._inner.is_over
+    @checked
+    def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
+        """Waits until the rule has been applied, for example until a request hangs.
 
-    wait = blocking(FaultRule.wait)
-
-    def end(self) -> None:
-        """Ends the fault, and releases the requests or events that it holds. This method is idempotent.
+        Args:
+            hits: The number of hits to wait for, counted from the start of the rule.
+            timeout_s: The timeout, in seconds of real time.
 
         Raises:
-            UnusedFaultError: The fault has had no effect, and is not optional. While another exception is being
-                handled, as in a `finally` clause, this is left for the end of the test.
+            TimeoutError: The rule had too few hits within the timeout.
         """
-        self.__exit__(*sys.exc_info())
+        self._caller.call(self._rule.wait, hits, timeout_s)
 
 
-class LogHandle(Handle, Generic[Entry]):
-    """The base class of the handles for request logs."""
+class Log(Protocol[Entry]):
+    """A request log. `str` formats its most recent requests. Any thread may call `str` and these methods."""
+
+    @property
+    def summary(self) -> str: ...
+
+    def __iter__(self) -> Iterator[Entry]: ...
+
+    def __len__(self) -> int: ...
+
+
+class AsyncLogHandle(Generic[Entry]):
+    """The special methods of the handle of a request log. They cannot be awaited, so they read the log from the caller's thread.
+
+    Args:
+        caller: The caller of the cluster.
+        find_log: Returns the log. A restore may replace it.
+    """
+
+    def __init__(self, caller: AsyncCaller, find_log: Callable[[], Log[Entry]]) -> None:
+        self._caller = caller
+        self._find_log = find_log
 
     def __iter__(self) -> Iterator[Entry]:
-        return iter(self._read(list))
+        return iter(self._find_log())
 
     def __len__(self) -> int:
-        return self._read(len)
+        return len(self._find_log())
+
+    def __str__(self) -> str:
+        return str(self._find_log())
 
     def __repr__(self) -> str:
-        return format_repr(self, lambda: self._inner.summary)
+        return format_repr(self, lambda: self._find_log().summary)
 
 
-def with_fault_rules(cluster: SyncFacade, function: Callable[[FaultRules], object]) -> None:
-    """Calls a function with the fault rules of a cluster: in the cluster's thread, or in this one after `stop`.
+class LogHandle(Generic[Entry]):
+    """The blocking form of `AsyncLogHandle`."""
 
-    It does nothing if the facade's inner object has no `_fault_rules`, or if they are None.
-    """
+    def __init__(self, caller: BlockingCaller, requests: AsyncLogHandle[Entry]) -> None:
+        self._caller = caller
+        self._requests = requests
 
-    def call() -> None:
-        rules = getattr(cluster._inner, "_fault_rules", None)
-        if rules is not None:
-            function(rules)
+    def __iter__(self) -> Iterator[Entry]:
+        return self._caller.read(iter, self._requests)
 
-    if cluster._thread.is_running:
-        cluster._thread.run(call)
-    else:
-        call()
+    def __len__(self) -> int:
+        return self._caller.read(len, self._requests)
 
+    def __str__(self) -> str:
+        return self._caller.read(str, self._requests)
 
-def take_unstarted_calls(cluster: SyncFacade) -> list[str]:
-    """Returns a message for each call whose result was never entered or awaited, and forgets these calls."""
-    return cluster._thread.unstarted_calls.take_messages()
-
-
-def check_faults_and_stop(cluster: SyncFacade, error: object) -> None:
-    """Ends the `with` block of a cluster. `error` is the exception that leaves the block, or None.
-
-    Raises:
-        UnusedFaultError: The block has ended normally, but a fault has had no effect.
-        AssertionError: The block has ended normally, but the result of a call was never entered or awaited, or a
-            check has failed in a callback.
-    """
-    failed_checks = cluster._thread.failed_checks
-    try:
-        # After an exception, a fault is probably unused only because the block has ended early.
-        if error is None:
-            failed_checks.check()
-            cluster._thread.unstarted_calls.check()
-            with_fault_rules(cluster, FaultRules.check)
-            # The pytest plugin handles the clusters of fixtures, whose blocks end in the teardown.
-            if os.environ.get("PYTEST_CURRENT_TEST", "").endswith("(call)"):
-                issue_warnings(cluster)
-        elif isinstance(error, BaseException):
-            failed_checks.add_to(error)
-            failed_checks.waive()  # a callback that fails again during `stop` must not replace the error
-    except BaseException:
-        failed_checks.waive()
-        raise
-    finally:
-        cluster.stop()
-
-
-def issue_warnings(cluster: SyncFacade) -> None:
-    """Issues the warnings of a cluster for a test that has passed."""
-    for warning in cluster._take_warnings():
-        warnings.warn(warning, stacklevel=1)
+    def __repr__(self) -> str:
+        return format_repr(self, lambda: self._requests._find_log().summary)

@@ -193,15 +193,7 @@ class FaultRule(Generic[Selection]):
         self._rules.unchecked.pop(self, None)
 
     async def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
-        """Waits until the rule has been applied, for example until a request hangs.
-
-        Args:
-            hits: The number of hits to wait for, counted from the start of the rule.
-            timeout_s: The timeout, in seconds of real time.
-
-        Raises:
-            TimeoutError: The rule had too few hits within the timeout.
-        """
+        """Waits until the rule has been applied, for example until a request hangs. See `Fault.wait`."""
         try:
             async with asyncio.timeout(timeout_s):
                 while self.hits < hits:

@@ -10,9 +10,10 @@ fast_exit       a fast exit for processes with a large heap
 tasks           background tasks that are cancelled together
 lifecycle       the start and the stop of a cluster or a server, which no cancellation ends halfway
 user_code       finds the user's callbacks in the stacks of tasks and threads
-loop_thread     an event loop in a thread, with synchronous facades
-unstarted_calls the calls of those facades that a test has forgotten to enter or to await
-thread_pool     a thread pool without idle threads
+loop_thread     an event loop in a thread
+callers         how a call reaches the event loop of a cluster: directly, from another loop, or blocking
+unstarted_calls the calls that a test has forgotten to enter or to await
+thread_pool     thread pools without idle threads
 listening       listening sockets, and the open file limit
 local_socket    Unix sockets, or their substitute on systems without them
 paced_tls       backpressure for TLS connections

@@ -139,7 +139,7 @@ class Lifecycle:
 
     async def _cancel_start(self) -> None:
         """Ends a start that is in progress, because that start would open what the other steps close."""
-        if self._starting is not None:
+        if self._starting is not None and not self._starting.done():
             await cancel_tasks([self._starting])
 
 
@@ -151,7 +151,7 @@ async def finish(work: Awaitable[T]) -> T:
             handler of the event loop gets its error.
     """
     future = asyncio.ensure_future(work)
-    cancellation = await _wait_until(future, deadline_s=None)
+    cancellation = await wait_until(future, deadline_s=None)
     if cancellation is None:
         return future.result()
     if not future.cancelled() and (error := future.exception()) is not None:
@@ -160,7 +160,7 @@ async def finish(work: Awaitable[T]) -> T:
     raise cancellation
 
 
-async def _wait_until(future: asyncio.Future[Any], deadline_s: float | None) -> asyncio.CancelledError | None:
+async def wait_until(future: asyncio.Future[Any], deadline_s: float | None) -> asyncio.CancelledError | None:
     """Waits until a future is done, or the time of the loop is `deadline_s`. Returns a cancellation instead of raising it."""
     loop = future.get_loop()
     cancellation = None
@@ -208,7 +208,7 @@ async def run_stop_steps(
         ):  # a step gets half of the time that is left, so that another hang leaves some for the later steps
             limit_s = (loop.time() + deadline_s) / 2
         running = asyncio.ensure_future(result)
-        await _wait_until(running, limit_s)
+        await wait_until(running, limit_s)
         if running.done():
             if not running.cancelled() and (failure := running.exception()) is not None:
                 errors.append(failure)

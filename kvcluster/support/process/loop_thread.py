@@ -1,53 +1,37 @@
-"""An event loop in a background thread, and synchronous facades for objects in that loop.
+"""An event loop in a background thread. callers.py builds the blocking and the asynchronous calls of clusters on it.
 
 thread = LoopThread("etcd for tests")
 thread.run(cluster.start)                      # blocks until the coroutine returns; callable from every other thread
-await thread.run_from_loop(cluster.stop)       # the same from a coroutine of another event loop
-thread.stop()
-
-class ClusterFacade(SyncFacade):
-    leader = blocking(AsyncCluster.leader)     # same arguments, same errors, but it blocks
-
-The class of the instance decides how a method that `blocking` has declared is called. So one declaration serves all forms:
-
-    SyncFacade     in the loop of a thread; the caller waits
-    AsyncFacade    in the loop of a thread; the caller awaits the result in a loop of its own
-    DirectCaller   in the caller's loop, without a thread
+await thread.run_from_loop(cluster.status)     # the same from a coroutine of another event loop
+thread.stop(cluster.stop)
 """
 
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import functools
 import inspect
-import operator
 import os
+import sys
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from enum import Flag, auto
-from typing import Any, Concatenate, ParamSpec, Protocol, Self, TypeVar, overload
+from typing import Any
 
-from kvcluster.support.configuration.argument_types import check_types
-from kvcluster.support.configuration.arguments import check_call
 from kvcluster.support.process.failed_checks import FailedChecks
-from kvcluster.support.process.fake_files import check_real_files
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.lifecycle import RELEASE_S, STOP_TIMEOUT_S, build_stop_timeout, wait_until
+from kvcluster.support.process.thread_pool import DaemonExecutor
 from kvcluster.support.process.unstarted_calls import UnstartedCalls
+from kvcluster.support.process.user_code import name_calling_callback, name_cancelled_callbacks
 from kvcluster.support.timing import unpatched
 
-P = ParamSpec("P")
-R = TypeVar("R")
-Result = TypeVar("Result", covariant=True)
-DirectResult = TypeVar("DirectResult", covariant=True)
+LAST_TASKS_S = 0.5
+"""How long the remaining tasks get to end if the deadline of the stop has already passed. They need a few turns of the loop."""
+BLOCKED_S = RELEASE_S + 2 * LAST_TASKS_S
+"""If the thread has not reported its stop this long after the deadline, its loop is blocked: it would have given up by then."""
 
-
-class Service(Protocol):
-    """An object that runs in an event loop between `start` and `stop`."""
-
-    async def start(self) -> None: ...
-
-    async def stop(self) -> None: ...
+LastCall = Callable[[], Awaitable[object]]
 
 
 class LoopThread:
@@ -58,26 +42,48 @@ class LoopThread:
     Args:
         name: The name of the thread, which also appears in error messages.
         loop_factory: Creates the event loop.
+        stop_timeout_s: The deadline of `stop`, in seconds.
+        on_blocked: Called in the stopping thread if the loop is blocked at that deadline, to release what it can.
 
     Attributes:
-        unstarted_calls: The calls whose results are still to be entered or awaited, of all facades that use this thread.
+        unstarted_calls: The calls whose results are still to be entered or awaited, of all objects that use this thread.
         failed_checks: The failed assertions of the callbacks that the loop has called. The loop keeps the one it started with.
     """
 
-    def __init__(self, name: str, loop_factory: Callable[[], asyncio.AbstractEventLoop] = unpatched.EventLoop) -> None:
+    def __init__(
+        self,
+        name: str,
+        loop_factory: Callable[[], asyncio.AbstractEventLoop] = unpatched.EventLoop,
+        stop_timeout_s: float = STOP_TIMEOUT_S,
+        on_blocked: Callable[[], object] = lambda: None,
+    ) -> None:
         self.name = name
+        self.stop_timeout_s = stop_timeout_s
         self.unstarted_calls = UnstartedCalls()
         self.failed_checks = FailedChecks()
+        self.loop: asyncio.AbstractEventLoop | None = None
         self._loop_factory = loop_factory
+        self._on_blocked = on_blocked
+        self._executor = DaemonExecutor(name)
         self._thread: threading.Thread | None = None
         self._pid = 0
-        self._is_stopping = False
         self._calls: dict[asyncio.Task[Any], Exception | None] = {}  # those in progress, with the error of `interrupt`
-        self.loop: asyncio.AbstractEventLoop | None = None
+
+        self._lock = threading.Lock()  # so that each accepted call reaches the loop before the stop does
+        self._stopped: Future[BaseException | None] | None = None  # from the beginning of the stop; it gets the error
+        self._stopping: asyncio.Task[None] | None = None
+        self._is_stop_reported = False
+        self._is_abandoned = False  # the thread outlives the stop, because a callback is still running
 
     @property
     def is_running(self) -> bool:
-        return self._thread is not None and self._pid == os.getpid() and self._thread.is_alive()
+        """Whether the thread accepts calls."""
+        return self._thread is not None and self._pid == os.getpid() and self._stopped is None
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the caller runs in this thread."""
+        return threading.current_thread() is self._thread
 
     def start(self) -> asyncio.AbstractEventLoop:
         """Starts the thread if necessary and returns its loop. Raises RuntimeError in a forked process and after `stop`."""
@@ -85,6 +91,7 @@ class LoopThread:
             self._pid = os.getpid()
             self.loop = self._loop_factory()
             self.loop.set_exception_handler(self.failed_checks.handle_exception)
+            self.loop.set_default_executor(self._executor)
             self._thread = threading.Thread(target=self._run_loop, args=(self.loop,), name=self.name, daemon=True)
             self._thread.start()
         elif self._pid != os.getpid():
@@ -94,16 +101,18 @@ class LoopThread:
         return self.loop
 
     def _run_loop(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Runs the loop until `stop`.
+        """Runs the loop until the stop has ended, and closes it.
 
         asyncio leaves `run_forever` if a task or a timer calls `sys.exit`. All calls into this thread would then hang.
         """
-        while not self._is_stopping:
+        while self._stopping is None or not self._stopping.done():
             try:
                 loop.run_forever()
-                return
             except (SystemExit, KeyboardInterrupt) as error:
                 loop.call_exception_handler({"message": "a callback has tried to exit", "exception": error})
+        loop.close()
+
+    # -- calls ----------------------------------------------------------------------------------------------------------
 
     def submit(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
         """Calls a function or coroutine function in the loop."""
@@ -115,7 +124,8 @@ class LoopThread:
             assert task is not None
             self._calls[task] = None
             try:
-                return await _call_and_await(function, arguments, options)
+                result = function(*arguments, **options)
+                return await result if inspect.isawaitable(result) else result
             except asyncio.CancelledError:
                 if (error := self._calls[task]) is not None:
                     raise error from None
@@ -125,12 +135,14 @@ class LoopThread:
 
         def begin() -> None:
             task = loop.create_task(call())
-            task.add_done_callback(functools.partial(_copy_outcome, outcome))
+            task.add_done_callback(functools.partial(copy_outcome, outcome))
             outcome.add_done_callback(lambda _: None if task.done() else loop.call_soon_threadsafe(task.cancel))
 
-        # asyncio.run_coroutine_threadsafe is not used: Ctrl-C just before that call would leave a coroutine that is
-        # never awaited.
-        loop.call_soon_threadsafe(begin)
+        with self._lock:
+            self.start()  # raises if another thread has begun the stop meanwhile
+            # asyncio.run_coroutine_threadsafe is not used: Ctrl-C just before that call would leave a coroutine that is
+            # never awaited.
+            loop.call_soon_threadsafe(begin)
         return outcome
 
     def interrupt(self, error: Exception) -> bool:
@@ -151,8 +163,7 @@ class LoopThread:
         self, limit_s: float | None, function: Callable[..., Any], /, *arguments: Any, **options: Any
     ) -> Any:
         """Calls a function like `run`, but cancels it and raises TimeoutError after `limit_s` seconds."""
-        if threading.current_thread() is self._thread:
-            raise RuntimeError(f"{self.name}: a blocking call in its own event loop would wait forever")
+        self._check_other_thread()
         future = self.submit(function, *arguments, **options)
         try:
             return future.result(limit_s)
@@ -164,322 +175,121 @@ class LoopThread:
         """Calls a function in the loop and awaits its result, without blocking the caller's event loop."""
         return await asyncio.wrap_future(self.submit(function, *arguments, **options))
 
-    def stop(self) -> None:
-        """Cancels the remaining tasks and stops the thread. Safe to call twice and after a fork."""
-        if not self.is_running or self.loop is None or self._thread is None:
+    def _check_other_thread(self) -> None:
+        if self.is_current:
+            raise RuntimeError(f"{self.name}: a blocking call in its own event loop would wait forever")
+
+    def name_blocking_callback(self) -> str:
+        """Names the user's callback that the thread is executing now. Returns "" if there is none."""
+        assert self._thread is not None and self._thread.ident is not None
+        return name_calling_callback(sys._current_frames().get(self._thread.ident))
+
+    # -- the stop -------------------------------------------------------------------------------------------------------
+
+    def stop(self, last_call: LastCall | None = None) -> None:
+        """Awaits `last_call` in the loop, cancels the remaining tasks, and ends the thread.
+
+        The thread does all of this by itself, so the stop goes on if the caller is interrupted (Ctrl-C). This method does
+        nothing before the start, after a stop, and in a process that was forked after the start.
+
+        Args:
+            last_call: Stops what runs in the loop. It must keep the deadline by itself, as a Lifecycle does.
+
+        Raises:
+            TimeoutError: A callback is still running at the deadline. The thread exits when that callback has returned.
+            Exception: The error of `last_call`.
+        """
+        if (stopped := self._begin_stop(last_call)) is not None:
+            concurrent.futures.wait([stopped], self.stop_timeout_s + BLOCKED_S)
+            self._end_stop(stopped)
+
+    async def stop_from_loop(self, last_call: LastCall | None = None) -> None:
+        """Stops like `stop`, without blocking the caller's event loop. A cancellation is raised after the stop has ended."""
+        if (stopped := self._begin_stop(last_call)) is None:
             return
-        self.submit(_cancel_other_tasks).result()
-        self._is_stopping = True
-        self.loop.call_soon_threadsafe(self.loop.stop)
-        self._thread.join()
-        self.loop.close()
+        deadline_s = asyncio.get_running_loop().time() + self.stop_timeout_s + BLOCKED_S
+        cancellation = await wait_until(asyncio.wrap_future(stopped), deadline_s)
+        try:
+            self._end_stop(stopped)
+        finally:
+            if cancellation is not None:
+                raise cancellation  # an error of the stop becomes its context
+
+    def _begin_stop(self, last_call: LastCall | None) -> Future[BaseException | None] | None:
+        """Begins the stop, unless it has begun. Returns the future of its outcome, or None if there is nothing to wait for."""
+        loop = self.loop
+        if loop is None or self._pid != os.getpid() or self._is_stop_reported:
+            return None
+        self._check_other_thread()
+        stopped: Future[BaseException | None] = Future()
+
+        def begin() -> None:
+            self._stopping = loop.create_task(self._stop(last_call, stopped))
+            self._stopping.add_done_callback(lambda _: loop.stop())
+
+        with self._lock:
+            if self._stopped is None:
+                loop.call_soon_threadsafe(begin)
+                self._stopped = stopped
+        return self._stopped
+
+    async def _stop(self, last_call: LastCall | None, stopped: Future[BaseException | None]) -> None:
+        """The stop, as the thread runs it."""
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + self.stop_timeout_s
+        error: BaseException | None = None
+        try:
+            if last_call is not None:
+                await last_call()
+        except BaseException as failure:
+            error = failure
+
+        self.interrupt(RuntimeError(f"{self.name} was stopped during this call"))
+        tasks = asyncio.all_tasks() - {asyncio.current_task()}
+        for task in tasks.difference(self._calls):
+            task.cancel()
+        ending = loop.create_task(self._wait_for_leftovers(tasks))
+        await asyncio.wait([ending], timeout=max(deadline_s - loop.time(), LAST_TASKS_S))
+
+        if not ending.done():
+            self._is_abandoned = True
+            if error is None:
+                callbacks = [*name_cancelled_callbacks(), *self._executor.name_callbacks()]
+                error = build_stop_timeout(self.name, self.stop_timeout_s, callbacks, "a task is still running")
+        stopped.set_result(error)
+        await ending  # a closed loop would destroy the task of the callback, with warnings in some later test
+
+    async def _wait_for_leftovers(self, tasks: set[asyncio.Task[Any]]) -> None:
+        await asyncio.gather(*tasks, return_exceptions=True)
+        await asyncio.get_running_loop().shutdown_asyncgens()
+        await self._executor.wait_idle()
+
+    def _end_stop(self, stopped: Future[BaseException | None]) -> None:
+        """Raises the error of the stop, when the caller has waited for it."""
+        assert self._thread is not None and self.loop is not None
+        self._is_stop_reported = True
+        if not stopped.done():
+            # Nothing in the loop can run. The stop stays in its queue, and does the rest if the callback ever returns.
+            callback = self.name_blocking_callback()
+            if isinstance(self.loop, unpatched.EventLoop):
+                self.loop.shut_down_sockets()
+            self._on_blocked()
+            callbacks = [callback] if callback else []
+            raise build_stop_timeout(self.name, self.stop_timeout_s, callbacks, "its event loop is blocked")
+        if not self._is_abandoned:
+            self._thread.join()  # it only has to close its loop
+        if (error := stopped.result()) is not None:
+            raise error
 
 
-async def _call_and_await(function: Callable[..., Any], arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
-    """Calls a function or a coroutine function. A misspelt argument raises a TypeError that suggests the right name."""
-    try:
-        result = function(*arguments, **options)
-        return await result if inspect.isawaitable(result) else result
-    except TypeError:
-        check_call(function, arguments, options)
-        raise
-
-
-def _copy_outcome(outcome: Future[Any], task: asyncio.Task[Any]) -> None:
+def copy_outcome(outcome: Future[Any], source: asyncio.Future[Any]) -> None:
     """Passes the result or the exception of a task to the future that other threads wait for."""
-    if task.cancelled():
+    if source.cancelled():
         outcome.cancel()
     if not outcome.set_running_or_notify_cancel():
         return
-    error = task.exception()
+    error = source.exception()
     if error is None:
-        outcome.set_result(task.result())
+        outcome.set_result(source.result())
     else:
         outcome.set_exception(error)
-
-
-async def _cancel_other_tasks() -> None:
-    loop = asyncio.get_running_loop()
-    tasks = [task for task in asyncio.all_tasks(loop) if task is not asyncio.current_task()]
-    await cancel_tasks(tasks)
-    await loop.shutdown_asyncgens()
-    await loop.shutdown_default_executor()
-
-
-class LoopCaller:
-    """Base class whose methods, created by `blocking`, call an object in a thread's event loop and wait for the result."""
-
-    _thread: LoopThread
-    _inner: Any
-
-    def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-        return self._convert(function, self._thread.run(function, *arguments, **options))
-
-    def _read(self, function: Callable[[Any], R]) -> R:
-        """Applies a function to the inner object, for special methods such as `__len__`, which cannot be coroutines."""
-        result: R = self._thread.run(function, self._inner)
-        return result
-
-    def _convert(self, function: Callable[..., Any], result: Any) -> Any:
-        """Wraps a result in a Handle if its own methods must be called in the loop too."""
-        handle = getattr(function, "handle", None)
-        return result if handle is None else handle(self._thread, result)
-
-
-class DirectCaller(LoopCaller):
-    """Base class for objects in the caller's own event loop. The methods that `blocking` has created are coroutines.
-
-    They return the objects of the loop, such as fault rules, without a Handle.
-    """
-
-    def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-        coroutine: Any = _call_and_await(function, arguments, options)
-        coroutine.__qualname__ = f"{type(self).__name__}.{function.__name__}"  # for the warning "was never awaited"
-        return coroutine
-
-    def _read(self, function: Callable[[Any], R]) -> R:
-        return function(self._inner)
-
-
-class SyncFacade(LoopCaller):
-    """Base class for blocking facades: passes calls on to `inner`, which runs in the event loop of a thread.
-
-    `with` or `async with` starts and stops both. A subclass declares the type of its `_inner`.
-    """
-
-    _inner: Service
-
-    def __init__(self, thread: LoopThread, inner: Service) -> None:
-        self._thread = thread
-        self._inner = inner
-
-    async def _start(self) -> None:
-        """Runs in the thread and starts `inner`. Subclasses that add services of their own start them here."""
-        await self._inner.start()
-
-    def start(self) -> None:
-        """Starts the cluster and waits until it is ready.
-
-        If the start fails or is interrupted (Ctrl-C), everything is stopped again.
-
-        Raises:
-            RuntimeError: It was started before.
-        """
-        self._check_not_started()
-        try:
-            self._thread.run(self._start)
-        except BaseException:
-            self.stop()
-            raise
-
-    def stop(self) -> None:
-        """Stops the cluster. Does nothing if it is not running, or in a process that was forked after its start.
-
-        Unlike the end of a `with` block, it does not check whether each fault has had an effect.
-
-        Raises:
-            AssertionError: A check has failed in a callback. The cluster has stopped nevertheless.
-        """
-        if self._thread.is_running:
-            try:
-                self._thread.run(self._inner.stop)
-            finally:
-                self._thread.stop()
-            self._thread.failed_checks.check()
-
-    def _check_not_started(self) -> None:
-        check_real_files()
-        if self._thread.loop is not None:
-            raise RuntimeError(f"{self._thread.name} can be started only once; create another one")
-
-    def _check_started(self) -> None:
-        """Raises RuntimeError before `start`, after `stop`, in a forked process, and while pyfakefs is active."""
-        check_real_files()
-        if self._thread.loop is None:
-            raise RuntimeError(f"{self._thread.name} is not started; use `with` or `start()`")
-        self._thread.start()
-
-    def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-        self._check_started()
-        return super()._call(function, *arguments, **options)
-
-    def _take_warnings(self) -> list[Warning]:
-        """Returns the warnings for a test that has passed with this cluster, and forgets them."""
-        return []
-
-    def __enter__(self) -> Self:
-        self.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.stop()
-
-    async def __aenter__(self) -> Self:
-        self._check_not_started()
-        try:
-            await self._thread.run_from_loop(self._start)
-        except BaseException:
-            await asyncio.to_thread(self.stop)
-            raise
-        return self
-
-    async def __aexit__(self, *error: object) -> None:
-        await asyncio.to_thread(self.__exit__, *error)
-
-
-class AsyncFacade(SyncFacade):
-    """The awaitable form of a facade: `await cluster.aio.wait(…)` leaves the caller's event loop free.
-
-    A facade has no state but its thread and its inner object, so both forms are constructed from the same two.
-
-    class AwaitableCluster(AsyncFacade, ClusterFacade): ...
-    """
-
-    def _call(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-        unstarted_calls = self._thread.unstarted_calls
-
-        async def call() -> Any:
-            unstarted_calls.mark_started(coroutine)
-            self._check_started()
-            return self._convert(function, await self._thread.run_from_loop(function, *arguments, **options))
-
-        coroutine = call()
-        message = f"{function.__name__}(…) was never awaited, so it has done nothing; put `await` before it"
-        unstarted_calls.add(coroutine, message)
-        return coroutine
-
-
-class Handle(LoopCaller):
-    """A blocking facade for an object in the loop, such as a fault rule or a node."""
-
-    def __init__(self, thread: LoopThread, inner: Any) -> None:
-        self._thread = thread
-        self._inner = inner
-
-    def __str__(self) -> str:
-        return self._read(str)
-
-    def __repr__(self) -> str:
-        return repr(self._inner)
-
-
-class DirectHandle(DirectCaller, Handle):
-    """The form of a handle for the caller's own event loop: `class AsyncNode(DirectHandle, Node)`."""
-
-    def __init__(self, inner: Any) -> None:
-        self._inner = inner
-
-
-class BlockHandle(Handle):
-    """A handle for something that is in effect already, such as a fault rule. The end of a `with` block ends it."""
-
-    def __enter__(self) -> Self:
-        self._call(self._inner.__enter__)
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self._call(self._inner.__exit__, *error)
-
-
-class BlockingMethod(Protocol[P, Result, DirectResult]):
-    """The static type of a method that `blocking` has created: it blocks, or can be awaited."""
-
-    @overload
-    def __get__(self, instance: DirectCaller, owner: Any) -> Callable[P, Coroutine[Any, Any, DirectResult]]: ...
-    @overload
-    def __get__(self, instance: AsyncFacade, owner: Any) -> Callable[P, Coroutine[Any, Any, Result]]: ...
-    @overload
-    def __get__(self, instance: LoopCaller, owner: Any) -> Callable[P, Result]: ...
-
-
-class Effect(Flag):
-    """What a method does with the stored objects. `explore` reads it to decide which calls of a scenario are steps."""
-
-    NONE = 0
-    READS = auto()
-    WRITES = auto()
-    WAITS = auto()
-    """It blocks until the objects are in some state, for at most its argument `timeout_s`."""
-
-
-H = TypeVar("H", bound=Handle)
-
-
-@overload
-def blocking(
-    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]],
-    of: str = "",
-    *,
-    handle: Callable[[LoopThread, Any], H],
-) -> BlockingMethod[P, H, R]: ...
-@overload
-def blocking(
-    method: Callable[Concatenate[Any, P], R],
-    of: str = "",
-    *,
-    handle: Callable[[LoopThread, Any], H],
-    prepare: str = ...,
-) -> BlockingMethod[P, H, R]: ...
-@overload
-def blocking(
-    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]], of: str = "", *, effect: Effect = ...
-) -> BlockingMethod[P, R, R]: ...
-@overload
-def blocking(
-    method: Callable[Concatenate[Any, P], R], of: str = "", *, effect: Effect = ...
-) -> BlockingMethod[P, R, R]: ...
-def blocking(
-    method: Callable[..., Any],
-    of: str = "",
-    *,
-    handle: Callable[[LoopThread, Any], Handle] | None = None,
-    effect: Effect = Effect.NONE,
-    prepare: str = "",
-) -> Any:
-    """Creates a facade method that calls `method` of the inner object in its loop and waits for the result.
-
-    If the class of the object overrides the method, the override is called. An argument of the wrong type raises TypeError.
-
-    Args:
-        method: The method to wrap.
-        of: The dotted path of the inner object's attribute that has the method.
-        handle: Wraps a result whose own methods must be called in the loop too. It is a subclass of Handle, or a function.
-        effect: What the method does with the stored objects. `effect_of` returns it.
-        prepare: The dotted path of a coroutine method of the inner object, which first gets the keyword arguments.
-    """
-    find = operator.attrgetter(of) if of else None
-
-    def invoke(inner: object, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
-        return _bind(method, find(inner) if find else inner)(*arguments, **options)
-
-    async def invoke_prepared(inner: object, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
-        await operator.attrgetter(prepare)(inner)(options)
-        result = invoke(inner, arguments, options)
-        return await result if inspect.isawaitable(result) else result
-
-    @functools.wraps(method)
-    def in_loop(inner: object, *arguments: Any, **options: Any) -> Any:
-        return (invoke_prepared if prepare else invoke)(inner, arguments, options)
-
-    # The attributes of the method are not copied, because the wrapper of an abstract method would be abstract too.
-    @functools.wraps(method, updated=())
-    def call(self: LoopCaller, *arguments: Any, **options: Any) -> Any:
-        check_types(method, (self._inner, *arguments), options)
-        return self._call(in_loop, self._inner, *arguments, **options)
-
-    in_loop.handle = handle  # type: ignore[attr-defined]
-    in_loop.effect = effect  # type: ignore[attr-defined]
-    call.in_loop = in_loop  # type: ignore[attr-defined]
-    return call
-
-
-def effect_of(function: Callable[..., object]) -> Effect:
-    """Returns the declared effect of a function that `LoopCaller._call` receives."""
-    return getattr(function, "effect", Effect.NONE)
-
-
-def _bind(method: Callable[..., Any], target: object) -> Callable[..., Any]:
-    """Looks a method up on the object, which finds overrides. A plain function gets the object as its first argument."""
-    name = method.__name__
-    is_method = any(vars(base).get(name) is method for base in type(target).__mro__)
-    return getattr(target, name) if is_method else functools.partial(method, target)

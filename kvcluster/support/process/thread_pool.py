@@ -1,15 +1,23 @@
-"""A thread pool that has threads only while it has work, so that a stopped cluster leaves none in its host process."""
+"""Thread pools that have threads only while they have work, so that a stopped cluster leaves none in its host process."""
 
 from __future__ import annotations
 
 import asyncio
+import sys
+from collections import deque
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
-from threading import Lock
-from typing import TypeVar
+from functools import partial
+from threading import Lock, Thread
+from typing import Any, TypeVar
+
+from kvcluster.support.process.user_code import name_calling_callback
 
 T = TypeVar("T")
+
+MAX_DAEMON_THREADS = 32
+"""The upper limit of Python's default executor. Further calls wait in a queue."""
 
 
 class TransientThreadPool:
@@ -40,3 +48,62 @@ class TransientThreadPool:
             if self._calls == 0 and self._executor is not None:
                 self._executor.shutdown(wait=False)
                 self._executor = None
+
+
+class DaemonExecutor(ThreadPoolExecutor):
+    """The default executor of a cluster's own event loop, which runs the calls of `asyncio.to_thread`.
+
+    Python waits at its exit for the threads of an ordinary ThreadPoolExecutor. So a callback whose call never returns
+    would keep a failed test run from ending. This class has daemon threads, which exit when no call is left. It derives
+    from ThreadPoolExecutor only because asyncio accepts no other default executor.
+    """
+
+    def __init__(self, name: str) -> None:
+        super().__init__()
+        self._name = name
+        self._lock = Lock()
+        self._queue: deque[tuple[Future[Any], Callable[[], object]]] = deque()
+        self._thread_count = 0
+        self._started: list[Thread] = []
+        self._callers: dict[Future[Any], str] = {}  # for each unfinished call, the user's callback that has made it
+
+    def submit(self, function: Callable[..., T], /, *arguments: Any, **options: Any) -> Future[T]:
+        future: Future[T] = Future()
+        caller = name_calling_callback(sys._getframe())
+        with self._lock:
+            self._callers[future] = caller
+            self._queue.append((future, partial(function, *arguments, **options)))
+            if self._thread_count < MAX_DAEMON_THREADS:
+                thread = Thread(target=self._work, name=f"a worker of {self._name}", daemon=True)
+                thread.start()
+                self._thread_count += 1
+                self._started = [*filter(Thread.is_alive, self._started), thread]
+        return future
+
+    def _work(self) -> None:
+        while True:
+            with self._lock:
+                if not self._queue:
+                    self._thread_count -= 1
+                    return
+                future, function = self._queue.popleft()
+            if future.set_running_or_notify_cancel():
+                try:
+                    future.set_result(function())
+                except BaseException as error:
+                    future.set_exception(error)
+            with self._lock:
+                del self._callers[future]
+
+    def name_callbacks(self) -> list[str]:
+        """Names the user's callbacks whose calls have not returned."""
+        with self._lock:
+            return sorted(set(filter(None, self._callers.values())))
+
+    async def wait_idle(self) -> None:
+        """Waits until all calls have returned, and their threads have exited."""
+        with self._lock:
+            calls = list(self._callers)
+        await asyncio.gather(*map(asyncio.wrap_future, calls), return_exceptions=True)
+        for thread in self._started:
+            thread.join()

@@ -11,6 +11,8 @@ already be active when this module is imported.
 from __future__ import annotations
 
 import asyncio
+import selectors
+import socket
 import sys
 import time as _time
 from asyncio.tasks import sleep
@@ -46,5 +48,22 @@ def time() -> float:
 class EventLoop(asyncio.SelectorEventLoop):
     """An event loop whose timers and timeouts keep running while a test freezes `time.monotonic`."""
 
+    def __init__(self, selector: selectors.BaseSelector | None = None) -> None:
+        self._own_selector = selector or selectors.DefaultSelector()
+        super().__init__(self._own_selector)
+        self._wakeup_descriptors = set(
+            self._own_selector.get_map()
+        )  # the socket through which other threads wake the loop
+
     def time(self) -> float:
         return monotonic()
+
+    def shut_down_sockets(self) -> None:
+        """Ends all connections of a blocked loop, and makes its ports refuse new ones. Call it from another thread.
+
+        The descriptors stay open, because the loop still uses them if it ever continues.
+        """
+        for descriptor in set(self._own_selector.get_map() or ()) - self._wakeup_descriptors:
+            assert isinstance(descriptor, int)
+            with suppress(OSError), socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM) as copy:  # or a pipe
+                copy.shutdown(socket.SHUT_RDWR)

@@ -13,6 +13,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.client import Object, load_manifests
 from apiserver.cluster.triggers import GARBAGE_COLLECTOR, NODE_LIFECYCLE, NODES, SCHEDULER, TRIGGERS
+from apiserver.testing.access import backend_of, thread_of
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, job, pod, pvc, requesting
 from tests.waiting import WAIT_S
@@ -24,7 +25,7 @@ START_S = 1_800_000_000
 @contextmanager
 def open_cluster(*, on_demand: bool = True, **arguments: Any) -> Iterator[LocalCluster]:
     kube = LocalCluster(time=VirtualClock("manual", START_S), seed=1, **arguments)
-    kube._inner.backend._settings = kube._inner.backend._settings._replace(are_on_demand=on_demand)
+    backend_of(kube)._settings = backend_of(kube)._settings._replace(are_on_demand=on_demand)
     with kube:
         yield kube
 
@@ -38,9 +39,9 @@ def stored_objects(kube: LocalCluster) -> dict[str, Object]:
     kube.settle()
 
     async def read() -> list[Any]:
-        return (await kube._inner.backend.store.client().range(b"/registry/", b"/registry0")).kvs
+        return (await backend_of(kube).store.client().range(b"/registry/", b"/registry0")).kvs
 
-    objects = {kv.key.decode(): json.loads(kv.value) for kv in kube._thread.run(read)}
+    objects = {kv.key.decode(): json.loads(kv.value) for kv in thread_of(kube).run(read)}
     for key, obj in objects.items():
         obj["metadata"].get("annotations", {}).pop("nodes.kvcluster/kubelet-socket", None)
         obj.get("involvedObject", {}).pop("resourceVersion", None)
@@ -71,7 +72,7 @@ def test_waking_writes_nothing():
     with open_cluster(nodes=2) as kube:
         kube.delete("storageclass/standard")  # a new provisioner would create it again
         before = stored_objects(kube)
-        kube._thread.run(kube._inner.backend.components.dormancy.wake_all)
+        thread_of(kube).run(backend_of(kube).components.dormancy.wake_all)
         assert awake(kube) == set(TRIGGERS)
         assert stored_objects(kube) == before
 
@@ -137,14 +138,14 @@ def test_a_write_to_the_store_wakes_a_component():
         claim["metadata"]["deletionTimestamp"] = claim["metadata"]["creationTimestamp"]
         del claim["metadata"]["resourceVersion"]
         key, value = b"/registry/persistentvolumeclaims/default/data", json.dumps(claim).encode()
-        kube._thread.run(lambda: kube._inner.backend.store.client().put(key, value))
+        thread_of(kube).run(lambda: backend_of(kube).store.client().put(key, value))
         kube.wait("pvc/data", "deleted", timeout_s=WAIT_S)  # its finalizer is removed
 
 
 def test_all_components_wake_if_changes_of_the_store_may_be_missed():
     with open_cluster() as kube:
-        watch = kube._inner.backend.api_server.registry._store_watch
-        kube._thread.run(lambda: watch._watcher.close())
+        watch = backend_of(kube).api_server.registry._store_watch
+        thread_of(kube).run(lambda: watch._watcher.close())
         kube.settle()
         assert awake(kube) == set(TRIGGERS)
 
@@ -187,10 +188,10 @@ def test_a_fault_for_a_dormant_component_hits_its_open_watches_and_not_its_first
 @pytest.mark.parametrize("interrupt", ["kill_one", "pause_one"])
 def test_a_dormant_component_can_be_stopped_and_started(interrupt: str):
     with open_cluster() as kube:
-        components = kube._inner.backend.components
-        kube._thread.run(getattr(components, interrupt), "controllers")
+        components = backend_of(kube).components
+        thread_of(kube).run(getattr(components, interrupt), "controllers")
         kube.apply(deployment())
         kube.settle()
         assert not kube.list("replicasets")
-        kube._thread.run(components.start_one, "controllers")
+        thread_of(kube).run(components.start_one, "controllers")
         kube.wait("deployment/web", "Available", timeout_s=WAIT_S)

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from apiserver import LocalCluster
 from apiserver.cli.app import app
 from apiserver.diagnosis.progress import ReadinessExplainer
+from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.aio import MANUAL_TIME_HINT, LocalBackend
 from tests.waiting import WAIT_S
 
@@ -95,7 +96,7 @@ REASONS = {
 
 def read_dashboard(kube: LocalCluster) -> dict[str, str]:
     """Returns the unready objects from the dashboard's event stream."""
-    url = kube._call(LocalBackend.dashboard, kube._inner.backend)
+    url = thread_of(kube).run(LocalBackend.dashboard, backend_of(kube))
     with urlopen(f"{url}events", timeout=WAIT_S) as lines:
         problems = next(filter(None, (json.loads(line).get("problems") for line in lines)))
     rows = [row for row in problems["rows"] if row["level"] == "problem"]

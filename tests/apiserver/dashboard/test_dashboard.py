@@ -17,6 +17,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import is_ready, key_of
+from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.aio import LocalBackend
 from tests.apiserver.dashboard.broken_shop import create_broken_shop
 from tests.builders import deployment, pod, service
@@ -148,7 +149,7 @@ def open_live(tab: Any, url: str) -> Any:
 
 def url_of(kube: LocalCluster) -> str:
     """The dashboard's URL. `kube.dashboard` would also open it in another browser."""
-    url: str = kube._call(LocalBackend.dashboard, kube._inner.backend)
+    url: str = thread_of(kube).run(LocalBackend.dashboard, backend_of(kube))
     return url
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.protocols.forwarding import POD_CLIENTS
+from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.aio import LocalBackend
 from tests.waiting import WAIT_S
 
@@ -28,7 +29,7 @@ def running():
 
 @pytest.fixture(scope="module")
 def url(running: LocalCluster):
-    return running._call(LocalBackend.dashboard, running._inner.backend)
+    return thread_of(running).run(LocalBackend.dashboard, backend_of(running))
 
 
 def send(url: str, path: str = "", body: str | None = None, client: str = "127.0.0.1", **headers: str) -> int:

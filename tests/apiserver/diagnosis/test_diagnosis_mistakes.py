@@ -17,6 +17,7 @@ from apiserver.client import find_kubectl, load_manifests
 from apiserver.dashboard.events import stream_events
 from apiserver.manifest_check.check import check_manifests
 from apiserver.manifest_check.files import Finding, Manifest, read_manifests
+from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.aio import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import deployment
@@ -89,9 +90,9 @@ def test_each_mistake_has_the_same_reason_everywhere(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr("apiserver.dashboard.problems.MAX_ROWS", 2 * len(EXPECTED))
     manifests = [Manifest(file.name, obj) for file in FILES for obj in load_manifests(file)]
     with LocalCluster(nodes=2, time=VirtualClock("manual", START_S), seed=1, server=SERVER) as kube:
-        findings = kube._call(prepare_and_check, kube._inner.backend, manifests)
+        findings = thread_of(kube).run(prepare_and_check, backend_of(kube), manifests)
         lines = kube.why().splitlines()
-        rows = kube._call(read_dashboard, kube._inner.backend)
+        rows = thread_of(kube).run(read_dashboard, backend_of(kube))
         for finding in findings:
             reference, _, namespace = finding.manifest.name.partition(" -n ")
             with pytest.raises(TimeoutError, match=re.escape(finding.message)):
@@ -118,7 +119,7 @@ def test_try_finds_mistakes_that_no_status_shows():
 def test_the_examples_get_no_false_warning():
     manifests = read_manifests([EXAMPLES]).manifests  # some YAML files configure other tools, and are not manifests
     with LocalCluster(nodes=1, time="manual", devices="h100", server=SERVER) as kube:
-        findings = kube._call(check_manifests, kube._inner.backend, manifests)
+        findings = thread_of(kube).run(check_manifests, backend_of(kube), manifests)
     assert len(manifests) >= 30
     [warning] = [format_finding(finding) for finding in findings if finding.problem == "warning"]
     assert 'secret "webhook-server-cert" not found' in warning  # rightly: the example operator needs cert-manager

@@ -10,6 +10,7 @@ from apiserver.diagnosis.assumptions import Assumptions
 from apiserver.manifest_check.check import check_manifests
 from apiserver.manifest_check.files import Inputs, Manifest
 from apiserver.manifest_check.formats import FORMATS, to_markdown
+from apiserver.testing.access import backend_of, thread_of
 from tests.apiserver.diagnosis.test_diagnosis_verdicts import CRD, cache, conditions, why
 from tests.builders import config_map
 
@@ -18,7 +19,7 @@ def test_why_and_try_call_a_kind_that_cannot_be_listed_unknown(kube: LocalCluste
     manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(status=conditions(Ready="True")))]
     kube.apply(CRD)
     with kube.fail(500, verb="list", resource="caches", user_agent="*"):
-        findings = kube._call(check_manifests, kube._inner.backend, manifests)
+        findings = thread_of(kube).run(check_manifests, backend_of(kube), manifests)
         code, lines = why(kube)
     assert [(each.problem, each.message) for each in findings] == [("unknown", "could not list caches.example.com")]
     assert (code, lines[0]) == (3, "unknown: could not list caches.example.com")
@@ -26,7 +27,7 @@ def test_why_and_try_call_a_kind_that_cannot_be_listed_unknown(kube: LocalCluste
 
 def test_each_format_of_try_says_what_is_unknown(kube: LocalCluster):
     manifests = [Manifest("all.yaml", obj) for obj in (CRD, cache(), config_map())]
-    findings = kube._call(check_manifests, kube._inner.backend, manifests)
+    findings = thread_of(kube).run(check_manifests, backend_of(kube), manifests)
     inputs = Inputs(manifests, [], [])
     text, as_json, junit = (FORMATS[name](inputs, findings, Assumptions()) for name in ("text", "json", "junit"))
     assert text.splitlines() == [

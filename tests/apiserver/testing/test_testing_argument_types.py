@@ -69,8 +69,10 @@ def test_no_simple_argument_of_a_cluster_accepts_another_type(clusters: dict[str
     wrong = {str: 7, int: True, float: "7", bool: "false"}
     tried = 0
     for cluster in clusters.values():
-        methods = inspect.getmembers(type(cluster), lambda member: hasattr(member, "in_loop"))
+        methods = inspect.getmembers(type(cluster), inspect.isfunction)
         for name, method in methods:
+            if name.startswith("_") or name in ("explore", "run_operator"):  # these two have messages of their own
+                continue
             for argument, hint in list_arguments(method).items():
                 if hint in wrong:
                     tried += 1

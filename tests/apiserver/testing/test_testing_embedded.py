@@ -33,7 +33,7 @@ POD = {
 
 
 def test_the_classes_have_the_same_methods_and_arguments():
-    assert find_differences(LocalCluster, AsyncLocalCluster) == {"aio", "env", "explore", "run_operator", "client(…)"}
+    assert find_differences(LocalCluster, AsyncLocalCluster) == {"aio", "explore", "client(…)"}
     for_applications = {"credentials", "failed", "limitations", "store", "store_tls"}
     assert find_differences(AsyncLocalCluster, LocalCluster) == {"client(…)"} | for_applications
     for blocking, awaitable in ((Node, AsyncNode), (Device, AsyncDevice), (Pods, AsyncPods), (Requests, AsyncRequests)):

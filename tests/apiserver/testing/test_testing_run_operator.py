@@ -8,8 +8,10 @@ from contextlib import nullcontext, suppress
 
 import pytest
 
-from apiserver import LocalCluster
+from apiserver import AsyncLocalCluster, LocalCluster
 from tests.apiserver.testing.installations import BLOG, deployment, installation, mirror
+from tests.cancellations import PHASES, Phase, cancel_at_every_turn, list_children
+from tests.waiting import WAIT_S
 
 ACCOUNT = "system:serviceaccount:ops:mirror"
 
@@ -97,3 +99,26 @@ def test_waiting_for_idleness_includes_the_backoff_after_a_failed_request(kube: 
         kube.apply(BLOG)
         operator.wait_idle()
         assert kube.get("secret/blog-b")
+
+
+async def test_a_cluster_in_the_callers_loop_runs_an_operator():
+    async with AsyncLocalCluster() as cluster:
+        await cluster.apply(installation())
+        async with cluster.run_operator(mirror("all-or-nothing"), timeout_s=WAIT_S):
+            await cluster.apply(BLOG)
+            await cluster.wait("secret/blog-a", timeout_s=WAIT_S)
+
+
+# Each block starts a process, and most turns of its start only poll that process. So CI tries only some of them.
+@pytest.mark.integration
+@pytest.mark.parametrize("stride", [40, pytest.param(1, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("phase", PHASES)
+@pytest.mark.parametrize("has_thread", [False, True])
+async def test_a_cancellation_leaves_no_process_of_the_operator(has_thread: bool, phase: Phase, stride: int):
+    async with LocalCluster(nodes=0).aio if has_thread else AsyncLocalCluster(nodes=0) as cluster:
+
+        def create() -> object:
+            return cluster.run_operator(mirror("all-or-nothing"), timeout_s=WAIT_S)
+
+        # The cluster keeps running, and closes its side of the operator's connections in its own time.
+        assert await cancel_at_every_turn(create, phase, stride=stride, list_resources=list_children) > 0

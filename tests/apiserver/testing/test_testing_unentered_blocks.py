@@ -7,7 +7,7 @@ import inspect
 import os
 import re
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -15,19 +15,18 @@ from typing import Any
 
 import pytest
 
+import apiserver
+import kvcluster
 from apiserver import LocalCluster
 from apiserver.client import Client
 from kvcluster import Cluster
 from kvcluster.errors import UnusedFaultError
-from kvcluster.support.faults.handles import with_fault_rules
-from kvcluster.support.faults.rules import FaultRules
-from kvcluster.support.process.loop_thread import DirectCaller, LoopCaller
 from tests.apiserver.pytest_plugin.real_runs import run_on
 from tests.apiserver.pytest_plugin.runs import run_pytest
 
 # The clusters import these modules only on use, and the search below must find their classes.
 import_module("apiserver.testing.node_handles")
-import_module("apiserver.testing.operator.runner")
+import_module("apiserver.testing.operator.handles")
 
 VALUES: dict[str, Any] = {"command": ["false"], "seconds": 1, "resource_version": 1, "function": lambda *arguments: ""}
 """A value for each required parameter of the methods that are found."""
@@ -37,6 +36,7 @@ RECEIVERS: dict[str, tuple[Callable[[], Any], Callable[[Any], Any]]] = {
     "kube": (lambda: LocalCluster(nodes=0), lambda kube: kube),
     "kube.aio": (lambda: LocalCluster(nodes=0), lambda kube: kube.aio),
     "kube.pods()": (lambda: LocalCluster(nodes=1), lambda kube: kube.pods("app=web")),
+    "kube.aio.pods()": (lambda: LocalCluster(nodes=1), lambda kube: kube.aio.pods("app=web")),
     "etcd": (Cluster, lambda etcd: etcd),
     "etcd.aio": (Cluster, lambda etcd: etcd.aio),
 }
@@ -59,18 +59,19 @@ def find_block_methods(cls: type) -> dict[str, Callable[..., Any]]:
     """Returns the public methods of a class that may return a context manager."""
     methods = {}
     for name, method in inspect.getmembers(cls, inspect.isfunction):
-        handle = getattr(getattr(method, "in_loop", None), "handle", None)
-        result = handle.__name__ if inspect.isclass(handle) else (handle or method).__annotations__.get("return")
+        result = method.__annotations__.get("return")
         outer_types = re.sub(r"\[.*\]", "", str(result)).split(" | ")
         if not name.startswith("_") and list_context_manager_types().intersection(outer_types):
             methods[name] = method
     return methods
 
 
-def list_subclasses(cls: type) -> Iterator[type]:
-    for subclass in cls.__subclasses__():
-        yield subclass
-        yield from list_subclasses(subclass)
+def list_handle_classes() -> list[type]:
+    """Returns the public classes whose methods reach a cluster through a caller. The protocols have no instances."""
+    exports = [getattr(package, name) for package in (apiserver, kvcluster) for name in package.__all__]
+    modules = ("apiserver.testing", "kvcluster.cluster.in_process", "kvcluster.support.faults")
+    classes = [export for export in exports if inspect.isclass(export) and export.__module__.startswith(modules)]
+    return [cls for cls in classes if "_caller" in inspect.getsource(cls) and not getattr(cls, "_is_protocol", False)]
 
 
 def call(receiver: Any, name: str) -> Any:
@@ -86,6 +87,8 @@ def has_taken_effect(name: str, result: Any, cluster: Any) -> bool:
     """Returns false for a result of a new type, until it gets its evidence here."""
     if name == "env":
         return os.environ.get("KUBECONFIG") == str(cluster.kubeconfig_path)
+    if isinstance(result, Awaitable):
+        return False  # nothing awaits it here
     if isinstance(result, Client):
 
         async def list_namespaces() -> bool:
@@ -105,23 +108,22 @@ def test_every_method_that_returns_a_context_manager_takes_effect_or_fails():
             receiver = get_receiver(cluster)
             for name, method in find_block_methods(type(receiver)).items():
                 tried.add(method)
+                if label == "etcd.aio" and name == "client":
+                    continue  # the client works without a block, but needs a running loop; test_async_classes.py uses it
                 try:
                     result = call(receiver, name)
                 except UnusedFaultError:  # such as `drop_watches`, which acts at once and finds no watch
                     continue
                 is_in_effect = has_taken_effect(name, result, cluster)
-                messages = cluster._thread.unstarted_calls.take_messages()
+                messages = cluster._checks.unstarted_calls.take_messages()
                 assert is_in_effect != bool(messages), f"{label}.{name}"
-            with_fault_rules(cluster, FaultRules.waive)  # no client has hit the faults
+            cluster._checks.waive_faults()  # no client has hit the faults
     assert {LocalCluster.env, LocalCluster.run_operator, Cluster.fail} <= tried
 
     # No handle has such a method that was not tried. The blocking etcd client is no fixture, and explore tests its own view.
-    for cls in list_subclasses(LoopCaller):
-        if issubclass(cls, DirectCaller):  # no fixture returns these
-            continue
-        if cls.__module__.startswith(("apiserver.testing", "kvcluster.cluster", "kvcluster.support")):
-            untried = [name for name, method in find_block_methods(cls).items() if method not in tried]
-            assert not untried, f"add a {cls.__name__} to RECEIVERS"
+    for cls in list_handle_classes():
+        untried = [name for name, method in find_block_methods(cls).items() if method not in tried]
+        assert not untried, f"add a {cls.__name__} to RECEIVERS"
 
 
 def test_env_without_a_block_lasts_until_the_cluster_stops(monkeypatch: pytest.MonkeyPatch):

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from apiserver import AsyncLocalCluster, AwaitableKubeCluster, AwaitableLocalCluster, KubeCluster, LocalCluster
+from apiserver import AsyncKubeCluster, AsyncLocalCluster, KubeCluster, LocalCluster
 from tests.waiting import WAIT_S
 
 WITHOUT_PODS = """
@@ -22,11 +22,12 @@ print(*sys.modules)
 """
 
 
-def test_the_awaitable_view_is_a_cluster_but_not_one_whose_methods_block():
+def test_aio_is_an_instance_of_the_asynchronous_class_and_no_cluster_whose_methods_block():
     kube = LocalCluster()
-    assert isinstance(kube, KubeCluster) and not isinstance(kube, AwaitableKubeCluster)
-    assert isinstance(kube.aio, AwaitableLocalCluster) and isinstance(kube.aio, AwaitableKubeCluster)
-    assert isinstance(kube.aio, KubeCluster) and not isinstance(kube.aio, LocalCluster)
+    assert isinstance(kube, KubeCluster) and not isinstance(kube, AsyncKubeCluster)
+    assert type(kube.aio) is AsyncLocalCluster and isinstance(kube.aio, AsyncKubeCluster)
+    assert not isinstance(kube.aio, KubeCluster)
+    assert issubclass(LocalCluster, KubeCluster)
 
 
 def test_a_misspelt_method_is_an_attribute_error():
@@ -37,7 +38,7 @@ def test_a_misspelt_method_is_an_attribute_error():
 def test_a_test_with_a_config_map_imports_neither_the_simulation_nor_the_operators_pod():
     output = subprocess.check_output([sys.executable, "-c", WITHOUT_PODS], text=True, timeout=WAIT_S)
     modules = set(output.split())
-    assert "apiserver.testing.sync" in modules
+    assert "apiserver.testing.local" in modules
     assert not modules & {
         "apiserver.nodes.simulated.fleet",
         "apiserver.testing.operator",
@@ -52,7 +53,7 @@ def test_the_repr_of_a_cluster_shows_its_state_and_no_credentials():
     assert repr(kube) == f"<LocalCluster: not started, {arguments}>"
     with kube:
         assert repr(kube) == f"<LocalCluster: running at {kube.url}, {arguments}>"
-        assert repr(kube.aio) == f"<AwaitableLocalCluster: running at {kube.url}, {arguments}>"
+        assert repr(kube.aio) == f"<AsyncLocalCluster: running at {kube.url}, {arguments}>"
     assert repr(kube) == f"<LocalCluster: stopped, {arguments}>"
 
 

@@ -1,0 +1,730 @@
+"""LocalCluster: a fake Kubernetes cluster for tests and scripts, which runs in a background thread.
+
+It is the blocking form of AsyncLocalCluster (local_async.py). To the methods of KubeCluster (kube.py), it adds those for
+faults, time and simulated nodes. Its role resembles that of controller-runtime's envtest, but it also has a scheduler,
+controllers and nodes.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Unpack
+
+from apiserver.applications import load_hook
+from apiserver.client import Manifests
+from apiserver.cluster.snapshots import ClusterSnapshot
+from apiserver.config import PATIENCE_S
+from apiserver.server.fault_injection.matching import FaultMatch
+from apiserver.server.fault_injection.watches import WatchMatch
+from apiserver.testing.aio import LocalBackend
+from apiserver.testing.handles import Requests
+from apiserver.testing.kube import KubeCluster
+from apiserver.testing.local_async import AsyncLocalCluster
+from apiserver.testing.node_handles import Node, Pods
+from apiserver.testing.objects import WAIT_S
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.arguments import with_arguments_of
+from kvcluster.support.faults.handles import Fault
+from kvcluster.support.process.callers import BlockingCaller, ThreadCaller
+from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.timing.virtual_clock import SETTLE_TIMEOUT_S, Time, build_clock
+
+if TYPE_CHECKING:
+    from apiserver.diagnosis.history import History
+    from apiserver.explore.results import Exploration, FaultKind, Property
+    from apiserver.testing.operator.handles import Operator
+
+
+class LocalCluster(KubeCluster):
+    """A fake Kubernetes cluster for tests and scripts: a store, API server, scheduler, controllers and nodes.
+
+    Use it to test operators, controllers and manifests against the Kubernetes API, with fault injection and a virtual
+    clock. Any client can connect through `url` or `kubeconfig_path`. In pytest, the `kube` fixture provides a new
+    cluster for each test.
+
+    `with` or `async with` starts the cluster, waits until its nodes are Ready, and stops it on exit. An instance can be
+    started only once. The cluster runs in a background thread and keeps its data in memory. Its methods block until
+    they are done and can be called from any thread; `aio` offers them as coroutines.
+
+    Objects are named as in kubectl, such as "deployment/blog" or "sites.example.com/blue". Arguments called `seconds`
+    refer to the cluster's clock. Arguments called `timeout_s` are in seconds of real time, and raise `TimeoutError`
+    when they expire.
+
+    Example:
+
+        with LocalCluster(nodes=1) as kube:
+            kube.apply("site.yaml")
+            kube.wait("deployment/blog", "Available")
+            kube.fail(verb="list", resource="pods", status=500, probability=0.1)
+            kube.node("node-0").fail()
+            kube.advance(minutes=6)
+            print(kube.why())  # what is not ready, and why
+            print(kube.history("deployment/blog"))  # the changes, with their times and authors
+            kube.reset()
+    """
+
+    @with_arguments_of(LocalBackend)
+    def __init__(self, *, time: Time = "real", **options: Any) -> None:
+        clock = build_clock(time)
+        backend = LocalBackend(time=clock, **options)
+        thread = LoopThread("the cluster", clock.new_event_loop, backend.lifecycle.timeout_s, self._release_files)
+        self._aio = AsyncLocalCluster._for_backend(backend, ThreadCaller(thread))
+        self._caller = BlockingCaller(thread)
+        self._checks = self._aio._checks
+        self._arguments = {**options, "time": clock.mode}  # a copy of this cluster needs a clock of its own
+
+    def _release_files(self) -> None:
+        """Does the part of the stop that needs no event loop, because a callback blocks that loop."""
+        self.aio._environment.close()
+        self.aio._backend.remove_files()
+
+    @property
+    def aio(self) -> AsyncLocalCluster:
+        """The same cluster, for coroutines: `await kube.aio.wait(…)` does not block the caller's event loop."""
+        return self._aio
+
+    # -- addresses and records ------------------------------------------------------------------------------------------
+
+    @property
+    def store_url(self) -> str:
+        """The URL of the store, for etcd clients.
+
+        Raises:
+            RuntimeError: The store has neither a port nor a socket. Pass `store_port=0`.
+        """
+        return self.aio.store_url
+
+    @property
+    def requests(self) -> Requests:
+        """The request log since the start or the last `reset`. Requests of the built-in components are excluded."""
+        return Requests(self._caller, self.aio.requests)
+
+    @checked
+    def dashboard(self) -> str:
+        """Opens the dashboard in a web browser.
+
+        Use it to inspect the cluster while a test waits, for example at a breakpoint. It runs until the cluster stops.
+
+        Returns:
+            The dashboard's URL. It contains a secret token, so keep it private.
+        """
+        import webbrowser  # noqa: PLC0415 - clusters start faster without it
+
+        url = self._caller.call(self.aio.dashboard)
+        webbrowser.open(url)
+        return url
+
+    @checked
+    def service(self, name: str, url: str) -> None:
+        """Makes the API server send its requests for a Service to a URL.
+
+        Use it when an APIService refers to a Service, but the server runs in your test. For webhooks, use
+        `install_webhooks`. A `reset` removes the route, unless the route is part of the baseline.
+
+        Args:
+            name: The Service as "NAMESPACE/NAME". It need not exist.
+            url: The server's URL, such as "http://127.0.0.1:8080". "" restores the Service's own endpoints.
+
+        Raises:
+            ValueError: The name or the URL is malformed.
+        """
+        self._caller.call(self.aio.service, name, url)
+
+    @checked
+    def history(self, reference: str = "", *, namespace: str = "default") -> History:
+        """Returns the changes since the start or the last `restore`, with their times and authors.
+
+        Use it to find out which controller changed a field.
+
+        Args:
+            reference: One object, such as "pods/web-0". The default is all objects except Events and Leases.
+            namespace: The namespace of that object.
+
+        Returns:
+            The changes, oldest first. Printing the result shows a diff for each change.
+
+        Raises:
+            ValueError: The resource is unknown.
+        """
+        return self._caller.call(self.aio.history, reference, namespace=namespace)
+
+    # -- simulated nodes and pods ---------------------------------------------------------------------------------------
+
+    @checked
+    def node(self, name: str) -> Node:
+        """Returns a handle to fail, recover or drain a node.
+
+        Args:
+            name: The name of the node, such as "node-0".
+
+        Raises:
+            ValueError: The cluster has no such node.
+        """
+        return Node(self._caller, self._caller.read(self.aio.node, name))
+
+    @checked
+    def pods(self, selector: str = "", *, namespace: str = "", name: str = "", container: str = "") -> Pods:
+        """Selects existing and future pods for fault injection: `pods("app=web").crash_loop()`.
+
+        Without arguments, it selects all pods.
+
+        Args:
+            selector: A label selector.
+            namespace: The namespace of the pods.
+            name: The name of the pods, which may contain the wildcard `*`.
+            container: Limits the rules to the container with this name.
+
+        Returns:
+            The selection. Each of its methods adds a rule.
+
+        Raises:
+            ValueError: The selector is invalid.
+        """
+        pods = self._caller.read(self.aio.pods, selector, namespace=namespace, name=name, container=container)
+        return Pods(self._caller, pods)
+
+    @checked
+    def add_node(
+        self, name: str, *, labels: Mapping[str, str] | None = None, capacity: Mapping[str, str] | None = None
+    ) -> Node:
+        """Registers another node while the cluster runs.
+
+        Args:
+            name: The name of the node.
+            labels: Additional labels of the node.
+            capacity: Resources that differ from those of the other nodes, such as `{"cpu": "2"}`.
+
+        Returns:
+            A handle for the new node.
+
+        Raises:
+            ValueError: A node with this name already exists.
+            StatusError: The API server rejects the Node, for example for an invalid label.
+            RuntimeError: The cluster has stopped.
+        """
+        node = self._caller.call(self.aio.add_node, name, labels=labels, capacity=capacity)
+        return Node(self._caller, node)
+
+    # -- faults of requests and watches ---------------------------------------------------------------------------------
+
+    @checked
+    def fail(
+        self,
+        status: int = 500,
+        *,
+        reason: str = "",
+        message: str = "",
+        retry_after: int | None = None,
+        **requests: Unpack[FaultMatch],
+    ) -> Fault:
+        """Makes matching requests fail with an error response, without serving them.
+
+        Use it to test retries, backoff and the handling of conflicts.
+
+        Args:
+            status: The HTTP status code, such as 409 or 503.
+            reason: The reason in the Status object. By default, the one that Kubernetes sends.
+            message: The message in the Status object. By default, the one that Kubernetes sends.
+            retry_after: The Retry-After header, in seconds.
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(
+            self.aio.fail, status, reason=reason, message=message, retry_after=retry_after, **requests
+        )
+        return Fault(self._caller, fault)
+
+    @checked
+    def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> Fault:
+        """Delays matching requests before they are served, at most until the rule ends.
+
+        Use it to test a client against a slow server.
+
+        Args:
+            seconds: The delay, in seconds of the cluster's clock.
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.delay, seconds, **requests)
+        return Fault(self._caller, fault)
+
+    @checked
+    def hang(self, **requests: Unpack[FaultMatch]) -> Fault:
+        """Blocks matching requests until the rule ends, and then serves them.
+
+        Use it to test client timeouts, or to force a race. After a minute of real time, the server responds with 504.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.hang, **requests)
+        return Fault(self._caller, fault)
+
+    @checked
+    def cut(self, **requests: Unpack[FaultMatch]) -> Fault:
+        """Serves matching requests, but breaks the connection in the middle of the response.
+
+        Use it to test that retries are idempotent: the write takes effect, but the client does not learn that.
+        Over HTTP/2, only the stream of the request is reset.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.cut, **requests)
+        return Fault(self._caller, fault)
+
+    @checked
+    def lose_response(self, **requests: Unpack[FaultMatch]) -> Fault:
+        """Serves matching requests, but breaks the connection before any byte of the response is sent.
+
+        Use it to test that retries are idempotent. Unlike with `cut`, the client does not even see the status code.
+        Over HTTP/2, only the stream of the request is reset.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.lose_response, **requests)
+        return Fault(self._caller, fault)
+
+    @checked
+    def fence(self, **requests: Unpack[FaultMatch]) -> Fault:
+        """Serves one request without responding, and then blocks all further requests from its process.
+
+        Use it to test a crash at an exact point: wait for the rule, and then kill the client. To the cluster, the client
+        has died right after this request, however long the kill takes. Its requests hang until the rule ends; then their
+        connections break, and they are never served. Requests that were already being served are completed.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the request: the first that matches, or the `nth`. `user`
+                or `process` is required. Only the sender of that request is fenced: its ServiceAccount token if it has
+                one, and otherwise its user.
+
+        Returns:
+            The active rule, which has one hit once the request has been served. Use it as a context manager, or call
+            its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.fence, **requests)
+        return Fault(self._caller, fault)
+
+    @checked
+    def goaway(self, **requests: Unpack[FaultMatch]) -> Fault:
+        """Serves matching requests, but first sends a graceful GOAWAY on their HTTP/2 connection.
+
+        Use it to test a client against an API server that restarts, or that has --goaway-chance. The requests and watches
+        that are open on the connection go on. The client must send further requests on a new connection.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select the requests. Only requests over HTTP/2 count, so the
+                client must use TLS.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.goaway, **requests)
+        return Fault(self._caller, fault)
+
+    @checked
+    def silence_connections(self, **watches: Unpack[WatchMatch]) -> Fault:
+        """Silences the HTTP/2 connections on which a matching watch is open now, until the rule ends.
+
+        Use it to test that a client notices a dead connection, as behind a load balancer that has forgotten it. The
+        connection stays open, but sends no events and no responses, and responds to no ping. New connections work.
+
+        Args:
+            **watches: The `WatchMatch` fields, which select the watches. Only watches over HTTP/2 count, so the client
+                must use TLS.
+
+        Returns:
+            The active rule, whose `hits` is the number of those watches. Use it as a context manager, or call its `end`.
+
+        Raises:
+            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.silence_connections, **watches)
+        return Fault(self._caller, fault)
+
+    @checked
+    def drop_watches(self, **watches: Unpack[WatchMatch]) -> Fault:
+        """Breaks the connections of the matching watches that are open now.
+
+        Use it to test that a client reconnects and resumes its watch. Over HTTP/2, only the streams of the watches are reset.
+
+        Args:
+            **watches: The `WatchMatch` fields, which select the watches.
+
+        Returns:
+            The rule, which has already ended. Its `hits` is the number of dropped watches.
+
+        Raises:
+            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.drop_watches, **watches)
+        return Fault(self._caller, fault)
+
+    @checked
+    def expire_watches(self, **watches: Unpack[WatchMatch]) -> Fault:
+        """Expires every resourceVersion up to now for matching watches, as a compaction does.
+
+        Use it to test that a client relists. Open watches fail with 410, and so do new watches that start at an expired
+        resourceVersion, until the rule ends.
+
+        Args:
+            **watches: The `WatchMatch` fields, which select the watches.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.expire_watches, **watches)
+        return Fault(self._caller, fault)
+
+    @checked
+    def delay_watches(self, seconds: float, **watches: Unpack[WatchMatch]) -> Fault:
+        """Delays each event of matching watches.
+
+        Use it to test a controller whose informer cache lags. Events that are still delayed when the rule ends are sent
+        at once.
+
+        Args:
+            seconds: The delay, in seconds of the cluster's clock.
+            **watches: The `WatchMatch` fields, which select the watches.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.delay_watches, seconds, **watches)
+        return Fault(self._caller, fault)
+
+    @checked
+    def hold_events(self, *, after: FaultMatch | None = None, **watches: Unpack[WatchMatch]) -> Fault:
+        """Holds back the events of matching watches until the rule ends, and then sends them all, in order.
+
+        Use it to test a controller with a stale informer cache.
+
+        Args:
+            after: The request with which the fault starts, such as `{"verb": "create", "resource": "pods", "nth": 2}`.
+                Its own event is held back too. By default, the fault starts at once.
+            **watches: The `WatchMatch` fields, which select the watches.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.hold_events, after=after, **watches)
+        return Fault(self._caller, fault)
+
+    @checked
+    def lag(self, resource_version: int | str, **watches: Unpack[WatchMatch]) -> Fault:
+        """Serves stale state to clients, like an API server whose watch cache lags behind.
+
+        Use it to test a controller that restarts and first sees objects that it has already changed or deleted. As in
+        Kubernetes, only lists with `resourceVersion=0` can be stale; client-go's informers start with one. The watches
+        that follow these lists receive their events when the rule ends.
+
+        Args:
+            resource_version: The resourceVersion of the older state. Any object's resourceVersion names a state of the
+                whole cluster. If it has been compacted, the lists fail with 410.
+            **watches: The `WatchMatch` fields, which select the lists and watches.
+
+        Returns:
+            The active rule, whose `hits` counts stale lists and held events. Use it as a context manager, or call its
+            `end`.
+
+        Raises:
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.lag, resource_version, **watches)
+        return Fault(self._caller, fault)
+
+    @checked
+    def end_faults(self) -> None:
+        """Ends all fault rules. Delayed and hanging requests are then served.
+
+        Raises:
+            UnusedFaultError: A fault has had no effect, and is not optional.
+        """
+        self._caller.call(self.aio.end_faults)
+
+    # -- time and snapshots ---------------------------------------------------------------------------------------------
+
+    @checked
+    def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
+        """Advances the cluster's clock by the sum of the arguments.
+
+        Every timer on the way runs at its own time, and the next one runs when the cluster is idle. The cluster keeps serving
+        requests meanwhile. If this call is cancelled, the clock stays at the time that it has reached.
+
+        Args:
+            seconds: The seconds to add.
+            minutes: The minutes to add.
+            hours: The hours to add.
+            days: The days to add, of 24 hours each.
+
+        Raises:
+            ValueError: The sum is negative, or the result would be after the year 9999.
+            RuntimeError: Another `advance` is running, the cluster was restored meanwhile, or it is an
+                `AsyncLocalCluster` in the caller's own event loop.
+        """
+        self._caller.call(self.aio.advance, seconds, minutes=minutes, hours=hours, days=days)
+
+    @checked
+    def settle(self, *, timeout_s: float = SETTLE_TIMEOUT_S) -> None:
+        """Waits until the cluster is idle: no callback is ready, no socket has data, and no work is waiting for a timer.
+
+        In "manual" mode, work that is due in more than one second does not count, because only `advance` triggers it.
+        In "real" mode, this waits until the work is due. The exit of a container that runs for an hour or longer, such
+        as `sleep 3600`, does not count as work.
+
+        Args:
+            timeout_s: How long to wait, in seconds of real time.
+
+        Raises:
+            TimeoutError: There is still work. The message says when it is due.
+            RuntimeError: The cluster is an `AsyncLocalCluster` in the caller's own event loop.
+        """
+        self._caller.call(self.aio.settle, timeout_s=timeout_s)
+
+    @checked
+    def snapshot(self) -> ClusterSnapshot:
+        """Captures the objects, the clock, the simulated nodes and the routes of `service`, but no faults or pod rules.
+
+        Use it to share an expensive setup between tests.
+
+        Returns:
+            A snapshot for `restore`.
+
+        Raises:
+            RuntimeError: The cluster uses `etcd_servers`.
+        """
+        return self._caller.call(self.aio.snapshot)
+
+    @checked
+    def restore(self, snapshot: ClusterSnapshot) -> None:
+        """Replaces the cluster by a new one with the state of a snapshot. Its address and its credentials stay.
+
+        The store's members, the API server, the scheduler, the controllers and the nodes are new. So all faults and pod
+        rules are removed, and the request log starts empty. Watches fail with 410 Expired, and clients relist. Writes in
+        flight fail with 503, and a running `advance` is aborted.
+
+        A resourceVersion never decreases. If an object has changed since the snapshot, it gets its old content back with
+        a new resourceVersion.
+
+        Args:
+            snapshot: A result of `snapshot`.
+
+        Raises:
+            RuntimeError: The cluster has stopped or uses `etcd_servers`, or the simulated nodes cannot register, for
+                example because an admission policy in the snapshot denies it.
+            UnusedFaultError: A fault has had no effect, and is not optional. The snapshot is restored nevertheless.
+            TimeoutError: A callback is still running after `stop_timeout_s`. The snapshot is restored nevertheless.
+        """
+        self._caller.call(self.aio.restore, snapshot)
+
+    @checked
+    def set_baseline(self) -> None:
+        """Makes the current state, with its faults, pod rules and failed nodes, the baseline that `reset` restores.
+
+        It also clears the `history`. A cluster with `etcd_servers` has no baseline, so there it does nothing else.
+        """
+        self._caller.call(self.aio.set_baseline)
+
+    @checked
+    def reset(self) -> None:
+        """Restores the baseline as `restore` does, and then the faults, pod rules and failed nodes that it had.
+
+        Use it between tests that need the same address. The first baseline is the state after the start.
+
+        Raises:
+            RuntimeError: There is no baseline, or the cluster uses `etcd_servers`.
+            UnusedFaultError: A fault has had no effect, and is not optional. The baseline is restored nevertheless.
+        """
+        self._caller.call(self.aio.reset)
+
+    # -- operators ------------------------------------------------------------------------------------------------------
+
+    def run_operator(
+        self,
+        command: Sequence[str | os.PathLike[str]],
+        *,
+        env: Mapping[str, str] | None = None,
+        deployment: str | None = None,
+        timeout_s: float = WAIT_S,
+    ) -> Operator:
+        """Runs an operator as a process during a `with` block, in place of its pod if the cluster has its Deployment.
+
+        The block begins when the operator has opened its watches and its webhooks respond. If the operator exits, the
+        test fails at once. If the result is never entered or started, the test fails at its end.
+
+        With a Deployment, the operator has the rights of its ServiceAccount, and the cluster enforces RBAC from then on.
+
+        Args:
+            command: The executable and its arguments, such as `["./bin/manager"]`. KUBECONFIG names its credentials.
+                `{kubeconfig}` in an argument becomes that path, and each `{port}` a free port.
+            env: Additional environment variables, with the same placeholders.
+            deployment: The operator's Deployment, as "NAME" or "NAMESPACE/NAME"; or "none". By default, it is the only one
+                whose ServiceAccount is bound to a role.
+            timeout_s: How long a start may take, in seconds. Time in which the operator waits for a CPU does not count.
+
+        Returns:
+            The operator, which the `with` statement starts.
+
+        Raises:
+            AssertionError: The operator has exited. The message has its log.
+            TimeoutError: The operator has not started in time, for example because a webhook does not respond.
+            TypeError: `command` is not a list.
+            ValueError: The command cannot be started, several Deployments could be the operator's, or the cluster has
+                real nodes or an external store.
+        """
+        from apiserver.testing.operator.handles import Operator  # noqa: PLC0415 - few tests run an operator
+
+        operator = self.aio.run_operator(command, env=env, deployment=deployment, timeout_s=timeout_s)
+        return Operator(self._caller, operator)
+
+    def explore(
+        self,
+        scenario: Callable[[LocalCluster], object] | None = None,
+        *,
+        operator: Sequence[str | os.PathLike[str]],
+        samples: Manifests | None = None,
+        properties: Collection[Property] | None = None,
+        all_fields: bool = False,
+        env: Mapping[str, str] | None = None,
+        deployment: str | None = None,
+        faults: Collection[FaultKind] | None = None,
+        masks: str | Sequence[str] = (),
+        disabled_tolerances: str | Sequence[str] = (),
+        only: str | Sequence[str] = (),
+        skip: str | Sequence[str] = (),
+        all_writes: bool = False,
+        shard: tuple[int, int] | None = None,
+        budget_s: float | None = None,
+        list_only: bool = False,
+        jobs: int | None = None,
+        patience_s: float = PATIENCE_S,
+        clock_rate: float = 1.0,
+        accepted: str | os.PathLike[str] | None = None,
+        strict: bool = False,
+        artifacts: str | os.PathLike[str] | None = None,
+        check: bool = True,
+    ) -> Exploration:
+        """Checks properties of samples, and runs a scenario repeatedly, each time with one fault at another write.
+
+        From each sample and its CRD, it derives scenarios that need no knowledge of the operator. For example, a restart
+        of the operator must change no object. Creating a resource and then changing it must lead to the same state as
+        creating it with the changed value. Deleting the resource must leave no object behind.
+
+        The faults find the bugs that appear when an operator crashes, loses a response or acts on a stale cache. After each
+        step, a run must reach the same state as three runs without a fault. The runs take place on copies of this cluster
+        in its present state; the cluster itself is not changed. The copies have its objects, but not its faults, pod rules
+        or routes of `service`: set those in the scenario.
+
+        Args:
+            scenario: A function that takes a cluster, changes objects and waits for the outcome. It must use only the
+                cluster that it receives, and may be called in several threads at once. By default, it creates, changes and
+                deletes the samples, creates them again, and changes each integer and boolean and back.
+            operator: The command, such as `["python", "operator.py"]`. KUBECONFIG names its credentials. `{kubeconfig}`
+                in an argument becomes that path, and each `{port}` a free port.
+            samples: Custom resources: a file, a directory, a kustomization, an object, or a list of these. Built-in objects
+                of the same source, and custom resources that a sample names, are applied before it.
+            properties: The properties to check: "convergence", "restart", "path-independence", "drift", "cleanup",
+                "independence" and "recovery". The default is all; with an empty list, only the faults run.
+            all_fields: Whether to change each field of the schema. By default, it changes the fields that the
+                sample sets, and 20 further fields.
+            env: Additional environment variables of the operator, with the same placeholders.
+            deployment: The Deployment whose pod the operator replaces, as "NAME" or "NAMESPACE/NAME"; or "none". By
+                default, it is the only one whose ServiceAccount is bound to a role. The operator has the rights of that
+                ServiceAccount; without a Deployment, it is an administrator.
+            faults: The kinds of faults to inject: "kill", "lost-response", "500", "429", "409", "stale-cache", "down",
+                "expired", "early" and "stale-restart". The default is all; with an empty list, only the
+                properties are checked.
+            masks: Objects or fields to exclude from the comparison, such as "configmap/scratch-*" or "site/*:status.attempts".
+            disabled_tolerances: The ids of the tolerances to turn off, such as "edit-not-reverted". What such a tolerance
+                would ignore, or report as a warning, is then an alarm. The report lists the tolerances that were applied.
+            only: The runs to execute: ids from a report, or patterns such as "kill:*". An id overrides all other arguments
+                that select runs.
+            skip: The runs to leave out, as ids or patterns.
+            all_writes: Whether to inject faults at every write. By default, equal writes are grouped, and one write
+                of each group gets the faults.
+            shard: The part of the runs to execute, such as `(2, 4)` for the second of four.
+            budget_s: The seconds from the end of the references after which no further run starts. Each property and each
+                kind of fault gets one run first, and then faults get most of the time. A run that has begun continues
+                until it has a verdict, which can take a few times `patience_s`.
+            list_only: Whether to stop after the runs without a fault, and only list the faults that would be injected.
+                Such a call has tested nothing, so it raises ExplorationError with the list. If `check` is false, it
+                returns a result that has the list in `planned`.
+            jobs: The number of parallel runs. A run that only waits for the operator's next retry does not count. By
+                default, a run starts whenever a core is free.
+            patience_s: How long the operator may take to recover, in seconds on its clock. If a `wait` of the scenario has
+                a shorter timeout, it gets this timeout instead.
+            clock_rate: How much faster the clocks of the operator and the cluster run. It needs libfaketime, and does not
+                work for Go. Failures are confirmed at normal speed.
+            accepted: A YAML file of accepted alarms, each with a reason.
+            strict: Whether warnings count as alarms.
+            artifacts: A directory in which to keep the logs, requests and states of all runs.
+            check: Whether an alarm raises AssertionError, and a warning is issued as ExplorationWarning.
+
+        Returns:
+            All runs with their verdicts, the alarms and the warnings.
+
+        Raises:
+            AssertionError: There are alarms. The message is the report.
+            ExplorationError: The operator or the scenario fails without a fault, the runs without a fault disagree, an
+                id in `only` is unknown, or a sample has no CRD or is ignored. Or the result is inconclusive: a property,
+                a kind of fault or an id in `only` has no run that checked something.
+            ExplorationInterrupted: Ctrl-C has stopped the exploration. It has the results so far.
+            TypeError: There is neither a plain function as `scenario` nor a sample, or `operator` is not a list.
+            ValueError: An argument is invalid, several Deployments could be the operator's, or the cluster has real
+                nodes or an external store.
+        """
+        __tracebackhide__ = True  # pytest shows the report without this source
+        explore: Callable[..., Exploration] = load_hook("explore")
+        return explore(
+            self, scenario, operator=operator, samples=samples, properties=properties, all_fields=all_fields, env=env,
+            deployment=deployment, faults=faults, masks=masks, only=only, skip=skip, all_writes=all_writes, shard=shard,
+            budget_s=budget_s, list_only=list_only, jobs=jobs, patience_s=patience_s, clock_rate=clock_rate,
+            disabled_tolerances=disabled_tolerances, accepted=accepted, strict=strict, artifacts=artifacts, check=check,
+        )  # fmt: skip

@@ -1,0 +1,416 @@
+"""AsyncLocalCluster: the fake cluster, for coroutines. local.py has its blocking form, and the full docstrings.
+
+Its methods run in the cluster's event loop, where they call the parts of the LocalBackend (aio.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Unpack
+
+from apiserver.client import Client
+from apiserver.cluster.snapshots import ClusterSnapshot
+from apiserver.errors import AssumedOutcomeWarning
+from apiserver.nodes.simulated.assumptions import Outcome
+from apiserver.server import Credentials
+from apiserver.server.auth import LOOPBACK_USER, User
+from apiserver.server.fault_injection import ApiFaults
+from apiserver.server.fault_injection.matching import FaultMatch
+from apiserver.server.fault_injection.watches import WatchMatch
+from apiserver.testing.aio import LocalBackend
+from apiserver.testing.env_blocks import ClientEnvironment
+from apiserver.testing.handles import AsyncRequests
+from apiserver.testing.kube_async import AsyncKubeCluster
+from apiserver.testing.node_handles import AsyncNode, AsyncPods
+from apiserver.testing.objects import WAIT_S
+from kvcluster.client import TlsConfig
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.arguments import with_arguments_of
+from kvcluster.support.faults.checks import Checks
+from kvcluster.support.faults.handles import AsyncFault
+from kvcluster.support.process.callers import AsyncCaller, DirectCaller, ThreadCaller, in_cluster_loop
+from kvcluster.support.timing.virtual_clock import SETTLE_TIMEOUT_S
+
+if TYPE_CHECKING:
+    from apiserver.diagnosis.history import History
+    from apiserver.testing.operator.handles import AsyncOperator
+    from kvcluster import AsyncCluster
+
+
+class AsyncLocalCluster(AsyncKubeCluster):
+    """A fake Kubernetes cluster for coroutines. It has the arguments of `LocalCluster`, and its methods as coroutines.
+
+    An instance that you create runs in your event loop. Use it in asyncio applications, or to call the API server in
+    process, without sockets. `async with` starts the cluster, waits until its nodes are Ready, and stops it on exit. An
+    instance can be started only once.
+
+    `kube.aio` is an instance too. It runs in the thread of its `LocalCluster`, and works from any event loop. Only that
+    instance has a virtual clock: in your own event loop, `advance` and `settle` raise RuntimeError.
+
+    Everything that the methods return is asynchronous too, such as a fault, a node and the request log. `node`, `pods`,
+    `client`, `env` and `run_operator` wait for nothing, so they need no `await`. On `kube.aio`, the first method of a
+    node or of a selection of pods raises the error for a wrong name. Only `LocalCluster` has `explore`.
+
+    Example:
+
+        async with AsyncLocalCluster(nodes=3) as cluster:
+            print(cluster.url)  # http://127.0.0.1:PORT, for any Kubernetes client
+            await cluster.node("node-0").cordon()
+            print(await cluster.list("nodes"))
+    """
+
+    @with_arguments_of(LocalBackend)
+    def __init__(self, **options: Any) -> None:
+        self._attach(LocalBackend(**options), DirectCaller())
+
+    @classmethod
+    def _for_backend(cls, backend: LocalBackend, caller: AsyncCaller) -> AsyncLocalCluster:
+        """Returns an instance for a backend that exists already, such as that of a `LocalCluster` or of a command."""
+        cluster = cls.__new__(cls)
+        cluster._attach(backend, caller)
+        return cluster
+
+    def _attach(self, backend: LocalBackend, caller: AsyncCaller) -> None:
+        self._local_backend = backend
+        self._caller = caller
+        self._checks = Checks(caller.thread, lambda: backend.fault_rules, partial(_take_warnings, backend))
+        self._environment = ClientEnvironment(backend)
+        backend.lifecycle.steps.append(self._environment.close)
+
+    @property
+    def _backend(self) -> LocalBackend:
+        return self._local_backend
+
+    @property
+    def failed(self) -> asyncio.Future[None] | None:
+        """A future, created by `start`, that receives the error of a component that has failed permanently."""
+        failed = self._backend.failed
+        return None if failed is None else self._caller.follow(failed)
+
+    @property
+    def limitations(self) -> str:
+        """The features that real nodes lack on this host, such as Services; "" if none."""
+        return self._backend.limitations
+
+    # -- addresses and clients ------------------------------------------------------------------------------------------
+
+    @property
+    def credentials(self) -> Credentials:
+        """An administrator's credentials for the API server."""
+        self._caller.check_running()
+        return self._backend.credentials
+
+    @property
+    def store_url(self) -> str:
+        """The URL of the store, for etcd clients. Raises RuntimeError if the store has no port; pass `store_port=0`."""
+        self._caller.check_running()
+        return self._backend.store_url
+
+    @property
+    def store_tls(self) -> TlsConfig:
+        """The client certificate files for `store_url`; empty if it requires none."""
+        return self._backend.store_tls
+
+    @property
+    def store(self) -> AsyncCluster:
+        """The embedded store, for example for fault injection. Not available with `etcd_servers`."""
+        self._caller.check_running()
+        store = self._backend.store
+        if self._caller.thread is not None:
+            store._use_caller(ThreadCaller(self._caller.thread, owns_thread=False))
+        return store
+
+    @checked
+    def client(self, user: User = LOOPBACK_USER, *, user_agent: str = "") -> Client:
+        """Creates an asyncio client for the caller's event loop. It keeps working after a restore.
+
+        If the cluster runs in that loop, the client calls the API server in process, without sockets. Otherwise, and inside
+        `env(service_account=…)`, it connects over HTTP like that of `LocalCluster.client`, and you must close it.
+
+        Args:
+            user: The user that requests are authenticated as. The default is allowed to do everything, or is the
+                ServiceAccount of `env`.
+            user_agent: The client's User-Agent, which becomes its field manager in managedFields.
+
+        Raises:
+            ValueError: There is a `user`, but the cluster runs in a thread. Use `kubeconfig(user)` there.
+        """
+        has_user = user != LOOPBACK_USER
+        has_account = self._environment.account_kubeconfig_path is not None
+        if self._caller.is_in_loop and (has_user or not has_account):
+            return self._backend.client(user, user_agent=user_agent)
+        if has_user:
+            raise ValueError(
+                "user: only a cluster in the caller's event loop has clients without credentials; "
+                "build a client from `await kube.aio.kubeconfig(user, groups)`"
+            )
+        return super().client(user_agent=user_agent)
+
+    @property
+    def requests(self) -> AsyncRequests:
+        """The request log since the start or the last `reset`. Requests of the built-in components are excluded."""
+        self._caller.check_running()
+        return AsyncRequests(self._caller, lambda: self._backend.fault_injector.requests)
+
+    @in_cluster_loop
+    async def dashboard(self) -> str:
+        """Starts the dashboard, unless it is running. It runs until the cluster stops. No browser is opened.
+
+        Returns:
+            The dashboard's URL. It contains a secret token, so keep it private.
+        """
+        return await self._backend.dashboard()
+
+    @in_cluster_loop
+    async def service(self, name: str, url: str) -> None:
+        """Makes the API server send its requests for a Service to a URL. See `LocalCluster.service`."""
+        self._backend.service(name, url)
+
+    @in_cluster_loop
+    async def history(self, reference: str = "", *, namespace: str = "default") -> History:
+        """Returns the changes since the start or the last `restore`, with their times and authors.
+
+        See `LocalCluster.history`.
+        """
+        return await self._backend.history(reference, namespace=namespace)
+
+    # -- operators ------------------------------------------------------------------------------------------------------
+
+    def run_operator(
+        self,
+        command: Sequence[str | os.PathLike[str]],
+        *,
+        env: Mapping[str, str] | None = None,
+        deployment: str | None = None,
+        timeout_s: float = WAIT_S,
+    ) -> AsyncOperator:
+        """Runs an operator as a process during an `async with` block. See `LocalCluster.run_operator`."""
+        from apiserver.testing.operator.handles import AsyncOperator  # noqa: PLC0415 - few tests run an operator
+        from apiserver.testing.operator.runner import OperatorRunner  # noqa: PLC0415 - few tests run an operator
+        from apiserver.testing.operator.supervisor import build_command  # noqa: PLC0415 - few tests run an operator
+
+        self._caller.check_running()
+        self._backend.check_simulated("run_operator")
+        runner = OperatorRunner(
+            cluster=self._backend,
+            command=build_command(command, env or {}),
+            deployment=deployment,
+            timeout_s=timeout_s,
+            interrupt=self._caller.interrupt,
+        )
+        return AsyncOperator(self._caller, self._checks, runner)
+
+    # -- simulated nodes and pods ---------------------------------------------------------------------------------------
+
+    @checked
+    def node(self, name: str) -> AsyncNode:
+        """Returns a handle to fail, recover or drain a node. See `LocalCluster.node`."""
+        return AsyncNode(self._caller, name, lambda: self._backend.fleet.node(name))
+
+    @checked
+    def pods(self, selector: str = "", *, namespace: str = "", name: str = "", container: str = "") -> AsyncPods:
+        """Selects existing and future pods for fault injection. See `LocalCluster.pods`."""
+        return AsyncPods(
+            self._caller,
+            lambda: self._backend.fleet.pods(selector, namespace=namespace, name=name, container=container),
+        )
+
+    @in_cluster_loop
+    async def add_node(
+        self, name: str, *, labels: Mapping[str, str] | None = None, capacity: Mapping[str, str] | None = None
+    ) -> AsyncNode:
+        """Registers another node while the cluster runs. See `LocalCluster.add_node`."""
+        node = await self._backend.fleet.add_node(name, labels=labels, capacity=capacity)
+        return AsyncNode(self._caller, name, lambda: node)
+
+    # -- faults of requests and watches ---------------------------------------------------------------------------------
+
+    async def _prepare_faults(self, selection: FaultMatch | WatchMatch) -> ApiFaults:
+        """Returns the fault injector, after waking the dormant components that a fault selects."""
+        await self._backend.prepare_fault(selection)
+        return self._backend.fault_injector.faults
+
+    @in_cluster_loop
+    async def fail(
+        self,
+        status: int = 500,
+        *,
+        reason: str = "",
+        message: str = "",
+        retry_after: int | None = None,
+        **requests: Unpack[FaultMatch],
+    ) -> AsyncFault:
+        """Makes matching requests fail with an error response, without serving them. See `LocalCluster.fail`."""
+        faults = await self._prepare_faults(requests)
+        rule = faults.fail(status, reason=reason, message=message, retry_after=retry_after, **requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def delay(self, seconds: float, **requests: Unpack[FaultMatch]) -> AsyncFault:
+        """Delays matching requests before they are served, at most until the rule ends. See `LocalCluster.delay`."""
+        faults = await self._prepare_faults(requests)
+        rule = faults.delay(seconds, **requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def hang(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
+        """Blocks matching requests until the rule ends, and then serves them. See `LocalCluster.hang`."""
+        faults = await self._prepare_faults(requests)
+        rule = faults.hang(**requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def cut(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
+        """Serves matching requests, but breaks the connection in the middle of the response. See `LocalCluster.cut`."""
+        faults = await self._prepare_faults(requests)
+        rule = faults.cut(**requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def lose_response(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
+        """Serves matching requests, but breaks the connection before any byte of the response is sent.
+
+        See `LocalCluster.lose_response`.
+        """
+        faults = await self._prepare_faults(requests)
+        rule = faults.lose_response(**requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def fence(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
+        """Serves one request without responding, and then blocks all further requests from its process.
+
+        See `LocalCluster.fence`.
+        """
+        faults = await self._prepare_faults(requests)
+        rule = faults.fence(**requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def goaway(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
+        """Serves matching requests, but first sends a graceful GOAWAY on their HTTP/2 connection.
+
+        See `LocalCluster.goaway`.
+        """
+        faults = await self._prepare_faults(requests)
+        rule = faults.goaway(**requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def silence_connections(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
+        """Silences the HTTP/2 connections on which a matching watch is open now, until the rule ends.
+
+        See `LocalCluster.silence_connections`.
+        """
+        faults = await self._prepare_faults(watches)
+        rule = faults.silence_connections(**watches)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def drop_watches(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
+        """Breaks the connections of the matching watches that are open now. See `LocalCluster.drop_watches`."""
+        faults = await self._prepare_faults(watches)
+        rule = faults.drop_watches(**watches)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def expire_watches(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
+        """Expires every resourceVersion up to now for matching watches, as a compaction does.
+
+        See `LocalCluster.expire_watches`.
+        """
+        faults = await self._prepare_faults(watches)
+        rule = await faults.expire_watches(**watches)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def delay_watches(self, seconds: float, **watches: Unpack[WatchMatch]) -> AsyncFault:
+        """Delays each event of matching watches. See `LocalCluster.delay_watches`."""
+        faults = await self._prepare_faults(watches)
+        rule = faults.delay_watches(seconds, **watches)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def hold_events(self, *, after: FaultMatch | None = None, **watches: Unpack[WatchMatch]) -> AsyncFault:
+        """Holds back the events of matching watches until the rule ends, and then sends them all, in order.
+
+        See `LocalCluster.hold_events`.
+        """
+        faults = await self._prepare_faults(watches)
+        rule = faults.hold_events(after=after, **watches)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def lag(self, resource_version: int | str, **watches: Unpack[WatchMatch]) -> AsyncFault:
+        """Serves stale state to clients, like an API server whose watch cache lags behind. See `LocalCluster.lag`."""
+        faults = await self._prepare_faults(watches)
+        rule = faults.lag(resource_version, **watches)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def end_faults(self) -> None:
+        """Ends all fault rules. Delayed and hanging requests are then served. See `LocalCluster.end_faults`."""
+        self._backend.fault_injector.faults.clear()
+
+    # -- time and snapshots ---------------------------------------------------------------------------------------------
+
+    @in_cluster_loop
+    async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
+        """Advances the cluster's clock by the sum of the arguments. See `LocalCluster.advance`."""
+        await self._backend.clock.advance(seconds, minutes=minutes, hours=hours, days=days)
+
+    @in_cluster_loop
+    async def settle(self, *, timeout_s: float = SETTLE_TIMEOUT_S) -> None:
+        """Waits until the cluster is idle: no callback is ready, no socket has data, and no work is waiting for a timer.
+
+        See `LocalCluster.settle`.
+        """
+        await self._backend.clock.settle(timeout_s=timeout_s)
+
+    @in_cluster_loop
+    async def snapshot(self) -> ClusterSnapshot:
+        """Captures the objects, the clock, the simulated nodes and the routes of `service`, but no faults or pod rules.
+
+        See `LocalCluster.snapshot`.
+        """
+        return await self._backend.snapshot()
+
+    @in_cluster_loop
+    async def restore(self, snapshot: ClusterSnapshot) -> None:
+        """Replaces the cluster by a new one with the state of a snapshot. Its address and its credentials stay.
+
+        See `LocalCluster.restore`.
+        """
+        await self._backend.restore(snapshot)
+
+    @in_cluster_loop
+    async def set_baseline(self) -> None:
+        """Makes the current state, with its faults, pod rules and failed nodes, the baseline that `reset` restores.
+
+        See `LocalCluster.set_baseline`.
+        """
+        await self._backend.set_baseline()
+
+    @in_cluster_loop
+    async def reset(self) -> None:
+        """Restores the baseline as `restore` does, and then the faults, pod rules and failed nodes that it had.
+
+        See `LocalCluster.reset`.
+        """
+        await self._backend.reset()
+
+
+def _take_warnings(backend: LocalBackend) -> list[Warning]:
+    """Returns a warning if the success of a pod was assumed since the last call."""
+    completions = backend.take_new_assumptions().only(Outcome.COMPLETES)
+    if not completions.pods and not any(completions.dropped.values()):
+        return []
+    from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - few tests need it
+
+    advice = (
+        "State the outcome with a rule such as `kube.pods(…).finish()`, or the annotation nodes.kvcluster/exit-code."
+    )
+    return [AssumedOutcomeWarning(f"{describe_assumptions(completions)}\n{advice}")]

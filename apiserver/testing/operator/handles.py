@@ -1,0 +1,210 @@
+"""The handles that `run_operator` returns. The OperatorRunner (runner.py) does the work in the cluster's event loop."""
+
+from __future__ import annotations
+
+import warnings
+from typing import Self
+
+from apiserver.testing.objects import WAIT_S
+from apiserver.testing.operator.runner import OperatorRunner
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.faults.checks import Checks
+from kvcluster.support.process.callers import AsyncCaller, BlockingCaller, in_cluster_loop, must_be_awaited
+from kvcluster.support.process.lifecycle import finish
+
+WITH_STATEMENT = 4
+"""The stack level of the test's `with` statement, seen from `_warn_of_missing_rules`."""
+
+
+class AsyncOperator:
+    """The asynchronous form of `Operator`, as returned by `run_operator` of an `AsyncLocalCluster`.
+
+    If the cluster runs in your own event loop, an exit of the operator does not end a call such as `wait`. The next method
+    of the operator raises the error, or the end of the block.
+
+    Example:
+
+        async with kube.aio.run_operator(["./bin/manager"]) as operator:
+            await operator.wait_idle()
+    """
+
+    def __init__(self, caller: AsyncCaller, checks: Checks, runner: OperatorRunner) -> None:
+        self._caller = caller
+        self._checks = checks
+        self._runner = runner
+        message = "run_operator(…) was never entered, so the operator has not run; use it in a `with` statement"
+        checks.unstarted_calls.add(runner, message)
+
+    @property
+    def process(self) -> str:
+        """A pattern for the names of the operator's processes. Pass it to a fault or the request log as `process=`."""
+        return self._runner.supervisor.processes
+
+    async def __aenter__(self) -> Self:
+        await self.start()
+        return self
+
+    async def __aexit__(self, error_type: object, error: object, traceback: object) -> None:
+        self._runner.note_failure(error)
+        await self.stop()
+
+    @must_be_awaited
+    async def start(self) -> None:
+        """Starts the operator, as the `async with` statement does. `LocalCluster.run_operator` lists the errors."""
+        self._checks.unstarted_calls.mark_started(self._runner)
+        if self._runner.is_running:
+            raise RuntimeError("the operator is already running")
+        try:
+            await self._caller.call(self._runner.start)
+        except BaseException:
+            # A cancellation reaches the caller before it reaches the cluster's thread, where the start may just have ended.
+            if self._is_cluster_running:
+                await finish(self._caller.call(self._runner.abort))
+            raise
+
+    @must_be_awaited
+    async def stop(self) -> None:
+        """Kills the operator, as the end of the block does. See `Operator.stop`."""
+        if self._is_cluster_running and self._runner.is_running:
+            await finish(self._caller.call(self._runner.stop))
+            self._warn_of_missing_rules()
+
+    @property
+    def _is_cluster_running(self) -> bool:
+        return self._caller.thread is None or self._caller.thread.is_running
+
+    def _warn_of_missing_rules(self) -> None:
+        for missing in self._runner.list_missing_rules():
+            warnings.warn(f"a request of the operator was denied: {missing}", stacklevel=WITH_STATEMENT)
+
+    @in_cluster_loop
+    async def kill(self) -> None:
+        """Kills the operator and its descendants with SIGKILL. It stays down until `restart`. See `Operator.kill`."""
+        await self._runner.kill()
+
+    @in_cluster_loop
+    async def restart(self) -> None:
+        """Kills the operator if it is running, starts a new process, and waits for it as the `with` statement does.
+
+        See `Operator.restart`.
+        """
+        await self._runner.restart()
+
+    @in_cluster_loop
+    async def wait_idle(self, *, timeout_s: float = WAIT_S) -> None:
+        """Waits until the operator and the cluster have had no work for 1.2 s, as `explore` does before each step.
+
+        See `Operator.wait_idle`.
+        """
+        await self._runner.wait_idle(timeout_s=timeout_s)
+
+    @in_cluster_loop
+    async def logs(self) -> str:
+        """Reads the standard output and standard error of all processes of the operator. It also works after the block.
+
+        See `Operator.logs`.
+        """
+        return self._runner.logs()
+
+
+class Operator:
+    """An operator that runs as a process during a `with` block, as returned by `kube.run_operator`.
+
+    If it exits by itself, the call that the test is waiting for raises AssertionError with its log. So does the end of the
+    block, unless the test has called `kill` or `restart` since. If RBAC has denied a request, the end of the block issues a
+    warning that names the missing rule. A `reset` or `restore` of the cluster restarts it.
+
+    Example:
+
+        with kube.run_operator(["./bin/manager"]) as operator:
+            kube.apply("site.yaml")
+            operator.restart()
+            operator.wait_idle()
+            print(operator.logs())
+    """
+
+    def __init__(self, caller: BlockingCaller, operator: AsyncOperator) -> None:
+        self._caller = caller
+        self._checks = operator._checks
+        self._operator = operator
+
+    @property
+    def process(self) -> str:
+        """A pattern for the names of the operator's processes. Pass it to a fault or the request log as `process=`."""
+        return self._operator.process
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, error_type: object, error: object, traceback: object) -> None:
+        self._operator._runner.note_failure(error)
+        self.stop()
+
+    async def __aenter__(self) -> Self:
+        await self._operator.start()
+        return self
+
+    async def __aexit__(self, error_type: object, error: object, traceback: object) -> None:
+        await self._operator.__aexit__(error_type, error, traceback)
+
+    def start(self) -> None:
+        """Starts the operator, as the `with` statement does. `LocalCluster.run_operator` lists the errors."""
+        self._caller.call(self._operator.start)
+
+    def stop(self) -> None:
+        """Kills the operator, as the end of the block does. Does nothing if it is not running.
+
+        Raises:
+            AssertionError: It has exited by itself, and was not killed or restarted since.
+        """
+        runner = self._operator._runner
+        if self._caller.thread.is_running and runner.is_running:
+            self._caller.call(runner.stop)
+            self._operator._warn_of_missing_rules()  # in this thread, so that the warning names the test's line
+
+    @checked
+    def kill(self) -> None:
+        """Kills the operator and its descendants with SIGKILL. It stays down until `restart`.
+
+        Its Leases are released, so that its successor becomes the leader at once.
+
+        Raises:
+            AssertionError: The operator had exited by itself, and no earlier call has raised this error.
+        """
+        self._caller.call(self._operator.kill)
+
+    @checked
+    def restart(self) -> None:
+        """Kills the operator if it is running, starts a new process, and waits for it as the `with` statement does.
+
+        Raises:
+            AssertionError: The operator has exited by itself.
+            TimeoutError: The new process has not started in time.
+        """
+        self._caller.call(self._operator.restart)
+
+    @checked
+    def wait_idle(self, *, timeout_s: float = WAIT_S) -> None:
+        """Waits until the operator and the cluster have had no work for 1.2 s, as `explore` does before each step.
+
+        Use it before you assert that something has not happened. If the operator's last request has failed, its retry
+        is awaited for up to 10 s. A longer timer of the operator is not awaited.
+
+        Args:
+            timeout_s: The timeout in seconds, without those in which the operator waits for a CPU.
+
+        Raises:
+            AssertionError: The operator has exited.
+            TimeoutError: Objects keep changing, or the operator stays busy.
+        """
+        self._caller.call(self._operator.wait_idle, timeout_s=timeout_s)
+
+    @checked
+    def logs(self) -> str:
+        """Reads the standard output and standard error of all processes of the operator. It also works after the block.
+
+        Returns:
+            The output. Unlike a failure report, it shows the values of Secrets that the operator has logged.
+        """
+        return self._caller.call(self._operator.logs)

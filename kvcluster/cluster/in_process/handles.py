@@ -1,0 +1,136 @@
+"""The handles of the store's request log, which `Cluster` and `AsyncCluster` return."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Unpack
+
+from kvcluster.cluster.in_process.request_log import LoggedRequest, RequestLog
+from kvcluster.cluster.in_process.request_matching import Match
+from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.faults.handles import AsyncLogHandle, LogHandle
+from kvcluster.support.process.callers import in_cluster_loop
+
+
+class AsyncRequests(AsyncLogHandle[LoggedRequest]):
+    """The asynchronous form of `Requests`, as returned by `requests` of an `AsyncCluster`.
+
+    Example:
+
+        async with AsyncCluster(port=0, intercept_requests=True) as cluster:
+            assert await cluster.requests.count(method="Put") == 0
+    """
+
+    _find_log: Callable[[], RequestLog]
+
+    @in_cluster_loop
+    async def count(self, **match: Unpack[Match]) -> int:
+        """Counts logged requests. See `Requests.count`."""
+        return self._find_log().count(**match)
+
+    @in_cluster_loop
+    async def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
+        """Finds logged requests. See `Requests.filter`."""
+        return self._find_log().filter(**match)
+
+    @in_cluster_loop
+    async def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
+        """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
+
+        See `Requests.wait`.
+        """
+        return await self._find_log().wait(count, timeout_s, **match)
+
+    @in_cluster_loop
+    async def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
+        """Formats the most recent requests as a table, for debugging. It shows no values. See `Requests.tail`."""
+        return self._find_log().tail(count, **match)
+
+    @in_cluster_loop
+    async def clear(self) -> None:
+        """Removes all requests from the log."""
+        self._find_log().clear()
+
+
+class Requests(LogHandle[LoggedRequest]):
+    """The request log of the store, as returned by `etcd.requests`.
+
+    Use it to assert which requests the code under test has sent. Iterating yields the requests, oldest first. Printing
+    shows the most recent ones as a table.
+
+    Example:
+
+        with Cluster() as etcd:
+            assert etcd.requests.count(method="Put", prefix="locks/") == 0
+    """
+
+    _requests: AsyncRequests
+
+    @checked
+    def count(self, **match: Unpack[Match]) -> int:
+        """Counts logged requests.
+
+        Args:
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            The number of matching requests.
+
+        Raises:
+            ValueError: The method is unknown.
+        """
+        return self._caller.call(self._requests.count, **match)
+
+    @checked
+    def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
+        """Finds logged requests.
+
+        Args:
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            The matching requests, oldest first.
+
+        Raises:
+            ValueError: The method is unknown.
+        """
+        return self._caller.call(self._requests.filter, **match)
+
+    @checked
+    def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
+        """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
+
+        Args:
+            count: The number of requests to wait for.
+            timeout_s: The timeout, in seconds of real time.
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            All matching requests, oldest first.
+
+        Raises:
+            TimeoutError: Too few requests arrived. The message lists the most recent requests.
+            ValueError: The method is unknown.
+        """
+        return self._caller.call(self._requests.wait, count, timeout_s, **match)
+
+    @checked
+    def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
+        """Formats the most recent requests as a table, for debugging. It shows no values.
+
+        Args:
+            count: The maximum number of rows.
+            **match: The `Match` fields, which select the requests.
+
+        Returns:
+            The table.
+
+        Raises:
+            ValueError: The method is unknown.
+        """
+        return self._caller.call(self._requests.tail, count, **match)
+
+    @checked
+    def clear(self) -> None:
+        """Removes all requests from the log."""
+        self._caller.call(self._requests.clear)

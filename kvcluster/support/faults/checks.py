@@ -1,0 +1,150 @@
+"""What the end of a test, or of a cluster's `with` block, checks: unused faults, forgotten calls and failed callbacks.
+
+kvcluster/testing/unused_faults.py has the pytest hooks that use it.
+"""
+
+from __future__ import annotations
+
+import inspect
+import os
+import warnings
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.process.failed_checks import FailedChecks
+from kvcluster.support.process.lifecycle import Step
+from kvcluster.support.process.loop_thread import LoopThread
+from kvcluster.support.process.unstarted_calls import UnstartedCalls
+
+RETRY_S = 1.0
+"""How long a check waits for a loop that was blocked before. Otherwise each check of that test would wait for the deadline."""
+
+
+class Checks:
+    """The checks of one cluster, which its blocking and its asynchronous class share.
+
+    Args:
+        thread: The thread of the cluster, or None if the cluster runs in the caller's event loop.
+        find_rules: Returns the fault rules, or None if no fault can have been injected. It runs in the cluster's loop.
+        take_warnings: Returns the warnings for a test that has passed, and forgets them. It runs there too.
+    """
+
+    def __init__(
+        self,
+        thread: LoopThread | None,
+        find_rules: Callable[[], FaultRules | None],
+        take_warnings: Callable[[], list[Warning]] = list,
+    ) -> None:
+        self.thread = thread
+        self._find_rules = find_rules
+        self._take_warnings = take_warnings
+        self._own_unstarted_calls = UnstartedCalls()
+        self._was_blocked = False
+
+    @property
+    def unstarted_calls(self) -> UnstartedCalls:
+        return self._own_unstarted_calls if self.thread is None else self.thread.unstarted_calls
+
+    @property
+    def failed_checks(self) -> FailedChecks:
+        """Without a thread, it is always empty: failed checks go to the exception handler of the caller's loop."""
+        return FailedChecks() if self.thread is None else self.thread.failed_checks
+
+    def check_faults(self) -> None:
+        """Raises UnusedFaultError if a fault has had no effect so far."""
+        self._run_in_loop(self._check_rules)
+
+    def _check_rules(self) -> None:
+        if (rules := self._find_rules()) is not None:
+            rules.check()
+
+    def check_responsive(self) -> None:
+        """Raises TimeoutError if a callback blocks the cluster's loop, so that a call would never return."""
+        self._run_in_loop(lambda: None)
+
+    def waive_faults(self) -> None:
+        """Makes the present faults optional."""
+        self._run_in_loop(self._waive_rules)
+
+    def _waive_rules(self) -> None:
+        if (rules := self._find_rules()) is not None:
+            rules.waive()
+
+    def issue_warnings(self) -> None:
+        """Issues the warnings for a test that has passed."""
+        found: list[Warning] = []
+        self._run_in_loop(lambda: found.extend(self._take_warnings()))
+        for warning in found:
+            warnings.warn(warning, stacklevel=1)
+
+    def waive(self) -> None:
+        """Forgets everything that would be reported, because the test has failed or was skipped."""
+        self.unstarted_calls.take_messages()
+        self.failed_checks.waive()
+        self.waive_faults()
+        self._run_in_loop(self._take_warnings)
+
+    def _run_in_loop(self, function: Callable[[], object]) -> None:
+        """Calls a function in the cluster's thread, or in this thread if there is none or it has stopped.
+
+        Raises TimeoutError if a callback blocks the cluster's loop. Otherwise the test would never get to the stop.
+        """
+        thread = self.thread
+        if thread is None or not thread.is_running:
+            function()
+            return
+        try:
+            thread.run_within(RETRY_S if self._was_blocked else thread.stop_timeout_s, function)
+            self._was_blocked = False
+        except TimeoutError:
+            self._was_blocked = True
+            culprit = thread.name_blocking_callback() or "a callback"
+            raise TimeoutError(f"{culprit} has blocked {thread.name} for {thread.stop_timeout_s:g} s") from None
+
+    @contextmanager
+    def ending_block(self, error: object) -> Iterator[Step | None]:
+        """Encloses the stop at the end of a cluster's `with` block, and yields a first step for that stop.
+
+        The checks are part of the stop, so that they share its deadline, and a cancellation cannot come between them.
+
+        Args:
+            error: The exception that leaves the block, or None.
+
+        Raises:
+            UnusedFaultError: The block has ended normally, but a fault has had no effect.
+            AssertionError: The block has ended normally, but the result of a call was never entered or awaited, or a
+                check has failed in a callback.
+        """
+        if isinstance(error, BaseException):
+            # A fault is probably unused only because the block has ended early.
+            self.failed_checks.add_to(error)
+            self.failed_checks.waive()  # a callback that fails again during the stop must not replace the error
+            yield None
+            return
+
+        was_checked = False
+
+        def check() -> None:
+            nonlocal was_checked
+            was_checked = True
+            try:
+                self.failed_checks.check()
+                self.unstarted_calls.check()
+                self._check_rules()
+            except BaseException:
+                self.failed_checks.waive()
+                raise
+
+        yield check
+        if not was_checked:  # the block itself has stopped the cluster
+            check()
+        # The pytest plugin handles the clusters of fixtures, whose blocks end in the teardown.
+        if os.environ.get("PYTEST_CURRENT_TEST", "").endswith("(call)"):
+            self.issue_warnings()
+
+
+def find_checks(value: object) -> Checks | None:
+    """Returns the checks of a cluster or of its operator, or None for any other value. It runs no code of that value."""
+    checks = inspect.getattr_static(value, "_checks", None)
+    return checks if isinstance(checks, Checks) else None

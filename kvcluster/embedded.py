@@ -47,7 +47,6 @@ from kvcluster.client.interface import (
     PutResult,
     RangeOptions,
     RangeResult,
-    Watch,
     WatchBatch,
     Watcher,
 )
@@ -123,7 +122,7 @@ class MemberHost(Protocol):
         """Schedules an iteration of the driver, to process pending work."""
 
 
-class EmbeddedClient(UnaryCalls, Watch):
+class EmbeddedClient(UnaryCalls):
     """Implements interface.Client on an in-process member.
 
     Args:
@@ -407,7 +406,7 @@ class EmbeddedClient(UnaryCalls, Watch):
         for watcher in [watcher for watcher in self._watchers if watcher.member is None]:
             try:
                 watcher.attach(self._host())
-            except StoppedError:
+            except (StoppedError, ClientClosedError):
                 return
 
     def fail_watches(self, error: Exception) -> None:

@@ -14,7 +14,7 @@ import signal
 from contextlib import closing
 from functools import partial
 
-from kvcluster import Client, Server, ServerConfig, Stm, run_stm
+from kvcluster import Client, ClientClosedError, Server, ServerConfig, Stm, run_stm
 from kvcluster.errors import EtcdError, StoppedError
 
 ATTEMPT_S = 1.0
@@ -23,7 +23,7 @@ BACKOFF_S = 0.05
 
 
 async def take_ticket(client: Client, request_id: bytes) -> bytes:
-    """Returns the number for a request. Retries until there is a quorum. Raises StoppedError."""
+    """Returns the number for a request. Retries until there is a quorum. Raises StoppedError, ClientClosedError."""
 
     async def take(stm: Stm) -> bytes:
         number = await stm.get(b"tickets/" + request_id)
@@ -37,7 +37,7 @@ async def take_ticket(client: Client, request_id: bytes) -> bytes:
         try:
             async with asyncio.timeout(ATTEMPT_S):
                 return await run_stm(client, take)
-        except StoppedError:
+        except (StoppedError, ClientClosedError):
             raise
         except (EtcdError, TimeoutError):
             # The write may have been applied nevertheless. Then the next attempt finds its ticket.
@@ -49,7 +49,7 @@ async def respond(client: Client, reader: asyncio.StreamReader, writer: asyncio.
         if request_id := (await reader.readline()).strip():
             try:
                 writer.write(await take_ticket(client, request_id) + b"\n")
-            except StoppedError:
+            except (StoppedError, ClientClosedError):
                 pass  # the connection closes without a response, and the client asks another process
 
 

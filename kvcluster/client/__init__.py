@@ -8,10 +8,10 @@
             print(batch.events)
             break
 
-calls, admin      all RPCs as methods        concurrency   locks, elections, software transactional memory
+calls             all RPCs as methods        concurrency   locks, elections, software transactional memory
 namespace         keys under a prefix        sync          blocking client for code without an event loop
 
-Read interface.py first: the embedded client (kvcluster.embedded) shares its protocols and types. Modules are imported
+Read interface.py first: the embedded client (kvcluster.embedded) shares its protocol and types. Modules are imported
 lazily, because the embedded client needs only the interface. This package exports what the API server and the load tester
 use; `kvcluster` exports the public names.
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from kvcluster.client.calls import UnaryCalls
     from kvcluster.client.channel import Channel, open_channel
     from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
-    from kvcluster.client.errors import TOKEN_ERRORS, UNAVAILABLE, error_of
+    from kvcluster.client.errors import TOKEN_ERRORS, UNAVAILABLE, ClientClosedError, error_of
     from kvcluster.client.interface import (
         Client,
         Compare,
@@ -55,7 +55,7 @@ else:
             "kvcluster.client.calls": ["UnaryCalls"],
             "kvcluster.client.channel": ["Channel", "open_channel"],
             "kvcluster.client.endpoints": ["Endpoint", "TlsConfig", "parse_endpoints"],
-            "kvcluster.client.errors": ["TOKEN_ERRORS", "UNAVAILABLE", "error_of"],
+            "kvcluster.client.errors": ["TOKEN_ERRORS", "UNAVAILABLE", "ClientClosedError", "error_of"],
             "kvcluster.client.interface": [
                 "Client",
                 "Compare",

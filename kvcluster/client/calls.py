@@ -3,23 +3,24 @@
 RemoteClient sends over gRPC. EmbeddedClient calls the method table of an in-process member, and overrides the most
 frequent methods with faster ones. codec.py builds the requests and decodes the responses.
 
-Upstream: client/v3/kv.go and lease.go.
+The methods raise the errors of kvcluster.errors, with etcd's messages. No error contains a password.
+
+Upstream: client/v3/kv.go, lease.go, cluster.go, maintenance.go and auth.go.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Unpack
+from typing import Protocol, Self, TypeVar, Unpack, cast
 
 from kvcluster import pb
 from kvcluster.client import codec
-from kvcluster.client.admin import AuthCalls, MaintenanceCalls, MemberCalls
+from kvcluster.client.admin import READ, READWRITE, WRITE, Alarm, AlarmType, Permission, PermissionType
 from kvcluster.client.interface import (
-    KV,
+    Client,
     Compare,
     DeleteResult,
     GetResult,
-    Lease,
     LeaseInfo,
     MemberInfo,
     Op,
@@ -31,11 +32,38 @@ from kvcluster.client.interface import (
     TxnResult,
 )
 from kvcluster.errors import LeaseNotFoundError
-from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.argument_types import check_choice, checked
+
+_PERMISSIONS: tuple[PermissionType, ...] = (READ, WRITE, READWRITE)
 
 
-class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls, KV, Lease):
-    """Implements interface.KV, interface.Lease, status, members and all of admin.py. A subclass provides the transport."""
+class ProtoMessage(Protocol):
+    """A protobuf message."""
+
+    def SerializeToString(self) -> bytes: ...
+
+    @classmethod
+    def FromString(cls, data: bytes, /) -> Self: ...
+
+
+Response = TypeVar("Response", bound=ProtoMessage)
+
+
+class UnaryCalls(Client):
+    """Implements the unary RPCs of all services. A subclass provides the transport (`_call`), `watch` and `close`."""
+
+    async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
+        """Sends one request and returns the response, or raises the server's error. Reads are safe to retry."""
+        raise NotImplementedError
+
+    async def _send(self, method: str, request: ProtoMessage | None = None, *, is_read: bool = False) -> bytes:
+        """Calls `method`, given as SERVICE/METHOD. A request of None is an empty message."""
+        payload = b"" if request is None else request.SerializeToString()
+        return await self._call(f"/etcdserverpb.{method}", payload, is_read=is_read)
+
+    async def _read(self, method: str, response_class: type[Response], request: ProtoMessage | None = None) -> Response:
+        """Sends a read like `_send`, and decodes the response as `response_class`."""
+        return response_class.FromString(await self._send(method, request, is_read=True))
 
     # -- KV ---------------------------------------------------------------------------------------------------------
 
@@ -106,12 +134,203 @@ class UnaryCalls(AuthCalls, MaintenanceCalls, MemberCalls, KV, Lease):
     async def leases(self) -> list[int]:
         return [lease.ID for lease in (await self._read("Lease/LeaseLeases", pb.LeaseLeasesResponse)).leases]
 
-    # -- the cluster ------------------------------------------------------------------------------------------------
+    # -- Cluster: listing, adding, removing and changing members ------------------------------------------------------
+
+    async def members(self) -> list[MemberInfo]:
+        """Returns the member list of the member at the current endpoint. It needs no quorum."""
+        return codec.decode_members((await self._read("Cluster/MemberList", pb.MemberListResponse)).members)
+
+    @checked
+    async def member_add(self, peer_urls: list[str], *, is_learner: bool = False) -> MemberInfo:
+        """Adds a member, which has no name until it starts.
+
+        Raises:
+            PeerUrlExistsError: Another member has one of the URLs.
+            UnhealthyClusterError: The cluster is not healthy enough for the change.
+        """
+        request = pb.MemberAddRequest(peerURLs=peer_urls, isLearner=is_learner)
+        response = pb.MemberAddResponse.FromString(await self._send("Cluster/MemberAdd", request))
+        return codec.decode_members([response.member])[0]
+
+    async def member_remove(self, id: int) -> None:
+        """Removes a member. Raises MemberNotFoundError, NotEnoughStartedMembersError, UnhealthyClusterError."""
+        await self._send("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=id))
+
+    @checked
+    async def member_update(self, id: int, peer_urls: list[str]) -> None:
+        """Replaces a member's peer URLs.
+
+        Args:
+            id: The member ID.
+            peer_urls: The new peer URLs.
+
+        Raises:
+            MemberNotFoundError: The member does not exist.
+            PeerUrlExistsError: Another member has one of the URLs.
+        """
+        await self._send("Cluster/MemberUpdate", pb.MemberUpdateRequest(ID=id, peerURLs=peer_urls))
+
+    async def member_promote(self, id: int) -> None:
+        """Promotes a learner to a voter. Raises LearnerNotReadyError."""
+        await self._send("Cluster/MemberPromote", pb.MemberPromoteRequest(ID=id))
+
+    # -- Maintenance: calls affect the member at the current endpoint; alarms are cluster-wide ------------------------
 
     async def status(self) -> Status:
         """Returns the status of the member at the current endpoint."""
         return codec.decode_status(await self._read("Maintenance/Status", pb.StatusResponse))
 
-    async def members(self) -> list[MemberInfo]:
-        """Returns the member list of the member at the current endpoint. It needs no quorum."""
-        return codec.decode_members((await self._read("Cluster/MemberList", pb.MemberListResponse)).members)
+    async def alarms(self) -> list[Alarm]:
+        """Returns the active alarms of all members."""
+        response = await self._read("Maintenance/Alarm", pb.AlarmResponse)
+        return [Alarm(alarm.memberID, cast(AlarmType, pb.AlarmType(alarm.alarm).name)) for alarm in response.alarms]
+
+    async def arm(self, alarm: Alarm) -> None:
+        """Activates an alarm: with NOSPACE the cluster rejects writes, with CORRUPT also reads."""
+        await self._set_alarm(pb.AlarmRequest.ACTIVATE, alarm)
+
+    async def disarm(self, alarm: Alarm) -> None:
+        """Deactivates an alarm that `alarms` returned."""
+        await self._set_alarm(pb.AlarmRequest.DEACTIVATE, alarm)
+
+    async def _set_alarm(self, action: int, alarm: Alarm) -> None:
+        check_choice("alarm.name", alarm.name, AlarmType)
+        request = pb.AlarmRequest(action=action, memberID=alarm.member_id, alarm=pb.AlarmType[alarm.name])
+        await self._send("Maintenance/Alarm", request)
+
+    async def defragment(self) -> None:
+        """Defragments the member's backend. On a kvcluster member it does nothing, because the store is in memory."""
+        await self._send("Maintenance/Defragment")
+
+    async def hash_kv(self, revision: int = 0) -> int:
+        """Returns the hash of the store up to a revision. It is equal on all members.
+
+        Raises:
+            CompactedError: The revision has been compacted.
+            FutureRevisionError: The revision does not exist yet.
+        """
+        return (await self._read("Maintenance/HashKV", pb.HashKVResponse, pb.HashKVRequest(revision=revision))).hash
+
+    async def move_leader(self, member_id: int) -> None:
+        """Transfers leadership. Only the leader accepts this call. Raises NotLeaderError, BadLeaderTransfereeError."""
+        await self._send("Maintenance/MoveLeader", pb.MoveLeaderRequest(targetID=member_id))
+
+    # -- Auth: users, roles and permissions, and enabling authentication ----------------------------------------------
+
+    async def authenticate(self, user: str, password: str) -> str:
+        """Authenticates a user and returns a token. Raises AuthFailedError, AuthNotEnabledError."""
+        request = pb.AuthenticateRequest(name=user, password=password)
+        return (await self._read("Auth/Authenticate", pb.AuthenticateResponse, request)).token
+
+    async def auth_enable(self) -> None:
+        """Enables authentication. Requires a root user with the root role.
+
+        Raises:
+            RootUserNotExistError: There is no root user.
+            RootRoleNotExistError: The root user does not have the root role.
+        """
+        await self._send("Auth/AuthEnable")
+
+    async def auth_disable(self) -> None:
+        """Disables authentication. Users and roles are kept."""
+        await self._send("Auth/AuthDisable")
+
+    async def auth_is_enabled(self) -> bool:
+        """Returns whether authentication is enabled."""
+        return (await self._read("Auth/AuthStatus", pb.AuthStatusResponse)).enabled
+
+    async def user_add(self, user: str, password: str | None) -> None:
+        """Adds a user. With a password of None, the user can authenticate only with a client certificate."""
+        options = pb.UserAddOptions(no_password=password is None)
+        await self._send("Auth/UserAdd", pb.AuthUserAddRequest(name=user, password=password or "", options=options))
+
+    async def user_delete(self, user: str) -> None:
+        """Deletes a user.
+
+        Raises:
+            UserNotFoundError: The user does not exist.
+            InvalidAuthManagementError: Authentication is enabled, and the user is root.
+        """
+        await self._send("Auth/UserDelete", pb.AuthUserDeleteRequest(name=user))
+
+    async def user_change_password(self, user: str, password: str) -> None:
+        """Changes a user's password.
+
+        Raises:
+            UserNotFoundError: The user does not exist.
+        """
+        await self._send("Auth/UserChangePassword", pb.AuthUserChangePasswordRequest(name=user, password=password))
+
+    async def user_roles(self, user: str) -> list[str]:
+        """Returns the roles of a user. Raises UserNotFoundError."""
+        return list((await self._read("Auth/UserGet", pb.AuthUserGetResponse, pb.AuthUserGetRequest(name=user))).roles)
+
+    async def users(self) -> list[str]:
+        """Returns the names of all users."""
+        return list((await self._read("Auth/UserList", pb.AuthUserListResponse)).users)
+
+    async def user_grant_role(self, user: str, role: str) -> None:
+        """Grants a role to a user.
+
+        Raises:
+            UserNotFoundError: The user does not exist.
+            RoleNotFoundError: The role does not exist.
+        """
+        await self._send("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=user, role=role))
+
+    async def user_revoke_role(self, user: str, role: str) -> None:
+        """Revokes a role from a user.
+
+        Raises:
+            UserNotFoundError: The user does not exist.
+            RoleNotGrantedError: The user does not have the role.
+        """
+        await self._send("Auth/UserRevokeRole", pb.AuthUserRevokeRoleRequest(name=user, role=role))
+
+    async def role_add(self, role: str) -> None:
+        """Adds a role without permissions.
+
+        Raises:
+            RoleAlreadyExistsError: The role exists.
+            RoleEmptyError: The name is empty.
+        """
+        await self._send("Auth/RoleAdd", pb.AuthRoleAddRequest(name=role))
+
+    async def role_delete(self, role: str) -> None:
+        """Deletes a role, and revokes it from all users.
+
+        Raises:
+            RoleNotFoundError: The role does not exist.
+            InvalidAuthManagementError: Authentication is enabled, and the role is root.
+        """
+        await self._send("Auth/RoleDelete", pb.AuthRoleDeleteRequest(role=role))
+
+    async def roles(self) -> list[str]:
+        """Returns the names of all roles."""
+        return list((await self._read("Auth/RoleList", pb.AuthRoleListResponse)).roles)
+
+    async def role_permissions(self, role: str) -> list[Permission]:
+        """Returns the permissions of a role. Raises RoleNotFoundError."""
+        response = await self._read("Auth/RoleGet", pb.AuthRoleGetResponse, pb.AuthRoleGetRequest(role=role))
+        return [Permission(_PERMISSIONS[perm.permType], perm.key, perm.range_end) for perm in response.perm]
+
+    async def role_grant(self, role: str, type: PermissionType, key: bytes, range_end: bytes = b"") -> None:
+        """Grants a role READ, WRITE or READWRITE on a key range. Raises ValueError for any other type."""
+        check_choice("type", type, PermissionType)
+        perm = pb.Permission(permType=_PERMISSIONS.index(type), key=key, range_end=range_end)
+        await self._send("Auth/RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(name=role, perm=perm))
+
+    async def role_revoke(self, role: str, key: bytes, range_end: bytes = b"") -> None:
+        """Revokes a role's permission on a key range.
+
+        Args:
+            role: The name of the role.
+            key: The key, or the start of the range, as it was granted.
+            range_end: The exclusive end of the range, as it was granted. Empty for a single key.
+
+        Raises:
+            RoleNotFoundError: The role does not exist.
+            PermissionNotGrantedError: The role has no permission on exactly this range.
+        """
+        request = pb.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=range_end)
+        await self._send("Auth/RoleRevokePermission", request)

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 
 from kvcluster import pb
 from kvcluster.client.interface import (
-    KV,
+    Client,
     Compare,
     DeleteOp,
     DeleteResult,
@@ -55,7 +55,7 @@ def build_range(key: bytes, range_end: bytes, options: RangeOptions) -> pb.Range
     try:
         return pb.RangeRequest(key=key, range_end=range_end, **options)
     except ValueError:
-        check_call(KV.range, (None, key, range_end), options)
+        check_call(Client.range, (None, key, range_end), options)
         raise
 
 

@@ -28,11 +28,15 @@ class RpcError(EtcdError):
         self.code = code
 
 
-class UnavailableError(RpcError):
-    """gRPC code 14 (UNAVAILABLE) with an unknown message. Reads are retried on another endpoint."""
+class UnavailableError(EtcdError):
+    """gRPC code 14 (UNAVAILABLE) with an unknown message. Reads are retried on another endpoint. `code` is the gRPC code."""
+
+    def __init__(self, message: str | None = None, *, code: int = UNAVAILABLE) -> None:
+        super().__init__(message)
+        self.code = code
 
 
-class ClientClosedError(errors.StoppedError):
+class ClientClosedError(EtcdError):
     """The client was used after it was closed."""
 
     message = "the client is closed"
@@ -93,8 +97,6 @@ _NEVER_PROPOSED = (errors.NoLeaderError, errors.ProposalDroppedError)
 
 def is_endpoint_failure(error: BaseException) -> bool:
     """Returns whether the error concerns the member and not the request, so that another member may succeed."""
-    if isinstance(error, ClientClosedError):
-        return False
     return isinstance(error, (ConnectionLostError, TimeoutError, *_UNAVAILABLE, *_NEVER_PROPOSED))
 
 
@@ -106,6 +108,4 @@ def is_retryable(error: BaseException, *, is_read: bool) -> bool:
     """
     if isinstance(error, ConnectionLostError):
         return is_read or not error.maybe_sent
-    if isinstance(error, ClientClosedError):
-        return False
     return isinstance(error, _UNAVAILABLE if is_read else _NEVER_PROPOSED)

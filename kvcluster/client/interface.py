@@ -1,4 +1,4 @@
-"""The etcd client interface: the KV, Watch and Lease protocols, and their request and result types.
+"""The etcd client interface: the Client protocol, and its request and result types.
 
 There are two implementations: `client.remote` speaks gRPC to any etcd v3 endpoint, and `kvcluster.embedded` calls a
 member in the same process. The same tests run on both. The API server (apiserver/server/storage) depends only on this
@@ -49,7 +49,7 @@ class Event(NamedTuple):
 
 
 class RangeOptions(TypedDict, total=False):
-    """Options of `KV.range` and `RangeOp`, with the names and defaults of etcd's RangeRequest (proto/rpc.proto)."""
+    """Options of `Client.range` and `RangeOp`, with the names and defaults of etcd's RangeRequest (proto/rpc.proto)."""
 
     # The options are declared only here: a new field becomes available in all clients.
 
@@ -165,7 +165,7 @@ class Compare(NamedTuple):
 
 
 class PutOp(NamedTuple):
-    """A put in a transaction. It accepts the arguments of `KV.put`.
+    """A put in a transaction. It accepts the arguments of `Client.put`.
 
     Example:
 
@@ -179,7 +179,7 @@ class PutOp(NamedTuple):
 
 
 class DeleteOp(NamedTuple):
-    """A delete in a transaction. It accepts the arguments of `KV.delete`.
+    """A delete in a transaction. It accepts the arguments of `Client.delete`.
 
     Example:
 
@@ -193,7 +193,7 @@ class DeleteOp(NamedTuple):
 
 @dataclass(init=False, slots=True)
 class RangeOp:
-    """A range read in a transaction. It accepts the arguments of `KV.range`.
+    """A range read in a transaction. It accepts the arguments of `Client.range`.
 
     Example:
 
@@ -211,7 +211,7 @@ class RangeOp:
 
 
 class TxnOp(NamedTuple):
-    """A nested transaction. It accepts the arguments of `KV.txn`.
+    """A nested transaction. It accepts the arguments of `Client.txn`.
 
     Example:
 
@@ -342,8 +342,24 @@ class Watcher(Protocol):
         """Cancels the watch."""
 
 
-class KV(Protocol):
-    """etcd's KV service: reads and writes keys."""
+class Client(Protocol):
+    """An etcd v3 client. Get one from `connect` or `AsyncCluster.client`.
+
+    Keys and values are bytes. As in etcd, a range is [key, range_end). An empty `range_end` selects one key, and a
+    single zero byte selects every key from `key` on.
+
+    Methods raise the errors of kvcluster.errors, with etcd's messages. The remote client also raises TimeoutError, and
+    ConnectionLostError (an OSError) if no endpoint responds.
+
+    Example:
+
+        async with await kvcluster.connect("http://127.0.0.1:2379") as client:
+            await client.put(b"greeting", b"hello")
+            response = await client.get(b"greeting")
+            assert response.kv.value == b"hello"
+    """
+
+    # -- KV -----------------------------------------------------------------------------------------------------------
 
     async def get(self, key: bytes, *, revision: int = 0, serializable: bool = False) -> GetResult:
         """Reads one key.
@@ -447,9 +463,7 @@ class KV(Protocol):
             FutureRevisionError: The revision does not exist yet.
         """
 
-
-class Watch(Protocol):
-    """etcd's Watch service: streams changes."""
+    # -- Watch --------------------------------------------------------------------------------------------------------
 
     async def watch(
         self,
@@ -473,16 +487,7 @@ class Watch(Protocol):
             The watcher. Close it, or use it with `async with`.
         """
 
-
-class Lease(Protocol):
-    """etcd's Lease service. Keys that are attached to a lease are deleted when it expires or is revoked.
-
-    Example:
-
-        lease = await client.grant(60)
-        await client.put(b"workers/a", b"up", lease=lease.id)
-        await client.revoke(lease.id)  # deletes the key
-    """
+    # -- Lease: keys that are attached to a lease are deleted when it expires or is revoked ---------------------------
 
     async def grant(self, ttl_s: int, *, id: int = 0) -> LeaseInfo:
         """Grants a lease, which expires unless it is renewed.
@@ -526,23 +531,7 @@ class Lease(Protocol):
     async def leases(self) -> list[int]:
         """Returns the IDs of all leases."""
 
-
-class Client(KV, Watch, Lease, Protocol):
-    """An etcd v3 client. Get one from `connect` or `AsyncCluster.client`.
-
-    Keys and values are bytes. As in etcd, a range is [key, range_end). An empty `range_end` selects one key, and a
-    single zero byte selects every key from `key` on.
-
-    Methods raise the errors of kvcluster.errors, with etcd's messages. The remote client also raises TimeoutError, and
-    ConnectionLostError (an OSError) if no endpoint responds.
-
-    Example:
-
-        async with await kvcluster.connect("http://127.0.0.1:2379") as client:
-            await client.put(b"greeting", b"hello")
-            response = await client.get(b"greeting")
-            assert response.kv.value == b"hello"
-    """
+    # -- the cluster and the connection -------------------------------------------------------------------------------
 
     async def status(self) -> Status:
         """Returns the status of the member that this client uses."""

@@ -26,7 +26,7 @@ from types import TracebackType
 from typing import Protocol, runtime_checkable
 
 from kvcluster.client.errors import ClientClosedError
-from kvcluster.client.interface import Lease, LeaseInfo
+from kvcluster.client.interface import Client, LeaseInfo
 from kvcluster.errors import EtcdError, KvClusterError, LeaseNotFoundError, StoppedError
 
 
@@ -54,7 +54,9 @@ async def wait_stopped(client: object) -> None:
         await asyncio.Event().wait()
 
 
-def keep_alive(client: Lease, lease: LeaseInfo | int, *, ttl_s: int | None = None, interrupt: bool = True) -> KeepAlive:
+def keep_alive(
+    client: Client, lease: LeaseInfo | int, *, ttl_s: int | None = None, interrupt: bool = True
+) -> KeepAlive:
     """Keeps a lease alive while an `async with` block runs.
 
     Leaving the block stops the renewals, but does not revoke the lease.
@@ -87,7 +89,7 @@ class KeepAlive:
             assert not kept.is_lost
     """
 
-    def __init__(self, client: Lease, id: int, ttl_s: int, interrupt: bool) -> None:
+    def __init__(self, client: Client, id: int, ttl_s: int, interrupt: bool) -> None:
         self.id = id
         self._client = client
         self._ttl_s = float(ttl_s)

@@ -43,7 +43,7 @@ _END_OF_KEYS = b"\x00"
 
 
 class Namespaced:
-    """Implements interface.KV, Watch and Lease for the keys under `prefix`.
+    """Has the key, watch and lease methods of interface.Client, for the keys under `prefix`.
 
     Example:
 

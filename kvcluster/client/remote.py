@@ -24,7 +24,7 @@ from kvcluster.client.calls import UnaryCalls
 from kvcluster.client.channel import Channel
 from kvcluster.client.endpoints import TlsConfig
 from kvcluster.client.errors import TOKEN_ERRORS
-from kvcluster.client.interface import Watch, Watcher
+from kvcluster.client.interface import Watcher
 from kvcluster.client.pool import ChannelPool, build_pool
 from kvcluster.client.retry import call_with_retry, needs_leader
 from kvcluster.client.watch import WatchSession
@@ -80,7 +80,7 @@ async def connect(
     return client
 
 
-class RemoteClient(UnaryCalls, Watch):
+class RemoteClient(UnaryCalls):
     """An etcd client over gRPC. Create it with `connect`. As an async context manager, it closes itself on exit.
 
     Example:

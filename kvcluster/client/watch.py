@@ -41,7 +41,6 @@ from kvcluster.client.codec import decode_events
 from kvcluster.client.errors import (
     INTERNAL,
     TOKEN_ERRORS,
-    ClientClosedError,
     RpcError,
     error_from_cancel_reason,
     is_endpoint_failure,
@@ -321,9 +320,7 @@ class WatchSession:
                 error = await self._serve(_Stream(self, channel))
             except (KvClusterError, TimeoutError) as cause:
                 error = cause
-            if isinstance(error, ClientClosedError):
-                self._fail_all(error)
-            elif self._can_resume(error):
+            if self._can_resume(error):
                 self._last_error = error
                 if channel is not None:
                     log.info("watch stream to %s ended: %s", channel.endpoint, error)

@@ -27,7 +27,7 @@ from typing import NamedTuple, TypeVar
 from apiserver.errors import StatusError, expired, too_large_resource_version
 from apiserver.server.storage.pagination import ListPosition, Page, encode_continue
 from apiserver.server.storage.stored import Stored
-from kvcluster.client import Client, Compare, KeyValue, PutIfResult, PutOp, RangeResult, prefix_end
+from kvcluster.client import Client, ClientClosedError, Compare, KeyValue, PutIfResult, PutOp, RangeResult, prefix_end
 from kvcluster.errors import (
     CompactedError,
     ConnectionLostError,
@@ -62,6 +62,7 @@ UNCERTAIN_ERRORS = (
     NotLeaderError,
     ProposalDroppedError,
     StoppedError,
+    ClientClosedError,
     ConnectionLostError,
 )
 """The errors of store clients after which the outcome of a write is unknown."""

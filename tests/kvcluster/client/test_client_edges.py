@@ -10,7 +10,14 @@ import pytest
 
 from kvcluster import errors, pb
 from kvcluster.client import Channel, Endpoint, parse_endpoints, prefix_end
-from kvcluster.client.errors import RpcError, UnavailableError, error_from_cancel_reason, error_of, is_retryable
+from kvcluster.client.errors import (
+    ClientClosedError,
+    RpcError,
+    UnavailableError,
+    error_from_cancel_reason,
+    error_of,
+    is_retryable,
+)
 from kvcluster.client.remote import receive_snapshot
 from kvcluster.wire import SERVER_STREAM, ClientConnection, RpcMethod, ServerConnection, ServiceCall
 
@@ -102,6 +109,7 @@ def test_error_of_a_cancelled_watch():
         (errors.ProposalDroppedError(), False, True),
         (errors.CompactedError(), False, False),
         (RpcError("x", code=13), False, False),
+        (ClientClosedError(), False, False),
     ],
 )
 def test_is_retryable(error: Exception, read: bool, write: bool):

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kvcluster import AsyncCluster, errors
+from kvcluster import AsyncCluster, ClientClosedError
 from kvcluster.client import Client, KeyValue, prefix_end
 from tests.call_counter import CountedCalls
 from tests.waiting import WAIT_S
@@ -100,9 +100,9 @@ async def test_closing_a_client_closes_only_its_own_watches(cluster: AsyncCluste
     watcher = await client.watch(b"a")
     async with client:
         await client.put(b"a", b"1")
-    with pytest.raises(errors.StoppedError, match="the client is closed"):
+    with pytest.raises(ClientClosedError, match="the client is closed"):
         await client.get(b"a")
-    with pytest.raises(errors.StoppedError, match="the client is closed"):
+    with pytest.raises(ClientClosedError, match="the client is closed"):
         await client.watch(b"a")
     with pytest.raises(StopAsyncIteration):
         await anext(watcher)

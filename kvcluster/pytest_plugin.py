@@ -171,10 +171,12 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Iterator[None]:
     if request.scope == "function":
         _begin_test(request.node, request)
         yield
+        _register_checks(request.config)
         return
     scopes, was_requested = stash.get(SESSION_SCOPES, None), "kube_session" in request.fixturenames
     with nullcontext() if scopes is None else scopes.keeping_changes():
         yield
+    _register_checks(request.config)
     test, started = stash.get(RUNNING_TEST, None), stash.get(SESSION_SCOPES, None)
     if test is not None and scopes is None and started is not None:
         started.begin_test(test, request)
@@ -191,13 +193,20 @@ def pytest_fixture_post_finalizer(request: pytest.FixtureRequest) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
     _begin_test(item, getattr(item, "funcargs", {}).get("request"))
-    if "kvcluster.support.faults.handles" in sys.modules:  # so a fixture of the user may have started a cluster
-        import_module("kvcluster.testing.unused_faults").register(item.config)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_teardown(item: pytest.Item) -> None:
     item.config.stash[RUNNING_TEST] = None
+
+
+def _register_checks(config: pytest.Config) -> None:
+    """Registers the checks at the end of a test, if a fixture may have started a cluster.
+
+    It is called after each fixture, because a hook that is registered during the test's call would miss that call.
+    """
+    if "kvcluster.support.faults.checks" in sys.modules:
+        import_module("kvcluster.testing.unused_faults").register(config)
 
 
 def _begin_test(test: pytest.Item, request: pytest.FixtureRequest | None) -> None:

@@ -24,16 +24,21 @@ def list_children() -> set[object]:
     return set(psutil.Process().children(recursive=True))
 
 
+def list_open_files() -> set[object]:
+    """Returns the sockets and the open files of this process, which include its locks."""
+    process = psutil.Process()
+    sockets = [(connection.fd, connection.laddr) for connection in process.net_connections("all")]
+    files = [(file.fd, file.path) for file in process.open_files()]
+    return {*sockets, *files}
+
+
 def list_resources() -> set[object]:
     """Returns the tasks, threads, open files (with sockets and locks) and children of this process.
 
     The threads of the loop's default executor are left out, because they belong to the host process.
     """
-    process = psutil.Process()
     threads = [thread for thread in threading.enumerate() if not thread.name.startswith("asyncio_")]
-    sockets = [(connection.fd, connection.laddr) for connection in process.net_connections("all")]
-    files = [(file.fd, file.path) for file in process.open_files()]
-    return {*asyncio.all_tasks(), *threads, *sockets, *files, *list_children()}
+    return {*asyncio.all_tasks(), *threads, *list_open_files(), *list_children()}
 
 
 @contextmanager

@@ -192,11 +192,14 @@ class _InterceptingCaller(BlockingCaller):
         self._cluster = kube.aio
 
     def call(self, method: Callable[..., Awaitable[Any]], /, *arguments: Any, **options: Any) -> Any:
-        name = method.__name__
         if getattr(method, "__self__", None) is not self._cluster:
             return super().call(method, *arguments, **options)
+        name = method.__name__
         call = Call(name, EFFECTS.get(name, Effect.NONE), partial(method, *arguments), arguments, options)
         return self.thread.run(self.intercept, call)
+
+    def read(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
+        return self.call(function, *arguments, **options)
 
 
 class _ScenarioView(LocalCluster):

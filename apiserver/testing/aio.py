@@ -63,6 +63,7 @@ from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server import Credentials, InProcessTransport, Listener
 from apiserver.server.auth import LOOPBACK_USER, MASTERS, User
+from apiserver.server.auth.user import ANONYMOUS
 from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.server.fault_injection.matching import is_builtin_component
 from apiserver.server.http import Request
@@ -79,7 +80,7 @@ from kvcluster.support.configuration.argument_types import check_choices, checke
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.process.fake_files import check_real_files
-from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, run_stop_steps
+from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, finish, run_stop_steps
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
 
@@ -726,7 +727,8 @@ class LocalBackend:
         return use
 
     def _note_client_request(self, user: str, request: Request) -> None:
-        if not self._account_uses:
+        # A client without valid credentials is no administrator. It may be a health check, or have a revoked token.
+        if not self._account_uses or user in ("", ANONYMOUS):
             return
         user_agent = request.headers.get("user-agent", "")
         if is_builtin_component(user_agent):  # also the commands of `kube`
@@ -925,17 +927,20 @@ class LocalBackend:
                     raise RuntimeError("the cluster was stopped during the restore")
                 rules = self.fault_rules
                 if rules is None:
-                    await self._replace_plane(front, store, snapshot)
+                    await finish(self._replace_plane(front, store, snapshot))
                 else:
                     with rules.checking():  # raises UnusedFaultError, after the restore
-                        await self._replace_plane(front, store, snapshot)
+                        await finish(self._replace_plane(front, store, snapshot))
         finally:
             for operator in self.operators:
                 if not self.lifecycle.is_stopped:
                     await operator.open()
 
     async def _replace_plane(self, front: Front, store: AsyncCluster, snapshot: ClusterSnapshot) -> None:
-        """Stops the control plane, and starts a new one from the snapshot. Requests that arrive meanwhile wait."""
+        """Stops the control plane, and starts a new one from the snapshot. Requests that arrive meanwhile wait.
+
+        The caller must not cancel it, because a cluster that is half restored has no API server.
+        """
         assert self._restoring.locked()
         old_plane = self._started_plane
         switch = front.listener.switch

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -68,17 +69,17 @@ class KubeFixtures:
         if self._real:
             self._real.check_marker(marked)
             with self._real.open_test(arguments) as namespace:
-                add_section(request, {"namespace": namespace.namespace}, namespace, _describe_unready)
+                add_section(request, {"namespace": namespace.namespace}, partial(_describe_unready, namespace))
                 check_faults_of(request.node, namespace)
                 yield namespace
         elif FIXTURE in request.fixturenames:
             cluster: LocalCluster = request.getfixturevalue(FIXTURE)
             check_arguments(cluster, arguments)
-            add_section(request, arguments, cluster, _describe)
+            add_section(request, arguments, partial(_describe, cluster))
             yield cluster
         else:
             with LocalCluster(**arguments) as cluster:
-                add_section(request, arguments, cluster, _describe)
+                add_section(request, arguments, partial(_describe, cluster))
                 check_faults_of(request.node, cluster)
                 yield cluster
             if FIXTURE in request.fixturenames:

@@ -64,7 +64,8 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     @with_arguments_of(LocalBackend)
     def __init__(self, **options: Any) -> None:
-        self._attach(LocalBackend(**options), DirectCaller())
+        backend = LocalBackend(**options)
+        self._attach(backend, DirectCaller(backend.lifecycle))
 
     @classmethod
     def _for_backend(cls, backend: LocalBackend, caller: AsyncCaller) -> AsyncLocalCluster:

@@ -104,5 +104,5 @@ class AccountUse:
         return (
             f"inside env(service_account={self._service_account!r}), that ServiceAccount sent no request, but another client "
             f"did: {self._other_request}. A client that was built before the block keeps its credentials, so build your "
-            "client inside the block."
+            "client inside the block. To turn this check off, pass optional=True to env."
         )

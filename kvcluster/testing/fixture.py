@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -37,7 +38,7 @@ def open_etcd(request: pytest.FixtureRequest, defaults: dict[str, Any]) -> Itera
     """Yields a new cluster for a test. `defaults` are the arguments of a test without markers."""
     arguments = {"seed": SEED, **defaults, **read_markers(request.node, "etcd")}
     with kvcluster.Cluster(**arguments) as cluster:
-        add_section(request, arguments, cluster, _describe)
+        add_section(request, arguments, partial(_describe, cluster))
         check_faults_of(request.node, cluster)
         yield cluster
 

@@ -9,14 +9,11 @@ import inspect
 import sys
 from collections.abc import Callable, Generator
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
-from kvcluster.support.faults.checks import find_checks
 from kvcluster.support.terminal import sanitize
-
-C = TypeVar("C")
 
 SECTIONS = pytest.StashKey[dict[str, Callable[[str], str]]]()
 """The stash key for the functions that build the sections of a failure report, by title.
@@ -28,21 +25,13 @@ HIDDEN_LIBRARIES = ("asyncio", "concurrent", "contextlib", "uvloop")
 """Packages whose frames are also hidden when this project has called them."""
 
 
-def add_section(
-    request: pytest.FixtureRequest, arguments: dict[str, Any], cluster: C, describe: Callable[[C, str], str]
-) -> None:
-    """Adds a section about a cluster to the report if the test fails. Its title names the fixture and the arguments."""
-
-    def build_section(context: str) -> str:
-        if (checks := find_checks(cluster)) is not None:
-            checks.check_responsive()
-        return describe(cluster, context)
-
+def add_section(request: pytest.FixtureRequest, arguments: dict[str, Any], describe: Callable[[str], str]) -> None:
+    """Adds a section to the report if the test fails. Its title names the fixture and the arguments."""
     plugins, plugin = request.config.pluginmanager, sys.modules[__name__]
     if not plugins.is_registered(plugin):
         plugins.register(plugin)
     listed = ", ".join(f"{name}={value!r}" for name, value in sorted(arguments.items()))
-    request.node.stash.setdefault(SECTIONS, {})[f"{request.fixturename}: {listed}"] = build_section
+    request.node.stash.setdefault(SECTIONS, {})[f"{request.fixturename}: {listed}"] = describe
 
 
 def _hide_frames(error: BaseException) -> None:

@@ -90,8 +90,6 @@ OPTIONS: dict[str, dict[str, Any]] = {
     "use": {"cpu": "1"},
 }  # fmt: skip
 """The arguments that only fit one method."""
-FOR_OUR_PACKAGES = {"faults", "snapshots", "clock", "member"}
-"""The members of AsyncCluster that are not part of the API reference."""
 
 
 def call(receiver: Any, name: str) -> Any:
@@ -132,7 +130,7 @@ def returns_a_handle(method: Callable[..., Any]) -> bool:
 async def list_results(receiver: Any, thread: LoopThread) -> list[Any]:
     """Uses everything of an object that is not awaited, while the cluster's loop is blocked. Returns all it can return."""
     results = []
-    names = sorted(list_public_names(type(receiver)) - FOR_OUR_PACKAGES)
+    names = sorted(list_public_names(type(receiver)))
     coroutine_names = [name for name in names if inspect.iscoroutinefunction(getattr(type(receiver), name))]
     with frozen(thread):
         results += [repr(receiver), str(receiver)]
@@ -143,11 +141,9 @@ async def list_results(receiver: Any, thread: LoopThread) -> list[Any]:
             with receiver:
                 pass
         for name in set(names).difference(coroutine_names):
-            if inspect.isfunction(getattr(type(receiver), name)):
-                results.append(call(receiver, name))
-            else:
-                with suppress(RuntimeError):  # such as `process` of an operator that does not run
-                    results.append(getattr(receiver, name))
+            with suppress(RuntimeError):  # such as `process` of an operator that does not run
+                is_method = inspect.isfunction(getattr(type(receiver), name))
+                results.append(call(receiver, name) if is_method else getattr(receiver, name))
     for name in coroutine_names:
         assert inspect.iscoroutinefunction(getattr(receiver, name))
         if returns_a_handle(getattr(type(receiver), name)):

@@ -11,9 +11,7 @@ from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.faults.checks import Checks
 from kvcluster.support.process.callers import AsyncCaller, BlockingCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.process.lifecycle import finish
-
-WITH_STATEMENT = 4
-"""The stack level of the test's `with` statement, seen from `_warn_of_missing_rules`."""
+from kvcluster.support.process.user_code import find_user_level
 
 
 class AsyncOperator:
@@ -75,7 +73,7 @@ class AsyncOperator:
 
     def _warn_of_missing_rules(self) -> None:
         for missing in self._runner.list_missing_rules():
-            warnings.warn(f"a request of the operator was denied: {missing}", stacklevel=WITH_STATEMENT)
+            warnings.warn(f"a request of the operator was denied: {missing}", stacklevel=find_user_level())
 
     @in_cluster_loop
     async def kill(self) -> None:

@@ -149,7 +149,7 @@ class AsyncCluster(ClusterMethods[int]):
         urls = [(_peer_url(name),) for name in names]
         ids = [member_id(url, token) for url in urls]
         records = tuple(MemberRecord(*row) for row in zip(ids, names, urls, strict=True))
-        clock = self.clock = find_clock(time)
+        clock = self._clock = find_clock(time)
         self._port = port
         self._timeout_s = request_timeout_s + 2 * election_ticks * tick_ms / 1000
         self._progress_interval_s = watch_progress_notify_interval_s
@@ -173,17 +173,42 @@ class AsyncCluster(ClusterMethods[int]):
         self._clients: weakref.WeakSet[EmbeddedClient] = weakref.WeakSet()
         self._ticked: asyncio.Future[None] | None = None
         self._gc_tuner = GcTuner(max_young=MAX_YOUNG_EMBEDDED) if tune_gc else None
-        self.faults: LocalFaults = LocalFaults(self, self._members)
-        self._shortcuts = Shortcuts(self.faults.open_client)
-        self.snapshots = Snapshots(self, self._members, self._clients, self._gc_tuner, self._restoring)
+        self._faults = LocalFaults(self, self._members)
+        self._shortcuts = Shortcuts(self._faults.open_client)
+        self._snapshots = Snapshots(self, self._members, self._clients, self._gc_tuner, self._restoring)
         self._caller = DirectCaller()
         self._checks = Checks(None, lambda: self._fault_rules)
-        self._lifecycle = Lifecycle("the cluster", [self._stop_members, self._release], stop_timeout_s)
+        self._lifecycle = Lifecycle(
+            "the cluster", [self._stop_members, self._stop_listeners, self._release], stop_timeout_s
+        )
 
     def _use_caller(self, caller: AsyncCaller) -> None:
         """Makes the methods reach the cluster through another caller, because the cluster runs in a thread."""
         self._caller = caller
         self._checks.thread = caller.thread
+
+    # Our own packages use the next three parts, which work only in the cluster's loop. The API reference leaves them out.
+
+    @property
+    def faults(self) -> LocalFaults:  # type: ignore[override]
+        self._check_in_loop("faults")
+        return self._faults
+
+    @property
+    def snapshots(self) -> Snapshots:
+        self._check_in_loop("snapshots")
+        return self._snapshots
+
+    @property
+    def clock(self) -> VirtualClock | None:
+        self._check_in_loop("clock")
+        return self._clock
+
+    def _check_in_loop(self, name: str) -> None:
+        if not self._caller.is_in_loop:
+            raise RuntimeError(
+                f"`{name}` is internal, and works only in the cluster's thread; use the cluster's methods"
+            )
 
     def __repr__(self) -> str:
         return format_repr(self, lambda: self._summary)
@@ -200,7 +225,7 @@ class AsyncCluster(ClusterMethods[int]):
             state = f"running at {urls[0]}"
         else:
             state = "running"
-        time = "real" if self.clock is None else self.clock.mode
+        time = "real" if self._clock is None else self._clock.mode
         return f"{state}, members={len(self._members)}, time={time}"
 
     # -- lifecycle -------------------------------------------------------------------------------------------------
@@ -259,6 +284,11 @@ class AsyncCluster(ClusterMethods[int]):
         # All members stop at the same time. So a member whose clients are slow to leave keeps no other port open.
         await asyncio.gather(*(self._stop(member) for member in self._members.all if member.driver is not None))
 
+    async def _stop_listeners(self) -> None:
+        """Closes the ports of members whose own stop was cancelled."""
+        for member in self._members.all:
+            await member.ports.stop_listeners()
+
     def _release(self) -> None:
         for member in self._members.all:
             member.ports.release()
@@ -269,8 +299,8 @@ class AsyncCluster(ClusterMethods[int]):
 
     @contextmanager
     def _restoring(self) -> Iterator[None]:
-        if self.clock is not None:
-            self.clock.stop_advancing("the cluster was restored while the clock was being advanced")
+        if self._clock is not None:
+            self._clock.stop_advancing("the cluster was restored while the clock was being advanced")
         with nullcontext() if self._request_faults is None else self._request_faults.restoring():
             yield
 
@@ -296,7 +326,7 @@ class AsyncCluster(ClusterMethods[int]):
         (name,) = self._members.resolve(member, down_state="exited")
         local_member = self._members[name]
         if local_member.driver is not None:
-            state = "paused; `faults.resume` continues it" if local_member.driver.is_paused else "running"
+            state = "paused; `resume` continues it" if local_member.driver.is_paused else "running"
             raise ValueError(f"member {member} is {state}")
         self._members.start(local_member)
         await local_member.reopen_ports()
@@ -358,12 +388,12 @@ class AsyncCluster(ClusterMethods[int]):
 
     @property
     def _virtual_clock(self) -> VirtualClock:
-        if self.clock is None:
+        if self._clock is None:
             raise RuntimeError(
                 "the clock cannot be advanced in the caller's event loop; "
                 "use `async with Cluster() as etcd` and `await etcd.aio.advance(…)`"
             )
-        return self.clock
+        return self._clock
 
     def is_running(self, member: MemberRef) -> bool:
         """Returns whether a member is running, paused or not.
@@ -391,6 +421,7 @@ class AsyncCluster(ClusterMethods[int]):
         Raises:
             ValueError: The member is not running.
         """
+        self._check_in_loop("member")
         return self._members[member].running.member
 
     @in_cluster_loop

@@ -74,9 +74,7 @@ class ClientPorts:
 
     async def close(self) -> None:
         """Closes the ports, and reserves them until `reopen` or `release`. Meanwhile they refuse connections."""
-        listeners, self._listeners = self._listeners, []
-        for listener in listeners:
-            await listener.stop()
+        await self.stop_listeners()
         for url, _ in self.opened:
             address = urlsplit(url)
             if address.hostname:  # not a unix socket
@@ -85,6 +83,13 @@ class ClientPorts:
                 placeholder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 with suppress(OSError):  # another process bound it first
                     placeholder.bind((address.hostname, address.port))
+
+    async def stop_listeners(self) -> None:
+        """Closes the ports. After a cancellation, another call does the rest."""
+        for listener in list(self._listeners):
+            await listener.stop()
+            if listener in self._listeners:  # unless a concurrent call has removed it
+                self._listeners.remove(listener)
 
     def release(self) -> None:
         while self._held:

@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import Self
 
@@ -140,6 +141,7 @@ class ProcessCluster(ClusterMethods[str]):
         self._owns_state_dir = False
         """Whether `stop` may terminate the processes in the state directory."""
         self._caller = DirectCaller()
+        self._starts: set[Lifecycle] = set()  # those in progress
         self._lifecycle = self._build_lifecycle()
         self.faults: ProcessFaults = ProcessFaults(self, self._directory, self._connect)
         self._shortcuts = Shortcuts(self.faults.open_client)
@@ -252,9 +254,18 @@ class ProcessCluster(ClusterMethods[str]):
             ClusterError: The start failed. No process is left running. It also fails if the previous cluster of the state
                 directory has crashed and has another data directory, so that no empty cluster takes its place.
         """
+        # Unlike the other clusters, this one can be started again. So each start has a lifecycle of its own.
+        lifecycle = self._build_lifecycle()
+        self._starts.add(lifecycle)
+        try:
+            await lifecycle.start(partial(self._start, lifecycle, exit_with_parent))
+        finally:
+            self._starts.remove(lifecycle)
+
+    async def _start(self, lifecycle: Lifecycle, exit_with_parent: bool) -> None:
         async with self._directory.claim(self.data_dir):
             self._owns_state_dir = True
-            self._lifecycle = self._build_lifecycle()  # unlike the other clusters, this one can be started again
+            self._lifecycle = lifecycle
             self._detaches = False  # if this process is killed during the start, it leaves no part of a cluster running
             try:
                 self._directory.write_secret()
@@ -297,24 +308,31 @@ class ProcessCluster(ClusterMethods[str]):
             TimeoutError: The stop has taken 25 s, because another command is changing the members. The processes that this
                 object has started are killed nevertheless.
         """
-        if not self._owns_state_dir:
-            return
-        try:
+        for lifecycle in list(self._starts):
+            await lifecycle.stop()
+        if self._lifecycle.has_ended:  # if that stop has failed, this one tries again
+            self._lifecycle = self._build_lifecycle()
+        if self._owns_state_dir:
             await self._lifecycle.stop()
-        except Exception:
-            self._lifecycle = self._build_lifecycle()  # the caller may try again
-            raise
 
     def _build_lifecycle(self) -> Lifecycle:
-        # The second step is for a state directory that is gone, or whose lock another command keeps.
-        return Lifecycle("the cluster", [self._stop_recorded_members, self._children.kill_all])
+        """Returns a lifecycle that stops the members only if they are its own. A rejected start leaves them alone."""
 
-    async def _stop_recorded_members(self) -> None:
-        with suppress(NoClusterError):
-            async with self._directory.locked():
-                await self._terminate_all()
-                self._directory.clear()
-        self._owns_state_dir = False
+        async def stop_recorded_members() -> None:
+            if self._lifecycle is lifecycle and self._owns_state_dir:
+                with suppress(NoClusterError):
+                    async with self._directory.locked():
+                        await self._terminate_all()
+                        self._directory.clear()
+                self._owns_state_dir = False
+
+        async def kill_children() -> None:
+            """The state directory may be gone, or another command may keep its lock."""
+            if self._lifecycle is lifecycle:
+                await self._children.kill_all()
+
+        lifecycle = Lifecycle("the cluster", [stop_recorded_members, kill_children])
+        return lifecycle
 
     @property
     def data_dir(self) -> Path | None:

@@ -17,9 +17,6 @@ from kvcluster.support.process.lifecycle import Step
 from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.process.unstarted_calls import UnstartedCalls
 
-RETRY_S = 1.0
-"""How long a check waits for a loop that was blocked before. Otherwise each check of that test would wait for the deadline."""
-
 
 class Checks:
     """The checks of one cluster, which its blocking and its asynchronous class share.
@@ -40,7 +37,6 @@ class Checks:
         self._find_rules = find_rules
         self._take_warnings = take_warnings
         self._own_unstarted_calls = UnstartedCalls()
-        self._was_blocked = False
 
     @property
     def unstarted_calls(self) -> UnstartedCalls:
@@ -58,10 +54,6 @@ class Checks:
     def _check_rules(self) -> None:
         if (rules := self._find_rules()) is not None:
             rules.check()
-
-    def check_responsive(self) -> None:
-        """Raises TimeoutError if a callback blocks the cluster's loop, so that a call would never return."""
-        self._run_in_loop(lambda: None)
 
     def waive_faults(self) -> None:
         """Makes the present faults optional."""
@@ -88,19 +80,12 @@ class Checks:
     def _run_in_loop(self, function: Callable[[], object]) -> None:
         """Calls a function in the cluster's thread, or in this thread if there is none or it has stopped.
 
-        Raises TimeoutError if a callback blocks the cluster's loop. Otherwise the test would never get to the stop.
+        Raises TimeoutError if a callback blocks the cluster's loop.
         """
-        thread = self.thread
-        if thread is None or not thread.is_running:
+        if self.thread is not None and self.thread.is_running:
+            self.thread.run(function)
+        else:
             function()
-            return
-        try:
-            thread.run_within(RETRY_S if self._was_blocked else thread.stop_timeout_s, function)
-            self._was_blocked = False
-        except TimeoutError:
-            self._was_blocked = True
-            culprit = thread.name_blocking_callback() or "a callback"
-            raise TimeoutError(f"{culprit} has blocked {thread.name} for {thread.stop_timeout_s:g} s") from None
 
     @contextmanager
     def ending_block(self, error: object) -> Iterator[Step | None]:

@@ -74,7 +74,7 @@ class AsyncRuleHandle:
         thread = self._caller.thread
         if thread is None or thread.is_current:
             self._find_rule().__exit__(error_type)
-        else:
+        elif thread.is_running:
             thread.submit(lambda: self._find_rule().stop())
 
 

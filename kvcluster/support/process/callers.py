@@ -63,15 +63,29 @@ class AsyncCaller(Protocol):
 
 
 class DirectCaller:
-    """The AsyncCaller of a cluster in the caller's own event loop."""
+    """The AsyncCaller of a cluster in the caller's own event loop.
+
+    Args:
+        lifecycle: If it is given, calls before its start and after its stop raise RuntimeError, as with a thread.
+    """
 
     thread = None
     is_in_loop = True
 
+    def __init__(self, lifecycle: Lifecycle | None = None) -> None:
+        self._lifecycle = lifecycle
+
     def check_running(self) -> None:
-        """Does nothing, because the caller's own loop is always within reach."""
+        lifecycle = self._lifecycle
+        if lifecycle is None:
+            return
+        if lifecycle.has_ended:
+            raise RuntimeError(f"{lifecycle.name} was stopped; start another one")
+        if not lifecycle.was_started:
+            raise RuntimeError(f"{lifecycle.name} is not started; use `async with` or `start()`")
 
     async def call(self, function: Callable[P, Awaitable[R]], /, *arguments: P.args, **options: P.kwargs) -> R:
+        self.check_running()
         return await function(*arguments, **options)
 
     def follow(self, future: asyncio.Future[R]) -> asyncio.Future[R]:
@@ -85,7 +99,8 @@ class DirectCaller:
         await lifecycle.start(begin)
 
     async def stop(self, lifecycle: Lifecycle, first: Step | None = None) -> None:
-        await lifecycle.stop(first)
+        if lifecycle.was_started:
+            await lifecycle.stop(first)
 
 
 class ThreadCaller:

@@ -9,7 +9,6 @@ import errno
 import os
 import time
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 
 from kvcluster.support.process.own_dir import open_without_link
@@ -101,7 +100,15 @@ def acquire_lock_file(path: Path) -> Callable[[], None]:
     except OSError:
         os.close(descriptor)
         raise
-    return partial(os.close, descriptor)
+    owner = os.getpid()
+
+    def release() -> None:
+        # A forked child, such as a worker of multiprocessing, shares the lock, and would keep it after a mere `close`.
+        if os.getpid() == owner:
+            unlock(descriptor)
+        os.close(descriptor)
+
+    return release
 
 
 def _lock_with_sqlite(path: Path) -> Callable[[], None]:

@@ -23,7 +23,7 @@ import math
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
 from typing import Any, TypeVar
 
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import StrayCancellationError, cancel_tasks
 from kvcluster.support.process.user_code import name_cancelled_callbacks
 
 T = TypeVar("T")
@@ -32,9 +32,14 @@ STOP_TIMEOUT_S = 25.0
 """The default deadline of a stop. With RELEASE_S, a stop ends within 30 s, the grace period that Kubernetes gives a pod."""
 RELEASE_S = 3.0
 """How long the remaining steps may take together after the deadline. Closing connections takes up to a second."""
+STEP_ATTEMPTS = 3
+"""How often a step runs if its task is cancelled. `asyncio.run` cancels all tasks once, at its end, and so may a test runner."""
 
 Step = Callable[[], object]
-"""One part of a stop: a function or a coroutine function. It must also work after a start that has ended at any point."""
+"""One part of a stop: a function or a coroutine function.
+
+It must work after a start that has ended at any point, and do the rest of its work if it is called again after a cancellation.
+"""
 
 
 def check_stop_timeout(stop_timeout_s: float) -> None:
@@ -52,6 +57,14 @@ def build_stop_timeout(name: str, timeout_s: float, callbacks: Sequence[str], fa
     else:
         reason = f"these callbacks are still running: {', '.join(callbacks)}"
     return TimeoutError(f"{name} has not stopped within {timeout_s:g} s: {reason}")
+
+
+def note_callbacks(error: BaseException, callbacks: Sequence[str]) -> None:
+    """Adds the callbacks that are still running to an earlier error of the same stop, unless that error names them."""
+    known = "".join([str(error), *getattr(error, "__notes__", ())])
+    for callback in callbacks:
+        if callback not in known:
+            error.add_note(f"Later in the stop: the callback {callback} is still running")
 
 
 class Lifecycle:
@@ -84,6 +97,11 @@ class Lifecycle:
     def is_stopped(self) -> bool:
         """Whether the stop has begun."""
         return self._stopping is not None
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the stop has ended."""
+        return self._stopping is not None and self._stopping.done()
 
     def check_new(self) -> None:
         """Raises RuntimeError if the object has been started or stopped before."""
@@ -155,7 +173,7 @@ async def finish(work: Awaitable[T]) -> T:
     if cancellation is None:
         return future.result()
     if not future.cancelled() and (error := future.exception()) is not None:
-        context = {"message": "a stop has failed while its caller was being cancelled", "exception": error}
+        context = {"message": "a task has failed while its caller was being cancelled", "exception": error}
         future.get_loop().call_exception_handler(context)
     raise cancellation
 
@@ -194,34 +212,47 @@ async def run_stop_steps(
     is_overdue = False
     errors: list[BaseException] = []
     for step in steps:
+        limit_s = deadline_s
+        if is_overdue:
+            # A step gets half of the time that is left, so that another hang leaves some time for the later steps.
+            limit_s = (loop.time() + deadline_s) / 2
         try:
-            result = step()
+            hanging = await _run_step(step, limit_s)
         except BaseException as error:  # such as that of `pytest.fail`
             errors.append(error)
             continue
-        if not inspect.isawaitable(result):
-            continue
-
-        limit_s = deadline_s
-        if (
-            is_overdue
-        ):  # a step gets half of the time that is left, so that another hang leaves some for the later steps
-            limit_s = (loop.time() + deadline_s) / 2
-        running = asyncio.ensure_future(result)
-        await wait_until(running, limit_s)
-        if running.done():
-            if not running.cancelled() and (failure := running.exception()) is not None:
-                errors.append(failure)
+        if hanging is None:
             continue
 
         if not is_overdue:
             is_overdue = True
             fallback = f"its step {getattr(step, '__qualname__', step)} is still running"
-            errors.append(build_stop_timeout(name, timeout_s, name_cancelled_callbacks(waiting), fallback))
+            callbacks = name_cancelled_callbacks(waiting)
+            if not callbacks and (suspects := name_cancelled_callbacks()):
+                fallback += f", perhaps because it waits for {', '.join(suspects)}, which awaits this stop"
+            errors.append(build_stop_timeout(name, timeout_s, callbacks, fallback))
             deadline_s = loop.time() + RELEASE_S
-        running.cancel()
+        else:
+            note_callbacks(errors[0], name_cancelled_callbacks(waiting))
+        hanging.cancel()
 
     if errors:
         for later_error in errors[1:]:
             errors[0].add_note(f"Later in the stop: {later_error!r}")
         raise errors[0]
+
+
+async def _run_step(step: Step, limit_s: float) -> asyncio.Future[Any] | None:
+    """Runs a step, and raises its error. Returns its task if that has not ended when the time of the loop is `limit_s`."""
+    for _ in range(STEP_ATTEMPTS):
+        result = step()
+        if not inspect.isawaitable(result):
+            return None
+        running = asyncio.ensure_future(result)
+        await wait_until(running, limit_s)
+        if not running.done():
+            return running
+        if not running.cancelled():
+            running.result()
+            return None
+    raise StrayCancellationError

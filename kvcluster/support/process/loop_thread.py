@@ -17,19 +17,29 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
+from contextlib import suppress
+from types import FrameType
 from typing import Any
 
 from kvcluster.support.process.failed_checks import FailedChecks
-from kvcluster.support.process.lifecycle import RELEASE_S, STOP_TIMEOUT_S, build_stop_timeout, wait_until
+from kvcluster.support.process.lifecycle import (
+    RELEASE_S,
+    STOP_TIMEOUT_S,
+    build_stop_timeout,
+    note_callbacks,
+    wait_until,
+)
 from kvcluster.support.process.thread_pool import DaemonExecutor
 from kvcluster.support.process.unstarted_calls import UnstartedCalls
-from kvcluster.support.process.user_code import name_calling_callback, name_cancelled_callbacks
+from kvcluster.support.process.user_code import is_in_debugger, name_calling_callback, name_cancelled_callbacks
 from kvcluster.support.timing import unpatched
 
 LAST_TASKS_S = 0.5
 """How long the remaining tasks get to end if the deadline of the stop has already passed. They need a few turns of the loop."""
 BLOCKED_S = RELEASE_S + 2 * LAST_TASKS_S
 """If the thread has not reported its stop this long after the deadline, its loop is blocked: it would have given up by then."""
+PROBE_S = 1.0
+"""How often a call that waits checks whether a callback blocks the loop. It is rare enough to cost nothing."""
 
 LastCall = Callable[[], Awaitable[object]]
 
@@ -42,7 +52,7 @@ class LoopThread:
     Args:
         name: The name of the thread, which also appears in error messages.
         loop_factory: Creates the event loop.
-        stop_timeout_s: The deadline of `stop`, in seconds.
+        stop_timeout_s: The deadline of `stop`, in seconds. A call raises TimeoutError if a callback blocks the loop that long.
         on_blocked: Called in the stopping thread if the loop is blocked at that deadline, to release what it can.
 
     Attributes:
@@ -68,6 +78,7 @@ class LoopThread:
         self._thread: threading.Thread | None = None
         self._pid = 0
         self._calls: dict[asyncio.Task[Any], Exception | None] = {}  # those in progress, with the error of `interrupt`
+        self._probed_s: float | None = None  # when a probe was sent that the loop has not answered
 
         self._lock = threading.Lock()  # so that each accepted call reaches the loop before the stop does
         self._stopped: Future[BaseException | None] | None = None  # from the beginning of the stop; it gets the error
@@ -157,7 +168,15 @@ class LoopThread:
 
         Propagates its exceptions. Raises RuntimeError in the loop's own thread, which would wait for itself.
         """
-        return self.run_within(None, function, *arguments, **options)
+        self._check_other_thread()
+        future = self.submit(function, *arguments, **options)
+        try:
+            while not _is_done_within(future, PROBE_S):
+                self._check_not_blocked()
+            return future.result()
+        except BaseException:
+            future.cancel()
+            raise
 
     def run_within(
         self, limit_s: float | None, function: Callable[..., Any], /, *arguments: Any, **options: Any
@@ -173,16 +192,44 @@ class LoopThread:
 
     async def run_from_loop(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         """Calls a function in the loop and awaits its result, without blocking the caller's event loop."""
-        return await asyncio.wrap_future(self.submit(function, *arguments, **options))
+        future = asyncio.wrap_future(self.submit(function, *arguments, **options))
+        try:
+            await asyncio.wait([future], timeout=PROBE_S)
+            while not future.done():
+                self._check_not_blocked()
+                await asyncio.wait([future], timeout=PROBE_S)
+            return future.result()
+        finally:
+            future.cancel()
+
+    def _check_not_blocked(self) -> None:
+        """Raises TimeoutError if a callback has blocked the loop for `stop_timeout_s`.
+
+        The timeouts of calls cannot expire in such a loop. So without this check, the test would never get to the stop.
+        """
+        assert self.loop is not None
+        probed_s = self._probed_s
+        if probed_s is None:
+            self._probed_s = unpatched.monotonic()
+            with suppress(RuntimeError):  # the loop has just closed
+                self.loop.call_soon_threadsafe(self._answer_probe)
+        elif unpatched.monotonic() - probed_s >= self.stop_timeout_s:
+            frame = self._find_frame()
+            callback = name_calling_callback(frame)
+            if callback and not is_in_debugger(frame):
+                raise TimeoutError(f"the callback {callback} has blocked {self.name} for {self.stop_timeout_s:g} s")
+
+    def _answer_probe(self) -> None:
+        self._probed_s = None
 
     def _check_other_thread(self) -> None:
         if self.is_current:
             raise RuntimeError(f"{self.name}: a blocking call in its own event loop would wait forever")
 
-    def name_blocking_callback(self) -> str:
-        """Names the user's callback that the thread is executing now. Returns "" if there is none."""
+    def _find_frame(self) -> FrameType | None:
+        """Returns the frame that the thread is executing now."""
         assert self._thread is not None and self._thread.ident is not None
-        return name_calling_callback(sys._current_frames().get(self._thread.ident))
+        return sys._current_frames().get(self._thread.ident)
 
     # -- the stop -------------------------------------------------------------------------------------------------------
 
@@ -253,9 +300,11 @@ class LoopThread:
 
         if not ending.done():
             self._is_abandoned = True
+            callbacks = [*name_cancelled_callbacks(), *self._executor.name_callbacks()]
             if error is None:
-                callbacks = [*name_cancelled_callbacks(), *self._executor.name_callbacks()]
                 error = build_stop_timeout(self.name, self.stop_timeout_s, callbacks, "a task is still running")
+            else:
+                note_callbacks(error, callbacks)
         stopped.set_result(error)
         await ending  # a closed loop would destroy the task of the callback, with warnings in some later test
 
@@ -270,7 +319,7 @@ class LoopThread:
         self._is_stop_reported = True
         if not stopped.done():
             # Nothing in the loop can run. The stop stays in its queue, and does the rest if the callback ever returns.
-            callback = self.name_blocking_callback()
+            callback = name_calling_callback(self._find_frame())
             if isinstance(self.loop, unpatched.EventLoop):
                 self.loop.shut_down_sockets()
             self._on_blocked()
@@ -280,6 +329,14 @@ class LoopThread:
             self._thread.join()  # it only has to close its loop
         if (error := stopped.result()) is not None:
             raise error
+
+
+def _is_done_within(future: Future[Any], timeout_s: float) -> bool:
+    try:
+        future.exception(timeout_s)  # unlike `result`, it does not raise a TimeoutError of the call itself
+    except TimeoutError:
+        return False
+    return True
 
 
 def copy_outcome(outcome: Future[Any], source: asyncio.Future[Any]) -> None:

@@ -107,7 +107,7 @@ def make_data_dir(path: str | os.PathLike[str]) -> None:
         return
     if not os.access(path, os.W_OK | os.X_OK, effective_ids=os.access in os.supports_effective_ids):
         raise PermissionError(
-            f"UID {os.geteuid()} cannot write to {path}; name another directory with --data-dir, or make this one "
+            f"UID {os.geteuid()} cannot write to {path}; name another data directory (--data-dir), or make this one "
             "writable, in a pod for example with fsGroup"
         )
     if not os.path.islink(path) or _is_out_of_reach(path):

@@ -51,9 +51,8 @@ class EventLoop(asyncio.SelectorEventLoop):
     def __init__(self, selector: selectors.BaseSelector | None = None) -> None:
         self._own_selector = selector or selectors.DefaultSelector()
         super().__init__(self._own_selector)
-        self._wakeup_descriptors = set(
-            self._own_selector.get_map()
-        )  # the socket through which other threads wake the loop
+        # So far the loop has only the socket through which other threads wake it.
+        self._wakeup_descriptors = set(self._own_selector.get_map())
 
     def time(self) -> float:
         return monotonic()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import socket
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -15,16 +16,22 @@ import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.controllers import Controller
+from apiserver.scheduler import SchedulerConfig
 from apiserver.testing.access import thread_of
-from kvcluster import AsyncCluster, Cluster, ProcessCluster
+from kvcluster import AsyncCluster, Cluster, ProcessCluster, Server, ServerConfig
 from kvcluster.support.process import loop_thread
 from tests.apiserver.pytest_plugin.runs import run_pytest
-from tests.cancellations import PHASES, Phase, cancel_at_every_turn
+from tests.builders import pod
+from tests.cancellations import PHASES, Phase, cancel_at_every_turn, list_open_files
 from tests.waiting import WAIT_S
 
 DEMO = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "demo"}}
+MAX_TURNS = 120
+"""More than the turns of a stop. A `Server` also waits for threads, so its number of turns depends on the host."""
+MAX_RESET_TURNS = 20
+"""The turns in which the old control plane stops."""
 DEADLINE_S = 0.5
-"""A short deadline. A busy host may reach it earlier in the stop, which changes neither the error nor what is released."""
+"""A short deadline. A busy host may reach it earlier in the stop. The error then names the callback in a note."""
 
 
 @asynccontextmanager
@@ -55,6 +62,73 @@ async def test_a_cancellation_in_any_turn_leaves_nothing(name: str, phase: Phase
     assert await cancel_at_every_turn(CLUSTERS[name], phase) > 0
 
 
+@pytest.mark.parametrize("name", ["AsyncCluster", "AsyncLocalCluster", "Server"])
+def test_the_end_of_asyncio_run_in_any_turn_of_the_stop_leaves_nothing(name: str, tmp_path: Path):
+    free = ("http://127.0.0.1:0",)
+    config = ServerConfig(data_dir=str(tmp_path / "data"), listen_client_urls=free, listen_peer_urls=free)
+    create = (CLUSTERS | {"Server": lambda: Server(config)})[name]
+    kept = []  # otherwise the garbage collector could close what has leaked
+
+    async def main(turns: int) -> bool:
+        """Returns while a background task is stopping the cluster. The result says whether that stop had ended."""
+        is_leaving = asyncio.Event()
+
+        async def use() -> None:
+            kept.append(create())
+            async with kept[-1]:
+                is_leaving.set()
+
+        using = asyncio.create_task(use())
+        await is_leaving.wait()
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        return using.done()
+
+    before = list_open_files()
+    for turns in range(MAX_TURNS):
+        has_ended = asyncio.run(main(turns))
+        assert not list_open_files() - before, f"in turn {turns}"
+        if has_ended:
+            break
+
+
+async def test_a_cancelled_reset_ends_first_and_then_raises_the_cancellation():
+    async with AsyncLocalCluster(nodes=0) as cluster:
+        for turns in range(1, MAX_RESET_TURNS):
+            resetting = asyncio.create_task(cluster.reset())
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            assert resetting.cancel()
+            await asyncio.wait([resetting])
+            assert resetting.cancelled()
+            await cluster.create(DEMO | {"metadata": {"name": f"turn-{turns}"}})
+
+
+async def test_a_cluster_in_the_callers_loop_accepts_calls_only_while_it_runs():
+    before = os.environ.get("KUBECONFIG")
+    cluster = AsyncLocalCluster(nodes=0)
+    await cluster.stop()  # it does nothing yet
+    with pytest.raises(RuntimeError, match="is not started"):
+        await cluster.list("pods")
+    async with cluster:
+        pass
+    with pytest.raises(RuntimeError, match="was stopped"):
+        cluster.env()
+    with pytest.raises(RuntimeError, match="was stopped"):
+        await cluster.dashboard()
+    assert os.environ.get("KUBECONFIG") == before
+
+
+async def test_a_stop_of_processes_ends_a_start_that_is_in_progress(tmp_path: Path):
+    cluster = ProcessCluster(members=1, base_port=0, state_dir=tmp_path, ready_s=WAIT_S)
+    starting = asyncio.create_task(cluster.start())
+    await asyncio.sleep(0)
+    await cluster.stop()
+    with pytest.raises(RuntimeError, match="was stopped during its start"):
+        await starting
+    assert not cluster.members
+
+
 # Each of these blocks starts a process, and most of its turns only poll that process. So CI tries only some of them.
 STRIDES = [20, pytest.param(1, marks=pytest.mark.slow)]
 
@@ -76,22 +150,27 @@ class Gate:
         self.entered = threading.Event()
         self.opened = threading.Event()
 
+    def hold(self) -> None:
+        self.entered.set()
+        self.opened.wait()
+
     async def wait_in_a_thread(self) -> None:
-        await asyncio.to_thread(self.opened.wait)
+        await asyncio.to_thread(self.hold)
 
     async def suppress_cancellations(self) -> None:
         while not self.opened.is_set():
             with suppress(asyncio.CancelledError):
-                await asyncio.to_thread(self.opened.wait)
+                await asyncio.to_thread(self.hold)
 
     async def wait_in_the_cleanup(self) -> None:
         try:
+            self.entered.set()
             await asyncio.Event().wait()
         finally:
             await self.suppress_cancellations()
 
     async def block_the_loop(self) -> None:
-        self.opened.wait()
+        self.hold()
 
     def build_controller(self, wait: Callable[[Gate], Awaitable[None]]) -> type[Controller]:
         gate = self
@@ -103,7 +182,6 @@ class Gate:
 
             async def reconcile(self, key: str) -> None:
                 if key == "default/demo":
-                    gate.entered.set()
                     await wait(gate)
 
         return Gated
@@ -126,7 +204,7 @@ async def reach_the_gate(cluster: AsyncLocalCluster, gate: Gate) -> None:
     creating = asyncio.create_task(cluster.create(DEMO))  # a blocked loop may never respond
     assert await asyncio.to_thread(gate.entered.wait, WAIT_S)
     creating.cancel()
-    await asyncio.wait([creating])
+    await asyncio.gather(creating, return_exceptions=True)
 
 
 @pytest.mark.parametrize("is_blocking", [True, False], ids=["stop()", "await aio.stop()"])
@@ -144,7 +222,7 @@ async def test_the_deadline_names_the_callback_and_releases_ports_and_files(
     thread = thread_of(kube).run(threading.current_thread)
     await reach_the_gate(kube.aio, gate)
 
-    with pytest.raises(TimeoutError, match=r"the cluster has not stopped within 0.5 s: .*Gated.reconcile \(.*line"):
+    with pytest.raises(TimeoutError, match=r"(?s)the cluster has not stopped within 0.5 s: .*Gated.reconcile \(.*line"):
         if is_blocking:
             kube.stop()
         else:
@@ -172,6 +250,28 @@ async def test_a_cluster_in_the_callers_loop_has_the_deadline_too(gate: Gate):
     assert asyncio.all_tasks() == earlier_tasks
 
 
+async def test_the_deadline_names_a_callback_that_the_stop_itself_has_called():
+    may_close = asyncio.Event()
+
+    class Slow:
+        name = "Slow"
+
+        def score(self, state: object, pod: object, node: object) -> int:
+            return 0
+
+        async def close(self) -> None:
+            await may_close.wait()
+
+    earlier_tasks = asyncio.all_tasks()
+    scheduler = SchedulerConfig(plugins=[Slow])
+    with pytest.raises(TimeoutError, match="the callback .*Slow.close"):
+        async with AsyncLocalCluster(scheduler=scheduler, stop_timeout_s=DEADLINE_S) as cluster:
+            await cluster.apply(pod("web"))
+            await cluster.wait("pod/web", "PodScheduled", timeout_s=WAIT_S)
+    may_close.set()
+    await asyncio.gather(*asyncio.all_tasks() - earlier_tasks, return_exceptions=True)
+
+
 async def test_a_reset_has_the_deadline_too_and_restores_the_cluster(gate: Gate):
     controller = gate.build_controller(Gate.suppress_cancellations)
     kube = LocalCluster(nodes=0, controllers=[controller], stop_timeout_s=DEADLINE_S)
@@ -187,9 +287,30 @@ async def test_a_reset_has_the_deadline_too_and_restores_the_cluster(gate: Gate)
             await kube.aio.stop()
 
 
+@pytest.mark.parametrize("is_blocking", [True, False], ids=["reset()", "await aio.reset()"])
+async def test_a_call_does_not_wait_forever_for_a_blocked_loop(
+    gate: Gate, is_blocking: bool, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(loop_thread, "PROBE_S", 0.01)
+    kube = LocalCluster(nodes=0, controllers=[gate.build_controller(Gate.block_the_loop)], stop_timeout_s=DEADLINE_S)
+    await kube.aio.start()
+    try:
+        await reach_the_gate(kube.aio, gate)
+        with pytest.raises(TimeoutError, match="the callback .*Gated.reconcile.* has blocked the cluster"):
+            if is_blocking:
+                kube.reset()
+            else:
+                await kube.aio.reset()
+    finally:
+        gate.opened.set()
+        with suppress(TimeoutError):  # on a busy host, even an ordinary stop may miss the short deadline
+            await kube.aio.stop()
+
+
 async def test_a_fault_does_not_hold_the_cleanup_of_a_controller(gate: Gate):
     async def clean_up_with_a_request(_: Gate) -> None:
         try:
+            gate.entered.set()
             await asyncio.Event().wait()
         finally:
             await cluster.client(user_agent="cleanup").list("secrets")

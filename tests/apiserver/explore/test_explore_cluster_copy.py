@@ -11,7 +11,7 @@ from functools import partial
 import pytest
 
 from apiserver import ApiServerConfig, LocalCluster, StatusError
-from apiserver.explore.cluster_copy import ClusterCopy
+from apiserver.explore.cluster_copy import EFFECTS, Call, ClusterCopy
 from kvcluster.support.errors import UnusedFaultError
 from tests.builders import deployment
 
@@ -146,3 +146,25 @@ def test_a_copy_has_a_port_of_its_own_if_port_and_seed_are_fields_of_server():
     with LocalCluster(nodes=0, server=ApiServerConfig(port=port, seed=7)) as kube, start_copy(kube) as copy:
         assert kube.url.endswith(f":{port}")
         assert not copy.backend.url.endswith(f":{port}")
+
+
+def test_each_effect_belongs_to_a_method():
+    assert all(callable(getattr(LocalCluster, name)) for name in EFFECTS)
+
+
+def test_a_run_that_has_ended_can_keep_its_scenario_from_the_cluster():
+    async def reject(call: Call) -> None:
+        raise RuntimeError(f"the run has ended before {call.method}")
+
+    def scenario(view: LocalCluster) -> None:
+        for method, arguments in (("list", ["pods"]), ("fail", []), ("pods", []), ("node", ["node-0"])):
+            with pytest.raises(RuntimeError, match=f"the run has ended before {method}"):
+                getattr(view, method)(*arguments)
+
+    with LocalCluster() as kube:
+        copy = ClusterCopy(kube, kube.snapshot(), enforces_rbac=False)
+        copy.start()
+        try:
+            copy.play(scenario, reject)
+        finally:
+            copy.stop()

@@ -82,6 +82,12 @@ def test_ordinary_uses_pass(kube: LocalCluster):
         list_secrets(account)
         list_secrets(administrator)
 
+    # The ServiceAccount's token has been revoked.
+    kube.apply({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "gone"}})
+    with kube.env(service_account="default/gone") as account:
+        kube.delete("serviceaccount/gone")
+        list_secrets(account)
+
     with kube.env(service_account=ACCOUNT, optional=True):
         list_secrets(administrator)
     list_secrets(administrator)

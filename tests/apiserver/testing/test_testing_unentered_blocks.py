@@ -195,3 +195,8 @@ def test_await(kube):
     with LocalCluster(nodes=0) as real:
         report = run_on(real, tmp_path, suite)
     assert "1 failed, 1 passed" in report and "apply(…) was never awaited" in report, report
+
+
+def test_the_first_test_of_a_run_is_checked_too(tmp_path: Path):
+    report = run_pytest(tmp_path, "def test_first(kube_session):\n    kube_session.fail(verb='delete')\n")
+    assert "1 failed" in report and " error" not in report, report

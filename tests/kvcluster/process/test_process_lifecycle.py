@@ -119,13 +119,17 @@ async def test_a_stop_ends_a_start_that_is_in_progress():
         await starting
 
 
-@pytest.mark.parametrize("turns", range(8))
+@pytest.mark.parametrize("turns", range(12))
 def test_the_end_of_asyncio_run_does_not_end_a_stop(turns: int):
     done = []
 
+    async def close() -> None:
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        done.append("closed")
+
     async def main() -> None:
-        steps = [lambda: asyncio.sleep(0), lambda: done.append("closed")]
-        stopping = asyncio.create_task(Lifecycle("the server", steps).stop())
+        stopping = asyncio.create_task(Lifecycle("the server", [close]).stop())
         for _ in range(turns + 1):
             await asyncio.sleep(0)
         del stopping

@@ -69,8 +69,8 @@ class KubeCluster(Protocol, metaclass=CheckedByInheritance):
         return self
 
     def __exit__(self, error_type: object, error: object, traceback: object) -> None:
-        with self._checks.ending_block(error) as check:
-            self._caller.stop(self.aio._backend.lifecycle, check)
+        with self._checks.ending_block(error, self.aio._backend.lifecycle):
+            self.stop()
 
     async def __aenter__(self) -> Self:
         await self.aio.start()

@@ -68,8 +68,8 @@ class AsyncKubeCluster(Protocol, metaclass=CheckedByInheritance):
         return self
 
     async def __aexit__(self, error_type: object, error: object, traceback: object) -> None:
-        with self._checks.ending_block(error) as check:
-            await self._caller.stop(self._backend.lifecycle, check)
+        with self._checks.ending_block(error, self._backend.lifecycle):
+            await self.stop()
 
     @must_be_awaited
     async def start(self) -> None:

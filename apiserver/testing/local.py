@@ -101,19 +101,18 @@ class LocalCluster(KubeCluster):
         return Requests(self._caller, self.aio.requests)
 
     @checked
-    def dashboard(self) -> str:
-        """Opens the dashboard in a web browser.
+    def dashboard(self, *, open_browser: bool = True) -> str:
+        """Starts the dashboard, and opens it in a web browser.
 
         Use it to inspect the cluster while a test waits, for example at a breakpoint. It runs until the cluster stops.
+
+        Args:
+            open_browser: Whether to open the browser. Pass False if you only need the URL.
 
         Returns:
             The dashboard's URL. It contains a secret token, so keep it private.
         """
-        import webbrowser  # noqa: PLC0415 - clusters start faster without it
-
-        url = self._caller.call(self.aio.dashboard)
-        webbrowser.open(url)
-        return url
+        return self._caller.call(self.aio.dashboard, open_browser=open_browser)
 
     @checked
     def service(self, name: str, url: str) -> None:

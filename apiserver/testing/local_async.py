@@ -157,13 +157,14 @@ class AsyncLocalCluster(AsyncKubeCluster):
         return AsyncRequests(self._caller, lambda: self._backend.fault_injector.requests)
 
     @in_cluster_loop
-    async def dashboard(self) -> str:
-        """Starts the dashboard, unless it is running. It runs until the cluster stops. No browser is opened.
+    async def dashboard(self, *, open_browser: bool = True) -> str:
+        """Starts the dashboard, and opens it in a web browser. See `LocalCluster.dashboard`."""
+        url = await self._backend.dashboard()
+        if open_browser:
+            import webbrowser  # noqa: PLC0415 - clusters start faster without it
 
-        Returns:
-            The dashboard's URL. It contains a secret token, so keep it private.
-        """
-        return await self._backend.dashboard()
+            await asyncio.to_thread(webbrowser.open, url)
+        return url
 
     @in_cluster_loop
     async def service(self, name: str, url: str) -> None:

@@ -111,7 +111,8 @@ async def run_demo(cluster: AsyncLocalCluster, directories: Collection[str]) -> 
     async with cluster, aiohttp.ClientSession(connector=aiohttp.TCPConnector(force_close=True)) as session:
         if cluster.limitations:
             raise SystemExit(f"The demo cannot run here. {cluster.limitations}")
-        print(f"The cluster has three nodes. Watch what happens there: {await cluster.dashboard()}")
+        dashboard_url = await cluster.dashboard(open_browser=False)
+        print(f"The cluster has three nodes. Watch what happens there: {dashboard_url}")
         print("Deploying the shop …")
         await cluster.apply(load_shop(directories))
         for name in ("deployment/prices", "deployment/web", "statefulset/orders"):

@@ -235,8 +235,8 @@ class AsyncCluster(ClusterMethods[int]):
         return self
 
     async def __aexit__(self, error_type: object, error: object, traceback: object) -> None:
-        with self._checks.ending_block(error) as check:
-            await self._caller.stop(self._lifecycle, check)
+        with self._checks.ending_block(error, self._lifecycle):
+            await self.stop()
 
     @must_be_awaited
     async def start(self) -> None:

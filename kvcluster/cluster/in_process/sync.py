@@ -72,8 +72,8 @@ class Cluster:
         return self
 
     def __exit__(self, error_type: object, error: object, traceback: object) -> None:
-        with self._checks.ending_block(error) as check:
-            self._caller.stop(self._lifecycle, check)
+        with self._checks.ending_block(error, self._lifecycle):
+            self.stop()
 
     async def __aenter__(self) -> Self:
         await self.aio.start()

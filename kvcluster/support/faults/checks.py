@@ -13,7 +13,7 @@ from contextlib import contextmanager
 
 from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.process.failed_checks import FailedChecks
-from kvcluster.support.process.lifecycle import Step
+from kvcluster.support.process.lifecycle import Lifecycle
 from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.process.unstarted_calls import UnstartedCalls
 
@@ -88,13 +88,14 @@ class Checks:
             function()
 
     @contextmanager
-    def ending_block(self, error: object) -> Iterator[Step | None]:
-        """Encloses the stop at the end of a cluster's `with` block, and yields a first step for that stop.
+    def ending_block(self, error: object, lifecycle: Lifecycle) -> Iterator[None]:
+        """Encloses the stop at the end of a cluster's `with` block.
 
-        The checks are part of the stop, so that they share its deadline, and a cancellation cannot come between them.
+        The checks become the first step of the stop. So they share its deadline, and no cancellation comes between them.
 
         Args:
             error: The exception that leaves the block, or None.
+            lifecycle: The lifecycle of the cluster.
 
         Raises:
             UnusedFaultError: The block has ended normally, but a fault has had no effect.
@@ -105,7 +106,7 @@ class Checks:
             # A fault is probably unused only because the block has ended early.
             self.failed_checks.add_to(error)
             self.failed_checks.waive()  # a callback that fails again during the stop must not replace the error
-            yield None
+            yield
             return
 
         was_checked = False
@@ -121,7 +122,8 @@ class Checks:
                 self.failed_checks.waive()
                 raise
 
-        yield check
+        lifecycle.steps.insert(0, check)
+        yield
         if not was_checked:  # the block itself has stopped the cluster
             check()
         # The pytest plugin handles the clusters of fixtures, whose blocks end in the teardown.

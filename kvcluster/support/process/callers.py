@@ -22,7 +22,7 @@ from typing import Any, ParamSpec, Protocol, TypeVar, cast
 
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.process.fake_files import check_real_files
-from kvcluster.support.process.lifecycle import Lifecycle, Step
+from kvcluster.support.process.lifecycle import Lifecycle
 from kvcluster.support.process.loop_thread import LoopThread, copy_outcome
 from kvcluster.support.process.unstarted_calls import UnstartedCalls
 
@@ -58,7 +58,7 @@ class AsyncCaller(Protocol):
     async def start(self, lifecycle: Lifecycle, begin: Begin) -> None:
         """Calls `lifecycle.start` in the cluster's loop."""
 
-    async def stop(self, lifecycle: Lifecycle, first: Step | None = None) -> None:
+    async def stop(self, lifecycle: Lifecycle) -> None:
         """Calls `lifecycle.stop` in the cluster's loop."""
 
 
@@ -98,9 +98,9 @@ class DirectCaller:
     async def start(self, lifecycle: Lifecycle, begin: Begin) -> None:
         await lifecycle.start(begin)
 
-    async def stop(self, lifecycle: Lifecycle, first: Step | None = None) -> None:
+    async def stop(self, lifecycle: Lifecycle) -> None:
         if lifecycle.was_started:
-            await lifecycle.stop(first)
+            await lifecycle.stop()
 
 
 class ThreadCaller:
@@ -147,11 +147,11 @@ class ThreadCaller:
             await self.stop(lifecycle)
             raise
 
-    async def stop(self, lifecycle: Lifecycle, first: Step | None = None) -> None:
+    async def stop(self, lifecycle: Lifecycle) -> None:
         if not self._owns_thread:
-            await self.call(lifecycle.stop, first)
+            await self.call(lifecycle.stop)
             return
-        await self.thread.stop_from_loop(functools.partial(lifecycle.stop, first))
+        await self.thread.stop_from_loop(lifecycle.stop)
         self.thread.failed_checks.check()
 
 
@@ -180,9 +180,9 @@ class BlockingCaller:
             self.stop(lifecycle)
             raise
 
-    def stop(self, lifecycle: Lifecycle, first: Step | None = None) -> None:
+    def stop(self, lifecycle: Lifecycle) -> None:
         """Calls `lifecycle.stop` in the thread, and stops the thread. Then it raises a failed check of a callback."""
-        self.thread.stop(functools.partial(lifecycle.stop, first))
+        self.thread.stop(lifecycle.stop)
         self.thread.failed_checks.check()
 
 

@@ -75,6 +75,9 @@ class Lifecycle:
         steps: The parts of the stop, in their order. Each runs even if an earlier one has failed or has not ended.
         timeout_s: The deadline of the stop, in seconds from its beginning.
 
+    Attributes:
+        steps: The steps. More can be added until the stop begins.
+
     Raises:
         ValueError: `timeout_s` is not above 0.
     """
@@ -125,11 +128,8 @@ class Lifecycle:
             await self.stop()
             raise
 
-    async def stop(self, first: Step | None = None) -> None:
+    async def stop(self) -> None:
         """Stops the object, or waits for the stop that has already begun. Returns at once if that stop has ended.
-
-        Args:
-            first: A further step, before all others. It is ignored if the stop has already begun.
 
         Raises:
             asyncio.CancelledError: The caller was cancelled. The stop has ended nevertheless.
@@ -139,8 +139,6 @@ class Lifecycle:
         # `asyncio.run` cancels all tasks at its end. A task that had not begun by then has done nothing.
         if self._stopping is None or self._stopping.cancelled():
             steps = [self._cancel_start, *self.steps]
-            if first is not None:
-                steps.insert(0, first)
             stop = run_stop_steps(self.name, steps, self.timeout_s, self._waiting)
             self._stopping = asyncio.create_task(stop, name=f"stop {self.name}")
         elif self._stopping.done():
@@ -153,7 +151,7 @@ class Lifecycle:
         finally:
             self._waiting.discard(caller)
             if self._stopping.cancelled():
-                await self.stop(first)
+                await self.stop()
 
     async def _cancel_start(self) -> None:
         """Ends a start that is in progress, because that start would open what the other steps close."""

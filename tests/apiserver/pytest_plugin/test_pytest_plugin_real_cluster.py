@@ -207,7 +207,7 @@ def test_all(kube):
     with pytest.raises(AttributeError):
         kube.aply
     host = kube.url.split("/")[2]
-    assert repr(kube) == f"<KubeCluster: running, namespace {{kube.namespace}} of the real cluster at {{host}}>"
+    assert repr(kube) == f"<RealCluster: running, namespace {{kube.namespace}} of the real cluster at {{host}}>"
     assert not isinstance(kube, LocalCluster)
 """
     assert "explore" in names and "1 passed" in run_on(kube, tmp_path, suite)

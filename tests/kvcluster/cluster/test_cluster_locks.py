@@ -53,16 +53,23 @@ async def test_two_commands_neither_replace_nor_add_the_same_member(tmp_path: Pa
             assert sorted(member.name for member in await client.members()) == ["m0", "m1", "m2", "m3", "m4"]
 
 
+async def begin_start(cluster: ProcessCluster) -> asyncio.Task[None]:
+    """Returns a start that has taken the lock of its state directory. The start runs in a task of its own."""
+    starting = asyncio.create_task(cluster.start(exit_with_parent=True))
+    await asyncio.sleep(0)
+    await asyncio.sleep(0)
+    return starting
+
+
 async def test_a_second_start_and_a_stop_wait_for_the_first_start(tmp_path: Path):
     first, second = build_cluster(tmp_path), build_cluster(tmp_path)
-    starting = asyncio.create_task(first.start(exit_with_parent=True))
-    await asyncio.sleep(0)
+    starting = await begin_start(first)
     with pytest.raises(ClusterError, match="already running"):
         await second.start(exit_with_parent=True)
     assert starting.done()
     await first.stop()
 
-    results = await asyncio.gather(first.start(exit_with_parent=True), terminate_cluster(StateDir(tmp_path)))
+    results = await asyncio.gather(await begin_start(first), terminate_cluster(StateDir(tmp_path)))
     assert list(results) == [None, 1]
     assert tmp_path.name not in os.listdir(tmp_path.parent)
 

@@ -20,6 +20,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import math
+from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
 from typing import Any, TypeVar
 
@@ -32,8 +33,8 @@ STOP_TIMEOUT_S = 25.0
 """The default deadline of a stop. With RELEASE_S, a stop ends within 30 s, the grace period that Kubernetes gives a pod."""
 RELEASE_S = 3.0
 """How long the remaining steps may take together after the deadline. Closing connections takes up to a second."""
-STEP_ATTEMPTS = 3
-"""How often a step runs if its task is cancelled. `asyncio.run` cancels all tasks once, at its end, and so may a test runner."""
+MAX_REPEATED_STEPS = 2
+"""How often a stop repeats a step that was cancelled. `asyncio.run` cancels all tasks once, and so may a test runner."""
 
 Step = Callable[[], object]
 """One part of a stop: a function or a coroutine function.
@@ -209,30 +210,38 @@ async def run_stop_steps(
     deadline_s = loop.time() + timeout_s
     is_overdue = False
     errors: list[BaseException] = []
-    for step in steps:
+    cancellations = 0
+    remaining = deque(steps)
+    while remaining:
+        # One task runs all steps. Another task takes over only if that one is cancelled, or hangs.
         limit_s = deadline_s
         if is_overdue:
-            # A step gets half of the time that is left, so that another hang leaves some time for the later steps.
+            # It gets half of the time that is left, so that another hang leaves some time for the later steps.
             limit_s = (loop.time() + deadline_s) / 2
-        try:
-            hanging = await _run_step(step, limit_s)
-        except BaseException as error:  # such as that of `pytest.fail`
-            errors.append(error)
-            continue
-        if hanging is None:
+        worker = loop.create_task(_run_steps(remaining, errors))
+        await wait_until(worker, limit_s)
+        if worker.cancelled():
+            cancellations += 1
+            if cancellations > MAX_REPEATED_STEPS:
+                errors.append(StrayCancellationError())
+                remaining.popleft()
+        if worker.done():
             continue
 
-        if not is_overdue:
+        hanging_step, *later_steps = remaining
+        callbacks = name_cancelled_callbacks(waiting)
+        if is_overdue:
+            note_callbacks(errors[0], callbacks)
+        else:
             is_overdue = True
-            fallback = f"its step {getattr(step, '__qualname__', step)} is still running"
-            callbacks = name_cancelled_callbacks(waiting)
+            fallback = f"its step {getattr(hanging_step, '__qualname__', hanging_step)} is still running"
             if not callbacks and (suspects := name_cancelled_callbacks()):
                 fallback += f", perhaps because it waits for {', '.join(suspects)}, which awaits this stop"
             errors.append(build_stop_timeout(name, timeout_s, callbacks, fallback))
             deadline_s = loop.time() + RELEASE_S
-        else:
-            note_callbacks(errors[0], name_cancelled_callbacks(waiting))
-        hanging.cancel()
+        remaining.clear()  # so that the hanging task runs no further step
+        worker.cancel()
+        remaining = deque(later_steps)
 
     if errors:
         for later_error in errors[1:]:
@@ -240,17 +249,16 @@ async def run_stop_steps(
         raise errors[0]
 
 
-async def _run_step(step: Step, limit_s: float) -> asyncio.Future[Any] | None:
-    """Runs a step, and raises its error. Returns its task if that has not ended when the time of the loop is `limit_s`."""
-    for _ in range(STEP_ATTEMPTS):
-        result = step()
-        if not inspect.isawaitable(result):
-            return None
-        running = asyncio.ensure_future(result)
-        await wait_until(running, limit_s)
-        if not running.done():
-            return running
-        if not running.cancelled():
-            running.result()
-            return None
-    raise StrayCancellationError
+async def _run_steps(remaining: deque[Step], errors: list[BaseException]) -> None:
+    """Runs the steps, and collects their errors. A step stays the first of `remaining` until it has ended."""
+    while remaining:
+        try:
+            result = remaining[0]()
+            if inspect.isawaitable(result):
+                await result
+        except (asyncio.CancelledError, GeneratorExit):
+            raise
+        except BaseException as error:  # such as that of `pytest.fail`
+            errors.append(error)
+        if remaining:
+            remaining.popleft()

@@ -124,7 +124,7 @@ def is_running(daemon: Daemon) -> bool:
     """Returns whether the recorded process holds its lock. A later process with the same lock file does not count."""
     if holder := find_holder(daemon.log):
         return 0 in (daemon.pid, holder.pid) or daemon.pid == holder.pid
-    # A lock whose file somebody has deleted cannot be probed, and that is no proof that the process has exited.
+    # A lock whose file was deleted cannot be probed, and that is no proof that the process has exited.
     return not _lock_path(daemon.log).exists() and _is_present(daemon)
 
 

@@ -925,6 +925,7 @@ class LocalBackend:
             async with self._restoring:
                 if self.lifecycle.is_stopped:
                     raise RuntimeError("the cluster was stopped during the restore")
+                front.listener.switch.suspend()  # requests wait from now on, until `_replace_plane` resumes them
                 rules = self.fault_rules
                 if rules is None:
                     await finish(self._replace_plane(front, store, snapshot))
@@ -937,14 +938,13 @@ class LocalBackend:
                     await operator.open()
 
     async def _replace_plane(self, front: Front, store: AsyncCluster, snapshot: ClusterSnapshot) -> None:
-        """Stops the control plane, and starts a new one from the snapshot. Requests that arrive meanwhile wait.
+        """Stops the control plane, and starts a new one from the snapshot. Then it resumes the waiting requests.
 
         The caller must not cancel it, because a cluster that is half restored has no API server.
         """
         assert self._restoring.locked()
         old_plane = self._started_plane
         switch = front.listener.switch
-        switch.suspend()
         try:
             overdue = await self._stop_replaced_plane(old_plane)
             self._restored_away = self.take_new_assumptions()

@@ -229,7 +229,7 @@ async def test_invalid_arguments_are_rejected():
         with pytest.raises(ValueError, match="is running"):
             await cluster.start_member(0)
         await cluster.faults.pause(0)
-        with pytest.raises(ValueError, match="is paused; `faults.resume` continues it"):
+        with pytest.raises(ValueError, match="is paused; `resume` continues it"):
             await cluster.start_member(0)
         await cluster.faults.resume(0)
         await cluster.stop_member(0)

@@ -73,7 +73,7 @@ def test_a_volume_that_is_not_writable_is_rejected_with_a_way_out(public_dir: Pa
     volume, user = make_volume(public_dir, 0o555), os.geteuid()
     os.seteuid(user or NOBODY)  # root can write anywhere
     try:
-        with pytest.raises(PermissionError, match="cannot write to .*volume; name another directory with --data-dir"):
+        with pytest.raises(PermissionError, match="cannot write to .*volume; name another data directory .--data-dir"):
             make_data_dir(volume)
     finally:
         os.seteuid(user)

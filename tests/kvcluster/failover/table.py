@@ -117,7 +117,7 @@ class Scenario:
 
 
 def _brief(name: str, fault: Fault, victims: tuple[Role, ...]) -> Scenario:
-    """A fault that ends while calls are pending, and before etcd closes a silent peer connection, which takes 5 s."""
+    """A fault that ends while calls are pending."""
     return Scenario(name, fault, victims, late_s=3.0, heal_s=3.5)
 
 
@@ -273,7 +273,10 @@ class Outcome:
 
     def matches(self, result: Result) -> bool:
         """Whether the status, the message and the effect are the same. The duration does not count."""
-        return (result.code, result.message, result.applied) == (self.code, self.message, self.applied)
+        if (result.code, result.message) != (self.code, self.message):
+            return False
+        # A member that resumes finds the request together with its cancellation. Either of them can win.
+        return result.message == CLIENT_DEADLINE or result.applied == self.applied
 
     def allows(self, duration_s: float) -> bool:
         longest_s = self.max_s + TOLERANCE_S

@@ -22,6 +22,7 @@ __all__ = [
     "CorruptClusterError",
     "CorruptLogError",
     "CorruptSnapshotError",
+    "DeadlineExceededError",
     "DowngradeInProcessError",
     "DuplicateKeyError",
     "EmptyKeyError",
@@ -216,10 +217,23 @@ class StoppedError(EtcdError):
 
 
 class RequestTimeoutError(EtcdError):
+    """The member has given up the request. A write may still be applied, even minutes later.
+
+    The message may continue with a likely cause, such as ", possibly due to previous leader failure".
+    """
+
     message = "etcdserver: request timed out"
 
 
+class DeadlineExceededError(EtcdError, TimeoutError):
+    """A write has waited in vain for its member to get a leader. The gRPC code is DEADLINE_EXCEEDED."""
+
+    message = "context deadline exceeded"
+
+
 class ProposalDroppedError(EtcdError):
+    """The leader has rejected a write, because it is transferring its leadership. The write had no effect."""
+
     message = "raft proposal dropped"
 
 

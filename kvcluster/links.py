@@ -2,6 +2,10 @@
 
 The in-memory transport (peer/memory.py) uses `Links` directly; the peer proxy (peer/proxy.py) reads the same data as JSON.
 
+A partition closes no connection, so TCP delivers its data when the partition ends. Both networks do that for what members
+have forwarded for their clients: a write that has timed out can be applied after `heal`. They drop Raft's own messages,
+which Raft sends again.
+
 Upstream: etcd's pkg/proxy.
 """
 
@@ -10,6 +14,9 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field
+
+MAX_HELD_MESSAGES = 4096
+"""Limit on the messages that a cut link holds; further ones are lost. It is the length of etcd's queue for a peer."""
 
 
 def find_partition_sides(members: Iterable[str], groups: Iterable[Iterable[str]]) -> dict[str, int]:

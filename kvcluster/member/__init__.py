@@ -48,5 +48,6 @@ from kvcluster.member.peer_messages import (
     decode_peer_message,
     encode_peer_message,
     encode_peer_message_chunks,
+    is_for_client,
 )
 from kvcluster.member.snapshot import estimate_snapshot_bytes, estimate_snapshot_cost

@@ -59,6 +59,9 @@ class MemberConfig:
     tick_ms: int = 100
     election_ticks: int = 10
     heartbeat_ticks: int = 1
+    # The election timeout from which the TTLs of leases follow, if a test cluster elects faster than the etcd that it
+    # stands for. 0: the actual one.
+    nominal_election_ms: int = 0
     # etcd's request timeout: 5 s + 2 election timeouts. Requests that are not applied by then fail with a timeout
     # error.
     request_timeout_ticks: int = 70
@@ -136,6 +139,11 @@ class MemberConfig:
         return min(5.0, 5 * self.election_ticks * self.tick_ms / 1000)
 
     @property
+    def lease_extension_ticks(self) -> int:
+        """What a new leader adds to each lease: the nominal election timeout."""
+        return self.nominal_election_ms // self.tick_ms or self.election_ticks
+
+    @property
     def min_lease_ttl_s(self) -> int:
-        """The minimum lease TTL: 1.5 election timeouts, rounded up. At the defaults it is 2 s, as in etcd."""
-        return max(-(-3 * self.election_ticks * self.tick_ms // 2000), 1)
+        """The minimum lease TTL: 1.5 nominal election timeouts, rounded up. At the defaults it is 2 s, as in etcd."""
+        return max(-(-3 * self.lease_extension_ticks * self.tick_ms // 2000), 1)

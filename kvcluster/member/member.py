@@ -19,8 +19,10 @@ A `done` that raises has a bug, which must not affect other requests. `on_bug` g
 more, with an InternalError, so that its client gets a response. By default `on_bug` raises the exception again, for tests. If
 applying an entry raises, the member must be stopped, because its state may differ from that of its peers.
 
-No request waits longer than `request_timeout_ticks`. A write that was not applied by then fails with "request timed out"; it may
-still be applied later. The ticks during which the member applies a large write (apply_loop.py) do not count.
+A request fails after `request_timeout_ticks`, or a read after twice as many at most. A write that has timed out may still be
+applied later. The ticks during which the member applies a large write (apply_loop.py) do not count.
+
+A member does not hide a failover from its clients. It loses, delays and rejects the requests that etcd does (decision 0057).
 """
 
 from __future__ import annotations
@@ -46,10 +48,12 @@ from kvcluster.auth import SYSTEM, AuthInfo
 from kvcluster.errors import (
     AuthOldRevisionError,
     CorruptSnapshotError,
+    DeadlineExceededError,
     EtcdError,
     InternalError,
     LeaderChangedError,
     LostDataError,
+    ProposalDroppedError,
     RequestTimeoutError,
     RequestTooLargeError,
     StoppedError,
@@ -73,6 +77,7 @@ from kvcluster.member.reads import Reads
 from kvcluster.member.snapshot import load_state
 from kvcluster.member.snapshot_offers import SnapshotOffers
 from kvcluster.member.snapshot_receiver import SnapshotReceiver
+from kvcluster.member.timeout_causes import TimeoutCauses
 from kvcluster.mvcc import Store
 from kvcluster.raft import (
     COMMIT_ONLY,
@@ -90,6 +95,7 @@ from kvcluster.raft import (
     Role,
     StepRejected,
     chunks_of,
+    payload_size,
 )
 from kvcluster.watch import MAX_HOLD_S, CatchUpLimits, WatchHub
 
@@ -104,6 +110,12 @@ MAX_FORWARDED: Final = 1_000
 """Limit on cached decoded forwarded requests. Beyond it the cache is cleared; requests are then decoded when applied.
 
 With MAX_KEPT_BYTES (proposals.py), it bounds the cached entries to about 4 MB, even if they are never committed.
+"""
+
+MAX_QUEUED_FORWARD_BYTES: Final = 16 << 20
+"""Limit on the forwarded proposals that wait for a leader. Further ones are lost, and their requests time out.
+
+etcd keeps 4,096 proposals for each peer. This is room for as many proposals of 4 KiB.
 """
 
 _LARGE_OPS: Final = (ops.PUT, ops.TXN)
@@ -180,6 +192,10 @@ class Member:
             )
         )
         self._proposals = Proposals(config.id, config.incarnation)
+        self._forwards: list[Message] = []
+        """The proposals that peers have forwarded. Like this member's own, they wait for the next Ready with a leader."""
+        self._forward_bytes = 0
+        self._timeout_causes = TimeoutCauses(config)
         self.disk_queue = DiskQueue(self._proposals)
         self.disk_room = DiskRoom(self.applier.state, config.election_ticks)
         self._apply_loop = ApplyLoop(self.applier, self._proposals, config.turn_cost)
@@ -197,13 +213,18 @@ class Member:
         self.log = LogCompactor(config, storage, self.applier.state, snapshot, self.leadership)
         self._snapshot_offers = SnapshotOffers(config, self._node, self.log, self.applier.state)
         self.leader_requests = LeaderRequests(
-            config, self.lessor, self.leadership.is_in_sync, self._respond, self._when_applied, self.read_barrier
+            config,
+            self.lessor,
+            self._timeout_causes.unreachable,
+            self.leadership.is_in_sync,
+            self._respond,
+            self._when_applied,
+            self.read_barrier,
         )
         """Requests that only the leader can serve: lease renewals, and whether a learner can be promoted."""
         self._revoker = self._new_revoker()
         self._known_leader = NO_MEMBER
-        self._lost_leader = NO_MEMBER
-        """The ID of the leader while it is unreachable. Messages sent to it would be lost."""
+        self._has_had_leader = False
         self._is_publishing = False
         self._is_raising_alarm = False
         self._rejected_tick = -1
@@ -291,7 +312,13 @@ class Member:
     # ---- requests ----
 
     def propose(
-        self, op: int, payload: bytes, done: Done, parsed: Any = None, auth_info: AuthInfo | None = None
+        self,
+        op: int,
+        payload: bytes,
+        done: Done,
+        parsed: Any = None,
+        auth_info: AuthInfo | None = None,
+        is_cancelled: Callable[[], bool] | None = None,
     ) -> None:
         """Proposes a change.
 
@@ -301,6 +328,8 @@ class Member:
             done: Callback for the result, even if the request is rejected at once (stopped, too large, too many).
             parsed: The decoded message, if available.
             auth_info: The user, if authentication is enabled.
+            is_cancelled: Returns whether the client has given up. If it does so while the member has no leader, the
+                change is never proposed.
         """
         if auth_info is not None and op == ops.LEASE_REVOKE:
             done = partial(self._on_revocation_applied, payload, done, parsed, auth_info)
@@ -328,7 +357,8 @@ class Member:
                 op += ops.AUTHORIZED
                 payload = encode_identity(auth_info) + payload
                 parsed = None if parsed is None else (auth_info, parsed)
-            self._proposals.add(op, payload, done, parsed, self._timeout_tick + self.config.request_timeout_ticks)
+            deadline_tick = self._timeout_tick + self.config.request_timeout_ticks
+            self._proposals.add(op, payload, done, parsed, deadline_tick, is_cancelled)
 
     def _on_revocation_applied(
         self, payload: bytes, done: Done, parsed: Any, auth_info: AuthInfo, applied: Applied
@@ -384,7 +414,7 @@ class Member:
         elif self._reads.waiting_count >= self.config.max_pending_requests:
             done(TooManyRequestsError())
         else:
-            self._reads.add(done, self._timeout_tick + self.config.request_timeout_ticks)
+            self._reads.add(done)
 
     def _when_applied(self, done: ReadDone) -> None:
         """Calls done(None) once this member has applied up to its current commit index, which may be at once."""
@@ -433,27 +463,37 @@ class Member:
 
     def tick(self, lease_ticks: int = 1) -> None:
         """Advances the time by one tick, and the lease clock, which a test may control, by `lease_ticks`."""
+        # `ready` usually begins the batch. But there is no Ready while the disk hangs, and reads must still time out.
+        self._reads.begin_batch(self._timeout_tick + self.config.request_timeout_ticks)
         self.now_tick += 1
         if not self.is_write_paused:
             self._timeout_tick += 1
+        # Before Raft's tick, which may begin an election of a few milliseconds. etcd's renewals rarely notice those.
+        self.leader_requests.tick(self.now_tick, self._timeout_tick)
         self._node.tick()
         self._mirror_raft()
         self.lessor.tick(lease_ticks)
         self.hub.tick()
-        self._reads.retry(self.now_tick)
-        for done in self._proposals.expire(self._timeout_tick) + self.disk_queue.expire(self._timeout_tick):
-            self._respond(done, Applied(self.store.revision, b"", RequestTimeoutError()))
-        for read_done in self._reads.expire(self._timeout_tick):
-            self._respond(read_done, RequestTimeoutError())
-        self.leader_requests.tick(self.now_tick, self._timeout_tick)
+        self._expire_requests()
         self._snapshot_receiver.tick(self.applied_index)
         self._snapshot_offers.tick(self.now_tick)
         self._is_tiering_due = not self._replay_end  # during the replay, it would delay the first response
         self.leadership.complete_transfers(self.now_tick)
-        self.leader_requests.flush(self.leader)
         if self.lessor.is_primary:
             self._revoker.tick(self.lessor, self.now_tick)
             self._revoke_expired()
+
+    def _expire_requests(self) -> None:
+        """Fails the writes and reads whose deadline has passed."""
+        now_tick = self._timeout_tick
+        start_tick = now_tick - self.config.request_timeout_ticks
+        expired = self._proposals.expire(now_tick)
+        expired += [(done, False) for done in self.disk_queue.expire(now_tick)]
+        for done, was_proposed in expired:
+            error = self._timeout_causes.build_error(start_tick, was_proposed, self._node.conf_state.voters)
+            self._respond(done, Applied(self.store.revision, b"", error))
+        for read_done in self._reads.expire(now_tick):
+            self._respond(read_done, RequestTimeoutError())
 
     def advance_lease_clock(self, lease_ticks: int) -> None:
         """Advances only the lease clock, and revokes the leases that have expired."""
@@ -467,9 +507,9 @@ class Member:
 
         Raises ValueError for a message that no correct member sends, and LostDataError if the member must be stopped.
         """
-        # Any message shows that the leader is back, and may come before the transport reports it.
-        if message.sender == self._lost_leader:
-            self._lost_leader = NO_MEMBER
+        # The transport also reports a peer as unreachable if it drops a message for a full buffer, and never takes that back.
+        if self._timeout_causes.unreachable:
+            self._timeout_causes.on_reachable(message.sender, self._timeout_tick)
         if isinstance(message, LeaseRequest):
             self.leader_requests.on_request(message)
         elif isinstance(message, LeaseResponse):
@@ -486,12 +526,37 @@ class Member:
             if len(forwarded) > MAX_FORWARDED:
                 forwarded.clear()
             forwarded.update(decoded)
-            self._step(message)
+            self._queue_forward(message)
         elif not self._snapshot_receiver.is_early(message):
             if self.disk_room.usage is None:
                 self._step(message)
             else:
                 self._step_within_room(message)
+
+    def _queue_forward(self, message: Message) -> None:
+        """Keeps a forwarded proposal for the next Ready with a leader.
+
+        So a former leader that returns from a freeze or a partition passes it on to its successor, as in etcd. The write is
+        then applied, although its client may have got a timeout long ago.
+        """
+        # Checked now, because an error in `ready` would stop the member.
+        if message.term or message.to != self.id or message.sender in (self.id, NO_MEMBER):
+            raise ValueError(f"a proposal from {message.sender:x} to {message.to:x} has a term or a wrong address")
+        if self._forward_bytes < MAX_QUEUED_FORWARD_BYTES:
+            self._forwards.append(message)
+            self._forward_bytes += payload_size(message.entries)
+        else:
+            self._step_forwards()
+            self._step(message)
+
+    def _step_forwards(self) -> None:
+        """Passes the forwarded proposals to Raft, if there is a leader."""
+        if self.leader == NO_MEMBER:
+            return
+        forwards, self._forwards = self._forwards, []
+        self._forward_bytes = 0
+        for message in forwards:
+            self._step(message)
 
     def _step_within_room(self, message: Message) -> None:
         """Passes a message to Raft, without entries for which the disk has no room (disk_room.py)."""
@@ -537,53 +602,73 @@ class Member:
         self._mirror_raft()
 
     def report_unreachable(self, id: int) -> None:
-        """Records that a member is unreachable. If it is the leader, writes wait until it is back or replaced."""
-        if id == self.leader:
-            self._lost_leader = id
+        """Records that messages to a member cannot be sent, for example because its process has died."""
+        if id not in self._timeout_causes.unreachable:
+            self._timeout_causes.on_unreachable(id)
+            self.leader_requests.on_unreachable(id)
         self._node.report_unreachable(id)
 
     def report_reachable(self, id: int) -> None:
         """Records that a member is reachable again."""
-        if id == self._lost_leader:
-            self._lost_leader = NO_MEMBER
+        self._timeout_causes.on_reachable(id, self._timeout_tick)
         self._node.report_reachable(id)
 
     def has_ready(self) -> bool:
         # These are the conditions of `ready`. A request that it would leave queued must not count, or the driver would
         # spin.
         proposals = self._proposals
-        can_propose = bool(proposals.queued) and self._rejected_tick != self.now_tick
-        can_propose = can_propose or (bool(proposals.queued_changes) and self.now_tick >= self._change_tick)
-        can_propose = can_propose and self.leader != self._lost_leader
-        can_send = self.leader != NO_MEMBER and (can_propose or self._reads.needs_request)
-        return can_send or bool(self.leader_requests.outbox) or self._node.has_ready()
+        has_leader = self.leader != NO_MEMBER
+        if has_leader:
+            if self._forwards or (proposals.queued and self._rejected_tick != self.now_tick):
+                return True
+            if proposals.queued_changes and self.now_tick >= self._change_tick:
+                return True
+        if self.leader_requests.outbox or self._reads.has_work(self.now_tick, has_leader):
+            return True
+        return self._node.has_ready()
 
     def ready(self) -> Ready:
         """Returns what to persist and send. All queued requests are batched: one append, one ReadIndex."""
         self._observe_leader()
         node = self._node
-        if self.leader != NO_MEMBER:
-            # A lost proposal is never sent again, since it might be applied twice. So proposals wait while the leader is
-            # unreachable. Reads do not wait, because they are retried.
-            can_propose = self.leader != self._lost_leader
-            if self._proposals.queued and can_propose:
-                taken = self._proposals.pop_queued()
-                try:
-                    node.propose(taken)
-                except ProposalDropped:
-                    # The uncommitted log is too large. Retry with the next input or tick, until the proposal times out.
-                    # An immediate retry would be a busy loop.
-                    self._proposals.queued = taken
-                    self._rejected_tick = self.now_tick
-            if self._proposals.queued_changes and self.now_tick >= self._change_tick and can_propose:
+        has_leader = self.leader != NO_MEMBER
+        if has_leader:
+            if self._forwards:
+                self._step_forwards()
+            if self._proposals.queued:
+                self._propose_queued()
+            if self._proposals.queued_changes and self.now_tick >= self._change_tick:
                 self._propose_change()
-            if self._reads.needs_request and node.read_index(self._reads.next_context()):
+        if self._reads.has_work(self.now_tick, has_leader):
+            self._reads.begin_batch(self._timeout_tick + self.config.request_timeout_ticks)
+            if node.read_index(self._reads.context):
                 self._reads.on_sent(self.now_tick + self.config.read_retry_ticks)
         ready = node.ready()
         if self.leader_requests.outbox:
             ready.messages.extend(self.leader_requests.outbox)  # type: ignore[arg-type]  # drivers send them like raft's
             self.leader_requests.outbox.clear()
         return ready
+
+    def _propose_queued(self) -> None:
+        """Passes the queued writes to Raft. A follower forwards them, even if its leader is unreachable."""
+        proposals = self._proposals
+        while proposals.cancellable:  # a loop, because a callback may propose again
+            for done in proposals.pop_cancelled():
+                self._respond(done, Applied(self.store.revision, b"", DeadlineExceededError()))
+        taken = proposals.pop_queued()
+        try:
+            self._node.propose(taken)
+        except ProposalDropped:
+            # The next attempt waits for an input or a tick. An immediate one would be a busy loop.
+            self._rejected_tick = self.now_tick
+            if self._node.transferee == NO_MEMBER:
+                # The uncommitted log is too large. etcd has no such limit, so the writes wait.
+                proposals.queued = taken
+                return
+            for data in taken:
+                waiter = proposals.pop(data)
+                assert waiter is not None
+                self._respond(waiter[0], Applied(self.store.revision, b"", ProposalDroppedError()))
 
     def _propose_change(self) -> None:
         """Proposes the oldest membership change.
@@ -723,7 +808,12 @@ class Member:
 
     def _mirror_raft(self) -> None:
         """Copies leader and term from raft, because every request reads them. Called after everything that may change them."""
-        self.leader = self._node.leader
+        leader = self._node.leader
+        if leader != self.leader:
+            self.leader = leader
+            self.leader_requests.set_leader(leader)
+            self._timeout_causes.set_leader(leader, self._timeout_tick)
+            self._rejected_tick = -1
         term = self._node.term
         if term != self.term:
             self.term = self._header.term = term
@@ -735,14 +825,17 @@ class Member:
     def _observe_leader(self) -> None:
         """Handles a change of leader; called once per Ready."""
         leader = self.leader
-        if leader != self._known_leader:
-            self._known_leader = leader
-            for read_done in self._reads.pop_in_flight():
-                self._respond(read_done, LeaderChangedError())
-            self.leader_requests.resend_all()
-        if leader != NO_MEMBER:
-            self._publish()
-            self.leader_requests.flush(self.leader)
+        is_new = leader != self._known_leader
+        self._known_leader = leader
+        if leader == NO_MEMBER:
+            return
+        if is_new:
+            # etcd begins to serve clients only when it has a leader, so its first leader fails no read.
+            if self._has_had_leader:
+                for read_done in self._reads.pop_batch():
+                    self._respond(read_done, LeaderChangedError())
+            self._has_had_leader = True
+        self._publish()
 
     def _observe_leadership(self) -> None:
         """Starts or stops managing the expiry of leases. The leader starts once it has applied an entry of its own term.
@@ -756,12 +849,11 @@ class Member:
             return
         if is_primary:
             # Clients could not renew during the election, so their leases are extended by its timeout, as in etcd.
-            self.lessor.promote(self.config.election_ticks)
+            self.lessor.promote(self.config.lease_extension_ticks)
             self._revoker = self._new_revoker()
         else:
             self.lessor.demote()
             self._proposals.withdraw(self._revoker.on_revoked)
-        self.leader_requests.flush(self.leader)
 
     def _new_revoker(self) -> LeaseRevoker:
         config = self.config

@@ -12,7 +12,7 @@ import struct
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from kvcluster.raft import Message, check_message, decode_message, encode_message_chunks
+from kvcluster.raft import Message, MessageType, check_message, decode_message, encode_message_chunks
 
 RENEW: Final = 1
 IN_SYNC: Final = 3
@@ -49,6 +49,11 @@ _REQUEST: Final = b"\x01"
 _RESPONSE: Final = b"\x02"
 _REQUEST_FORMAT: Final = struct.Struct("<BQQQq")
 _RESPONSE_FORMAT: Final = struct.Struct("<QQQqq4x")  # the last four bytes are reserved
+
+
+def is_for_client(message: PeerMessage) -> bool:
+    """Returns whether the message is a forwarded write, a lease request, or the response to a lease request."""
+    return not isinstance(message, Message) or message.type is MessageType.PROP
 
 
 def encode_peer_message(message: PeerMessage) -> bytes:

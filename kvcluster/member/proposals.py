@@ -1,11 +1,15 @@
 """Tracks pending proposals until they are committed or time out.
 
     add ──▶ queued ──pop_queued──▶ proposed ──pop (applied)───▶ completed
-              └───────────────────────┴─────── expire ──▶ timed out
+              ├───────────────────────┴─────── expire ──▶ timed out (timeout_causes.py)
+              └── pop_cancelled ──▶ cancelled
+
+A request is queued until the next Ready, or while the member has no leader. It is proposed only once, since it might
+otherwise be applied twice. So a request that is forwarded to a leader which has just died is lost.
 
 The data of an entry is: op (1 byte), run (8 bytes: this member in this incarnation), number (8 bytes), the client's request. The
-first three, its header, identify the request that `pop` returns. A request that timed out may still be committed, which is why
-its error is a timeout and not a rejection (etcd: "request timed out").
+first three, its header, identify the request that `pop` returns. A proposed request that timed out may still be
+committed, which is why its error is a timeout and not a rejection.
 
 Upstream: pkg/wait and pkg/idutil.
 """
@@ -58,10 +62,11 @@ class Proposals:
 
     Attributes:
         waiting: The proposals without a result. Read only.
+        cancellable: For queued proposals, by header: a function that tells whether the client has cancelled. Read only.
         expired_count: The number of proposals that have timed out. Read only.
     """
 
-    __slots__ = ("queued", "queued_changes", "waiting", "expired_count", "_run", "_prefixes", "_number")
+    __slots__ = ("queued", "queued_changes", "waiting", "cancellable", "expired_count", "_run", "_prefixes", "_number")
 
     def __init__(self, member_id: int, incarnation: int) -> None:
         self._run = hashlib.sha1(b"%d %d" % (member_id, incarnation)).digest()[:8]
@@ -73,12 +78,23 @@ class Proposals:
         self.queued_changes: list[bytes] = []
         """Pending membership changes; proposed one at a time."""
         self.waiting: dict[bytes, tuple[Done, Any, int]] = {}  # key: the entry's header
+        self.cancellable: dict[bytes, Callable[[], bool]] = {}
 
-    def add(self, op: int, payload: bytes, done: Done, parsed: Any, deadline_tick: int) -> None:
+    def add(
+        self,
+        op: int,
+        payload: bytes,
+        done: Done,
+        parsed: Any,
+        deadline_tick: int,
+        is_cancelled: Callable[[], bool] | None = None,
+    ) -> None:
         number = self._number = self._number + 1
         header = self._prefixes[op] + number.to_bytes(8, "big")
         self.waiting[header] = (done, parsed, deadline_tick)
         self.queued.append(header + payload)
+        if is_cancelled is not None:
+            self.cancellable[header] = is_cancelled
 
     def add_change(self, op: int, payload: bytes, done: Done, parsed: Any, deadline_tick: int) -> None:
         """Queues a membership change, like `add`."""
@@ -100,21 +116,31 @@ class Proposals:
         """Removes and returns (done, parsed, deadline) of an entry's request; None if it is not pending here."""
         return self.waiting.pop(data[:ENTRY_HEADER_BYTES], None)
 
-    def expire(self, now_tick: int) -> list[Done]:
-        """Removes the requests whose deadline has passed; queued ones are not proposed any more."""
+    def pop_cancelled(self) -> list[Done]:
+        """Removes the queued requests that their clients have cancelled. The others can no longer be cancelled."""
+        cancelled = [header for header, is_cancelled in self.cancellable.items() if is_cancelled()]
+        self.cancellable.clear()
+        dones = [self.waiting.pop(header)[0] for header in cancelled]
+        self.queued = [data for data in self.queued if data[:ENTRY_HEADER_BYTES] in self.waiting]
+        return dones
+
+    def expire(self, now_tick: int) -> list[tuple[Done, bool]]:
+        """Removes the requests whose deadline has passed. Returns each callback, and whether its request was proposed."""
         expired: dict[bytes, Done] = {}
         for header, (done, _, deadline_tick) in self.waiting.items():
             if deadline_tick > now_tick:
                 break
             expired[header] = done
+        if not expired:
+            return []
         self.expired_count += len(expired)
         for header in expired:
             del self.waiting[header]
-        if expired and self.queued:
-            self.queued = [data for data in self.queued if data[:ENTRY_HEADER_BYTES] not in expired]
-        if expired and self.queued_changes:
-            self.queued_changes = [data for data in self.queued_changes if data[:ENTRY_HEADER_BYTES] not in expired]
-        return list(expired.values())
+            self.cancellable.pop(header, None)
+        self.queued_changes = [data for data in self.queued_changes if data[:ENTRY_HEADER_BYTES] not in expired]
+        queued = {data[:ENTRY_HEADER_BYTES]: data for data in self.queued}
+        self.queued = [data for header, data in queued.items() if header not in expired]
+        return [(done, header not in queued) for header, done in expired.items()]
 
     def withdraw(self, done: Done) -> None:
         """Removes the queued, not yet proposed requests whose callback is `done`, without calling `done`."""
@@ -131,6 +157,7 @@ class Proposals:
         """Removes all requests and returns their callbacks. Called when the member stops."""
         dones = [done for done, _, _ in self.waiting.values()]
         self.waiting.clear()
+        self.cancellable.clear()
         self.queued.clear()
         self.queued_changes.clear()
         return dones

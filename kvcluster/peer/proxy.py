@@ -8,7 +8,8 @@ DIR/links.wanted.json has the settings (links.py). After changing it, send SIGHU
 the settings apply. If it cannot apply them, it logs the reason and removes the file.
 The proxy identifies the dialer from the handshake (protocol.py), so members must use a secret and no TLS.
 
-A cut link loses all messages, but stays connected, as when a cable is pulled; new connections are closed.
+A cut link passes no messages, but stays connected, as when a cable is pulled; new connections are closed. links.py says
+which messages arrive after the partition.
 
 Upstream: pkg/proxy.
 """
@@ -23,7 +24,8 @@ from functools import partial
 from pathlib import Path
 
 from kvcluster.config import parse_url
-from kvcluster.links import Links
+from kvcluster.links import MAX_HELD_MESSAGES, Links
+from kvcluster.member import decode_peer_message, is_for_client
 from kvcluster.peer.protocol import HELLO_BYTES, LENGTH, decode_hello, encode_join
 from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES
 from kvcluster.support.process.listening import BACKLOG
@@ -44,6 +46,8 @@ class Proxy:
         self._names: dict[int, str] = {}
         """Names of the members by id, learned from the connections to their ports."""
         self._servers: dict[str, asyncio.Server] = {}
+        self._held: dict[tuple[str, str, asyncio.StreamWriter], list[bytes]] = {}
+        """The messages that wait for the end of a partition, by sender, receiver and connection."""
 
     async def apply(self) -> None:
         """Applies the settings in links.wanted.json. Raises OSError if a port is in use."""
@@ -54,7 +58,16 @@ class Proxy:
             host, port = parse_url("routes", links.routes[name][0])
             self._servers[name] = await asyncio.start_server(partial(self._serve, name), host, port, backlog=BACKLOG)
         self._links = links
+        self._release_held()
         self._wanted.rename(self._applied)
+
+    def _release_held(self) -> None:
+        """Forwards the held messages of the links that have been healed."""
+        for sender, target, writer in list(self._held):
+            if not self._links.is_cut(sender, target):
+                messages = self._held.pop((sender, target, writer))
+                if not writer.is_closing():
+                    writer.writelines(messages)
 
     def reject(self) -> None:
         """Discards the settings in links.wanted.json. The previous settings stay in links.json."""
@@ -96,6 +109,10 @@ class Proxy:
             header = await reader.readexactly(LENGTH.size)
             message = header + await reader.readexactly(LENGTH.unpack(header)[0])
             links, name = self._links, self._names.get(sender, "")
+            if links.is_cut(name, target) and _is_for_client(message):
+                held = self._held.setdefault((name, target, writer), [])
+                if len(held) < MAX_HELD_MESSAGES:
+                    held.append(message)
             if links.should_drop(name, target):
                 continue
             delay_s = links.delay_s(name, target)
@@ -106,6 +123,13 @@ class Proxy:
             else:
                 writer.write(message)
                 await writer.drain()
+
+
+def _is_for_client(frame: bytes) -> bool:
+    try:
+        return is_for_client(decode_peer_message(frame[LENGTH.size :]))
+    except ValueError:  # a frame of the transport itself, such as a ping or a chunk of a snapshot
+        return False
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -435,6 +435,11 @@ class RawNode:
         return self._raft.leader
 
     @property
+    def transferee(self) -> int:
+        """The ID of the member to which this leader is transferring its leadership, or 0."""
+        return self._raft.transferee
+
+    @property
     def term(self) -> int:
         """The current term."""
         return self._raft.term

@@ -97,10 +97,13 @@ class RpcAuthorizer:
         self, call: ServiceCall, op: int, payload: bytes, done: Callable[[Applied], object], parsed: Any = None
     ) -> None:
         """Calls Member.propose with the user of the call."""
+        member = self._member
+        # With a leader, the write is proposed in this turn, before its client can cancel it.
+        is_cancelled = None if member.leader else lambda: not call.is_active
         if self.auth.is_enabled:
-            self.resolve(call, lambda auth_info: self._member.propose(op, payload, done, parsed, auth_info))
+            self.resolve(call, lambda auth_info: member.propose(op, payload, done, parsed, auth_info, is_cancelled))
         else:
-            self._member.propose(op, payload, done, parsed)
+            member.propose(op, payload, done, parsed, None, is_cancelled)
 
     def propose_and_respond(self, call: ServiceCall, op: int, payload: bytes, parsed: Any = None) -> None:
         """Proposes a change with the user of the call, and replies when it is applied."""

@@ -59,4 +59,9 @@ def is_required_leader_missing(call: ServiceCall, member: Member) -> bool:
 
     As in etcd this applies to every call, serializable reads included (v3rpc/interceptor.go).
     """
-    return not member.leader and call.metadata.get("hasleader") == "true"
+    return not member.leader and requires_leader(call)
+
+
+def requires_leader(call: ServiceCall) -> bool:
+    """Returns whether the call was made with clientv3's WithRequireLeader."""
+    return call.metadata.get("hasleader") == "true"

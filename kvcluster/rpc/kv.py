@@ -81,7 +81,7 @@ class KvService:
         call.respond(self._member.header(applied.revision), applied.body)
 
     def _propose(self, call: ServiceCall, op: int, payload: bytes, request: Any) -> None:
-        if self._auth.is_enabled:
+        if self._auth.is_enabled or not self._member.leader:
             self._authorizer.propose(call, op, payload, partial(self._respond, call), request)
         else:  # inlined from RpcAuthorizer.propose, to save a call
             self._member.propose(op, payload, partial(self._respond, call), request)
@@ -100,7 +100,7 @@ class KvService:
         except EtcdError as error:
             call.fail(*status_of(error))
             return
-        if self._auth.is_enabled:
+        if self._auth.is_enabled or not self._member.leader:
             self._propose(call, ops.PUT, payload, request)
         else:  # inlined from RpcAuthorizer.propose, to save a call
             self._member.propose(ops.PUT, payload, partial(self._respond, call), request)

@@ -13,7 +13,7 @@ from kvcluster.errors import EtcdError, NoLeaderError, TooManyRequestsError
 from kvcluster.lease import Lease
 from kvcluster.member import LeaseResponse, Member, check_keys, check_lease_keys, encode_field, ops
 from kvcluster.rpc.authorizer import RpcAuthorizer
-from kvcluster.rpc.decoding import decode, decode_unary, is_required_leader_missing
+from kvcluster.rpc.decoding import decode, decode_unary, is_required_leader_missing, requires_leader
 from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.quota import LEASE_COST_BYTES, Quota
 from kvcluster.rpc.status import status_of
@@ -59,7 +59,7 @@ class LeaseService:
         stream = KeepAliveStream(call, self._member, self._authorizer, self._require_leader_streams)
         if is_required_leader_missing(call, self._member):
             call.finish(*status_of(NoLeaderError()))
-        elif call.metadata.get("hasleader") == "true":
+        elif requires_leader(call):
             self._require_leader_streams[stream] = None
         return stream
 
@@ -144,14 +144,15 @@ class LeaseService:
 class KeepAliveStream:
     """A LeaseKeepAlive stream, which replies to its requests in order.
 
-    Renewals are pipelined: a client renews all its leases on one stream, and a response from the leader may take as
-    long as a write.
+    Renewals go to the leader in batches: a client renews all its leases on one stream, and a response from the leader may
+    take as long as a write. The next batch waits for this one. So a renewal that is stuck at a frozen leader blocks the
+    later ones, as in etcd, which handles them one by one.
 
     The header is taken before the renewal, so a successful response never has a revision at or after the lease's
     expiry. The stream is closed if more than the member's `max_pending_requests` are pending.
     """
 
-    __slots__ = ("_call", "_member", "_authorizer", "_group", "_renewals", "_is_half_closed")
+    __slots__ = ("_call", "_member", "_authorizer", "_group", "_renewals", "_waiting", "_is_half_closed")
 
     def __init__(
         self, call: ServiceCall, member: Member, authorizer: RpcAuthorizer, group: dict[KeepAliveStream, None]
@@ -162,7 +163,9 @@ class KeepAliveStream:
         self._authorizer = authorizer
         self._group = group
         self._renewals: deque[_Renewal] = deque()
-        """Renewals without a response yet, in request order."""
+        """The renewals of the present batch without a response yet, in request order."""
+        self._waiting: list[int] = []
+        """The lease IDs of the next batch."""
         self._is_half_closed = False
 
     def on_message(self, payload: bytes) -> None:
@@ -172,20 +175,32 @@ class KeepAliveStream:
         if request is None:
             self.on_cancel()
             return
-        if len(self._renewals) >= self._member.config.max_pending_requests:
+        if len(self._renewals) + len(self._waiting) >= self._member.config.max_pending_requests:
             self.close(TooManyRequestsError())
             return
-        renewal = _Renewal(request.ID, self._member.header(self._member.store.revision))
-        self._renewals.append(renewal)
+        self._waiting.append(request.ID)
+        if not self._renewals:
+            self._begin_batch()
+
+    def _begin_batch(self) -> None:
+        header = self._member.header(self._member.store.revision)
+        batch = [_Renewal(lease, header) for lease in self._waiting]
+        self._waiting.clear()
+        self._renewals.extend(batch)
+        for renewal in batch:
+            if self._call.is_active:
+                self._renew(renewal)
+
+    def _renew(self, renewal: _Renewal) -> None:
         if self._authorizer.auth.is_enabled:
             try:
                 auth_info = self._authorizer.auth.exempt_admin(self._authorizer.get_auth_info(self._call))
                 self._authorizer.auth.check_authenticated(auth_info)
-                check_lease_keys(self._member.applier.state, auth_info, request.ID)
+                check_lease_keys(self._member.applier.state, auth_info, renewal.lease)
             except EtcdError as error:
                 self._on_result(renewal, error)
                 return
-        self._member.leader_requests.renew(request.ID, partial(self._on_result, renewal))
+        self._member.leader_requests.renew(renewal.lease, partial(self._on_result, renewal))
 
     def _on_result(self, renewal: _Renewal, result: LeaseResponse | EtcdError) -> None:
         renewal.result = result
@@ -197,7 +212,10 @@ class KeepAliveStream:
             renewal = renewals.popleft()
             response = pb.LeaseKeepAliveResponse(ID=renewal.lease, TTL=first.ttl_s)
             self._call.send(renewal.header, response.SerializeToString())
-        self._finish_if_done()
+        if self._waiting and not renewals:
+            self._begin_batch()
+        else:
+            self._finish_if_done()
 
     def _finish_if_done(self) -> None:
         if self._is_half_closed and not self._renewals:
@@ -215,6 +233,7 @@ class KeepAliveStream:
     def on_cancel(self) -> None:
         self._group.pop(self, None)
         self._renewals.clear()
+        self._waiting.clear()
 
     def on_drain(self) -> None:
         """Does nothing: responses are small."""

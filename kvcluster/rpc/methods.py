@@ -36,10 +36,13 @@ from kvcluster.rpc.reflection import REFLECTION_METHODS
 from kvcluster.rpc.snapshot import SnapshotService
 from kvcluster.rpc.tokens import DEFAULT_TTL_S, build_tokens
 from kvcluster.rpc.watch import WatchService
+from kvcluster.support.timing.clock import Clock, SystemClock
 from kvcluster.wire import BIDI, SERVER_STREAM, UNARY, RpcMethod
 
 PROGRESS_INTERVAL_S: Final = 600.0
 """etcd's --watch-progress-notify-interval."""
+MAX_LEADERLESS_CHECKS: Final = 3
+"""etcd's maxNoLeaderCnt."""
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024
 """As in etcd, a gRPC message may exceed the largest request by this much."""
 
@@ -94,12 +97,15 @@ class RpcServices:
         # Whether membership changes that endanger the quorum are rejected (etcd's --strict-reconfig-check).
         strict_reconfig_check: bool = True,
         max_learners: int = 1,
+        # The clock by which JWTs expire. None: the system's.
+        clock: Clock | None = None,
         # Returns the method to serve instead of the one at a path, for fault injection.
         intercept: Callable[[bytes, RpcMethod], RpcMethod] | None = None,
     ) -> None:
         """Creates the services. Raises ConfigError for invalid token keys."""
         self.quota_bytes = quota_bytes
-        self._tokens = build_tokens(member, auth.token, auth.token_ttl_s)
+        self._tokens = build_tokens(member, auth.token, auth.token_ttl_s, clock or SystemClock())
+        self._trusts_callers = trusts_callers
         authorizer = RpcAuthorizer(
             member, self._tokens, use_common_name=auth.use_common_name, trusts_callers=trusts_callers
         )
@@ -172,7 +178,7 @@ class RpcServices:
         }
         """The methods by path."""
         self._member = member
-        self._leaderless_ticks = 0
+        self._leaderless_checks = 0
         self._unrestricted = dict(self.methods)
         self._intercept = intercept
         self._is_restricted: bool | None = None
@@ -188,18 +194,35 @@ class RpcServices:
                 methods = {path: self._intercept(path, method) for path, method in methods.items()}
             self.methods.update(methods)
 
-    def tick(self) -> None:
-        """Ticks the services.
+    def _check_leader(self) -> None:
+        """Closes the streams that require a leader, if the last checks have all found none (etcd: monitorLeader).
 
-        As in etcd, streams that require a leader close after three election timeouts without one.
+        There is one check per election timeout. So a stream ends two to three election timeouts after its member has lost
+        the leader.
         """
-        self._leaderless_ticks = 0 if self._member.leader else self._leaderless_ticks + 1
-        if self._leaderless_ticks >= 3 * self._member.config.election_ticks:
+        if self._member.leader:
+            self._leaderless_checks = 0
+            return
+        self._leaderless_checks += 1
+        if self._leaderless_checks >= MAX_LEADERLESS_CHECKS:
             self._lease.close_without_leader()
+            self._recipes.close_without_leader()
             self.watch.close_without_leader()
+
+    def tick(self) -> None:
+        """Ticks the services."""
+        if self._member.now_tick % self._member.config.election_ticks == 0:
+            self._check_leader()
         self._quota.tick()
-        self._tokens.tick()
         self._snapshots.tick()
         self._recipes.tick()
         self._range_streams.tick()
         self.watch.tick()
+        self.follow_lease_clock()
+
+    def follow_lease_clock(self) -> None:
+        """Expires tokens and sends progress notifications. Call it also when the lease clock jumps between two ticks."""
+        # The services of embedded clients do not see the calls that keep a token alive.
+        if not self._trusts_callers:
+            self._tokens.tick()
+        self.watch.notify_progress()

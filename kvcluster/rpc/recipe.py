@@ -19,10 +19,17 @@ from typing import Any, Final
 
 from kvcluster import pb
 from kvcluster.auth import ANONYMOUS, AuthInfo
-from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, InternalError
+from kvcluster.errors import (
+    CompactedError,
+    DeadlineExceededError,
+    EmptyKeyError,
+    EtcdError,
+    InternalError,
+    NoLeaderError,
+)
 from kvcluster.member import Applied, Member, ops
 from kvcluster.rpc.authorizer import RpcAuthorizer
-from kvcluster.rpc.decoding import UnaryHandler, build_unary_handler
+from kvcluster.rpc.decoding import UnaryHandler, build_unary_handler, is_required_leader_missing, requires_leader
 from kvcluster.rpc.fair import FairQueue
 from kvcluster.rpc.status import status_of
 from kvcluster.steps import Steps
@@ -142,6 +149,7 @@ class RecipeSession:
         self._was_current = bool(auth_info.user) and auth_info.revision >= self.member.auth.revision
         self._coroutine: Coroutine[RecipeStep, Any, None] | None = None
         self._renew_tick = 0
+        self._is_renewing = False
         self._outcomes: list[tuple[Any, BaseException | None]] = []
         self._is_stepping = False
         self._writable_waiter: Outcome | None = None
@@ -172,9 +180,12 @@ class RecipeSession:
             return coroutine.throw(error) if error is not None else coroutine.send(value)
         except (StopIteration, CallCancelled):
             self._finish()
+        except DeadlineExceededError as timeout:
+            self._finish()
+            self.call.fail(*status_of(timeout))
         except EtcdError as rejection:
             self._finish()
-            # In etcd the recipe is a client inside the server, so errors reach the caller without their gRPC code.
+            # In etcd the recipe is a client inside the server, so other errors reach the caller without their gRPC code.
             self.call.fail(codes.UNKNOWN, str(rejection))
         except Exception as bug:  # a bug in the recipe
             self._finish()
@@ -196,12 +207,16 @@ class RecipeSession:
         if waiting is not None and self.call.buffered_bytes <= HIGH_WATER_BYTES:
             self._writable_waiter = None
             waiting(None, None)
-        if self.lease and self.member.now_tick >= self._renew_tick:
+        if self.lease and not self._is_renewing and self.member.now_tick >= self._renew_tick:
             lease = self.member.lessor.find(self.lease)
             if lease is not None:
                 ticks_per_second = max(1000 // self.member.config.tick_ms, 1)
                 self._renew_tick = self.member.now_tick + max(lease.ttl_s * ticks_per_second // 3, 1)
-                self.member.leader_requests.renew(self.lease, lambda response: None)
+                self._is_renewing = True
+                self.member.leader_requests.renew(self.lease, self._on_renewed)
+
+    def _on_renewed(self, result: object) -> None:
+        self._is_renewing = False
 
     def _auth_info(self) -> AuthInfo | None:
         """Returns the user for the next step, or None without authentication.
@@ -247,7 +262,8 @@ class RecipeSession:
                     response.header.revision = applied.revision
                     outcome(response, None)
 
-            self.member.propose(op, request.SerializeToString(), done, None, self._auth_info())
+            is_cancelled = None if self.member.leader else lambda: not self.call.is_active
+            self.member.propose(op, request.SerializeToString(), done, None, self._auth_info(), is_cancelled)
 
         return RecipeStep(start)
 
@@ -342,6 +358,7 @@ class Recipes:
         self.fair_queue = fair_queue
         self._authorizer = authorizer
         self._sessions: dict[ServiceCall, RecipeSession] = {}
+        self._require_leader_streams: dict[ServiceCall, None] = {}
 
     def start(
         self,
@@ -356,9 +373,13 @@ class Recipes:
             session = self._sessions[call] = RecipeSession(self, call, auth_info)
             if not is_stream:
                 call.add_cancel_callback(session.cancel)
+            elif requires_leader(call):
+                self._require_leader_streams[call] = None
             session.run(recipe(session))
 
-        if self._authorizer.auth.is_enabled:
+        if is_stream and is_required_leader_missing(call, self.member):
+            call.finish(*status_of(NoLeaderError()))
+        elif self._authorizer.auth.is_enabled:
             self._authorizer.resolve(call, begin)
         else:
             begin(ANONYMOUS)
@@ -378,6 +399,13 @@ class Recipes:
 
     def unregister(self, session: RecipeSession) -> None:
         self._sessions.pop(session.call, None)
+        self._require_leader_streams.pop(session.call, None)
+
+    def close_without_leader(self) -> None:
+        """Closes the streams whose clients require a leader. Called when the leader is lost."""
+        for call in list(self._require_leader_streams):
+            self.cancel(call)
+            call.finish(*status_of(NoLeaderError()))
 
     def tick(self) -> None:
         for session in list(self._sessions.values()):

@@ -38,6 +38,7 @@ _CODES: Final[dict[type[errors.EtcdError], int]] = {
     errors.LeaderChangedError: codes.UNAVAILABLE,
     errors.StoppedError: codes.UNAVAILABLE,
     errors.RequestTimeoutError: codes.UNAVAILABLE,
+    errors.DeadlineExceededError: codes.DEADLINE_EXCEEDED,
     errors.WatchCanceledError: codes.CANCELLED,
     errors.UserEmptyError: codes.INVALID_ARGUMENT,
     errors.RoleEmptyError: codes.INVALID_ARGUMENT,

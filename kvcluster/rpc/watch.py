@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from functools import partial
+from itertools import takewhile
 from typing import Final
 
 from kvcluster import pb
@@ -35,7 +36,7 @@ from kvcluster.errors import (
 )
 from kvcluster.member import Member
 from kvcluster.rpc.authorizer import RpcAuthorizer
-from kvcluster.rpc.decoding import decode, is_required_leader_missing
+from kvcluster.rpc.decoding import decode, is_required_leader_missing, requires_leader
 from kvcluster.rpc.encoding import split_events
 from kvcluster.rpc.status import status_of
 from kvcluster.support.encoding.varints import encode_varint
@@ -104,7 +105,7 @@ class StreamWatcher:
 
 
 class WatchService:
-    """All watch streams of a member. `tick` sends progress notifications."""
+    """All watch streams of a member."""
 
     def __init__(
         self, member: Member, authorizer: RpcAuthorizer, *, progress_ticks: int, max_response_bytes: int
@@ -114,7 +115,8 @@ class WatchService:
         self.max_response_bytes = max_response_bytes
         self._progress_ticks = progress_ticks
         self._auth_revision = member.auth.revision
-        self._streams: dict[ServerWatchStream, None] = {}
+        self._streams: dict[ServerWatchStream, int] = {}
+        """The open streams, each with the tick of the lease clock at which its progress notification is due, in that order."""
         self._closed_watchers: list[StreamWatcher] = []
         """Watchers of closed streams that are still in the hub."""
         self._releases_in_turn = 0
@@ -134,7 +136,7 @@ class WatchService:
         if is_required_leader_missing(call, self.member):
             call.finish(*status_of(NoLeaderError()))
         else:
-            self._streams[stream] = None
+            self._streams[stream] = self.member.lessor.now_ticks + self._progress_ticks
         return stream
 
     def unregister(self, stream: ServerWatchStream, watchers: Iterable[StreamWatcher]) -> None:
@@ -169,7 +171,7 @@ class WatchService:
             stream.close(NoLeaderError())
 
     def tick(self) -> None:
-        """Cancels the watchers of deleted users, and sends the progress notifications that are due. Call it on every tick."""
+        """Cancels the watchers of deleted users, and responds to waiting progress requests. Call it on every tick."""
         member = self.member
         if member.auth.revision != self._auth_revision:
             self._auth_revision = member.auth.revision
@@ -177,15 +179,31 @@ class WatchService:
                 stream.cancel_for_deleted_users()
         for stream in list(self.progress_requests):
             stream.respond_to_progress_request()
-        if member.now_tick % self._progress_ticks == 0:
-            for stream in self._streams:
-                stream.notify_progress()
+
+    def notify_progress(self) -> None:
+        """Sends the periodic notifications that are due. As in etcd, the interval begins when a stream is opened."""
+        now = self.member.lessor.now_ticks
+        due_streams = list(takewhile(lambda stream: self._streams[stream] <= now, self._streams))
+        for stream in due_streams:
+            del self._streams[stream]  # moves it to the end
+            self._streams[stream] = now + self._progress_ticks
+        for stream in due_streams:
+            stream.notify_progress()
+
+    def next_due_ticks(self) -> int | None:
+        """Returns the ticks of the lease clock until the next periodic notification, or None if no watcher wants one."""
+        for stream, due_tick in self._streams.items():
+            if stream.wants_progress:
+                return due_tick - self.member.lessor.now_ticks
+        return None
 
 
 class ServerWatchStream:
     """One Watch stream. It implements ServerStreamHandler, and the watch hub's EventReceiver."""
 
     def __init__(self, call: ServiceCall, service: WatchService) -> None:
+        self.call = call
+        """The client's call. Responses go to `_call`, which differs only after `redirect`."""
         self._call = call
         self._service = service
         self._member: Member = service.member
@@ -197,11 +215,15 @@ class ServerWatchStream:
         self._is_resume_scheduled = False
         self._unread_responses = 0
         self._is_closed = False
-        self.requires_leader = call.metadata.get("hasleader") == "true"
+        self.requires_leader = requires_leader(call)
+
+    def redirect(self, call: ServiceCall) -> None:
+        """Sends the responses to this call from now on, for fault injection."""
+        self._call = call
 
     @property
-    def call(self) -> ServiceCall:
-        return self._call
+    def wants_progress(self) -> bool:
+        return any(watcher.wants_progress for watcher in self._watchers.values())
 
     @property
     def ranges(self) -> list[tuple[bytes, bytes]]:

@@ -51,6 +51,8 @@ MAX_READIES = 64
 
 A request needs only a few, so the limit matters only for long chains, such as revocations.
 """
+STALLED_TICKS = 3
+"""A leader that has not ticked for this long must confirm that it still leads before it renews a lease (etcd: isActive)."""
 SMALL_BYTES = 64 << 10
 """Maximum size of new log entries that are synced in the event loop if the disk is fast.
 
@@ -78,6 +80,7 @@ class Driver:
     ) -> None:
         self.member = member
         member.on_bug = log_bug
+        member.leader_requests.is_stalled = self._is_stalled
         self.on_tick: list[Callable[[], object]] = []
         self.lease_ticks: Callable[[], int] | None = None
         """Callback that returns the lease ticks since its last call. With None, leases follow Raft's ticks."""
@@ -85,6 +88,8 @@ class Driver:
         self.peers = peers
         self.unauthenticated_services: RpcServices | None = None
         """The services that clients in this process share. The first client creates them."""
+        self.build_unauthenticated_services: Callable[[], RpcServices] | None = None
+        """Creates those services with the server's settings. With None, they have the default settings."""
         self.events = EventLog(member, storage.last_index())
         self.slow_apply_s = math.inf
         """A batch of entries that takes longer than this to apply is logged."""
@@ -244,6 +249,10 @@ class Driver:
             changed: asyncio.Future[None] = self.loop.create_future()
             self._changed.append(changed)
             await changed
+
+    def _is_stalled(self) -> bool:
+        last_tick_s = self._next_tick - self.tick_s
+        return self.is_paused or self.loop.time() > last_tick_s + STALLED_TICKS * self.tick_s
 
     def _tick(self) -> None:
         now = self.loop.time()

@@ -176,7 +176,7 @@ def raise_the_alarm_without_catching_up(patch: pytest.MonkeyPatch) -> None:
 
 BUGS = {
     # bug: (the first seed that finds it, to save time; the error that the simulator reports)
-    read_without_asking_a_quorum: (10, "stale"),
+    read_without_asking_a_quorum: (66, "stale"),
     miss_cold_keys: (1, "read|was"),
     forget_votes: (102, "both led term"),
     vote_for_any_candidate: (4, "commit|lost"),

@@ -6,23 +6,28 @@ stopped ──start──▶ running ──stop──▶ stopped        configur
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from kvcluster.cluster.roles import ROLES, MemberRef, name_of, resolve_roles
 from kvcluster.cluster.status.members import MemberStatus, describe_state
+from kvcluster.config import ServerConfig, parse_retention
+from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, NoLeaderError, RequestTimeoutError, StoppedError, WrongLoopError
 from kvcluster.member import Member, MemberConfig
 from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import MemoryStorage
 from kvcluster.server import Driver
+from kvcluster.server.assembly import build_listener, build_services
 from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.security.tls import ReloadingTls
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
@@ -38,18 +43,19 @@ ROUNDING_TICKS = 1e-6
 class ClientPorts:
     """The client ports of one member, which survive a restart. `opened` holds the URL and certificates of each."""
 
-    def __init__(self) -> None:
+    def __init__(self, server: ServerConfig) -> None:
+        self._server = server
         self.opened: list[tuple[str, TlsFiles]] = []
         self._listeners: list[ClientListener] = []
         self._held: list[socket.socket] = []
 
-    async def open(self, driver: Driver, services: RpcServices | None, url: str, tls: TlsFiles) -> str:
+    async def open(self, driver: Driver, services: RpcServices, url: str, tls: TlsFiles) -> str:
         """Opens another port, and returns its URL. Raises ConfigError if it is taken."""
         url = await self._listen(driver, services, url, tls)
         self.opened.append((url, tls))
         return url
 
-    async def reopen(self, driver: Driver, services: RpcServices | None) -> None:
+    async def reopen(self, driver: Driver, services: RpcServices) -> None:
         """Opens all ports again, after `close`. One that was released, and has been taken since, is replaced.
 
         Raises ConfigError if another process has taken a port in spite of its reservation.
@@ -64,10 +70,8 @@ class ClientPorts:
                     raise
                 self.opened[index] = await self._listen(driver, services, f"{url.rpartition(':')[0]}:0", tls), tls
 
-    async def _listen(self, driver: Driver, services: RpcServices | None, url: str, tls: TlsFiles) -> str:
-        from kvcluster.server import ClientListener  # noqa: PLC0415 - HTTP/2 is slow to load, and most members have no port
-
-        listener = ClientListener(driver, services, tls=ReloadingTls(tls) if tls.is_on else None)
+    async def _listen(self, driver: Driver, services: RpcServices, url: str, tls: TlsFiles) -> str:
+        listener = build_listener(self._server, driver, services, ReloadingTls(tls) if tls.is_on else None)
         url = await listener.start(url)
         self._listeners.append(listener)
         return url
@@ -97,10 +101,15 @@ class ClientPorts:
 
 
 class LeaseTicker:
-    """Advances a member's lease time with the VirtualClock (as its Follower), while Raft uses real time."""
+    """Advances a member's lease time with the VirtualClock (as its Follower), while Raft uses real time.
 
-    def __init__(self, clock: VirtualClock, driver: Driver) -> None:
+    Simple tokens and progress notifications count the lease time too.
+    """
+
+    def __init__(self, clock: VirtualClock, member: LocalMember) -> None:
+        driver = member.running
         self._clock = clock
+        self._member = member
         self._driver = driver
         self._tick_s = driver.tick_s
         self._began_s = clock.monotonic_s()
@@ -116,7 +125,10 @@ class LeaseTicker:
         return self._passed_ticks - before
 
     def next_due_s(self) -> float | None:
-        ticks = self._driver.member.lessor.next_due_ticks()
+        due_ticks = [self._driver.member.lessor.next_due_ticks()]
+        if self._member.services is not None:
+            due_ticks.append(self._member.services.watch.next_due_ticks())
+        ticks = min((ticks for ticks in due_ticks if ticks is not None), default=None)
         if ticks is None or not self._driver.is_running:
             return None
         return self._began_s + (self._passed_ticks + ticks) * self._tick_s - self._clock.monotonic_s()
@@ -124,23 +136,28 @@ class LeaseTicker:
     def catch_up(self) -> None:
         if self._driver.is_running:
             self._driver.member.advance_lease_clock(self._take_ticks())
+            if self._member.services is not None:
+                self._member.services.follow_lease_clock()
             self._driver.wake()
 
 
 class LocalMember:
     """One in-process member. `driver` is None while it is stopped, and `services` until it has a port."""
 
-    def __init__(self, config: MemberConfig, storage: MemoryStorage) -> None:
+    build_services: Callable[[], RpcServices]
+    """Each start sets it."""
+
+    def __init__(self, config: MemberConfig, storage: MemoryStorage, server: ServerConfig) -> None:
         self.config = config
         self.name = config.record.name
         self.storage = storage
-        self.ports = ClientPorts()
+        self.ports = ClientPorts(server)
         self.is_removed = False
         self.driver: Driver | None = None
         self.newest: Member | None = None
         """The Member of the last start, even if it has stopped since."""
         self.services: RpcServices | None = None
-        self.service_options: dict[str, Any] = {}
+        self.tasks = Tasks()
         self.lease_ticker: LeaseTicker | None = None
         self.starts = 0
         self.leaderless_ticks = 0
@@ -164,16 +181,13 @@ class LocalMember:
 
     async def reopen_ports(self) -> None:
         """Reopens the member's client ports after a restart. Raises ConfigError if another process has taken a port."""
-        driver = self.running
-        await self.ports.reopen(driver, self.start_services() if self.ports.opened else None)
+        if self.ports.opened:
+            await self.ports.reopen(self.running, self.start_services())
 
     def start_services(self) -> RpcServices:
         """Returns the services of the running member for its ports. The first call since its start creates them."""
-        from kvcluster.rpc import RpcServices  # noqa: PLC0415 - the services are slow to load, and most members have no port
-
         if self.services is None:
-            self.services = RpcServices(self.running.member, **self.service_options)
-            self.running.on_tick.append(self.services.tick)
+            self.services = self.build_services()
         return self.services
 
 
@@ -182,7 +196,8 @@ class LocalMembers:
 
     Args:
         rng: The source of seeds for elections.
-        clock: The clock for leases. None means real time.
+        clock: The clock for leases, tokens, progress notifications and auto-compaction. None means real time.
+        server: The settings of every member.
         on_tick: Called with a member after each of its ticks.
     """
 
@@ -190,7 +205,7 @@ class LocalMembers:
         self,
         rng: Random,
         clock: VirtualClock | None,
-        progress_interval_s: float,
+        server: ServerConfig,
         on_tick: Callable[[LocalMember], object],
     ) -> None:
         self.all: list[LocalMember] = []
@@ -201,7 +216,7 @@ class LocalMembers:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._rng = rng
         self._clock = clock
-        self._progress_interval_s = progress_interval_s
+        self._server = server
         self._on_tick = on_tick
         self.intercept: Callable[[str, Driver, bytes, RpcMethod], RpcMethod] | None = None
         """Wraps each method of the members that start from now on (interceptor.py)."""
@@ -281,7 +296,7 @@ class LocalMembers:
 
     def add(self, config: MemberConfig, storage: MemoryStorage) -> LocalMember:
         """Adds a member without starting it."""
-        member = LocalMember(config, storage)
+        member = LocalMember(config, storage, self._server)
         self.all.append(member)
         self._histories[config.id] = tuple(self.all)
         return member
@@ -300,20 +315,48 @@ class LocalMembers:
         member.starts += 1
         config = member.config = replace(member.config, incarnation=member.starts, seed=self._rng.getrandbits(32))
         driver = Driver(Member(config, member.storage), member.storage, tick_s=config.tick_ms / 1000)
-        driver.peers = self.network.register(config.id, driver.deliver, member.name)
-        intercept = None if self.intercept is None else partial(self.intercept, member.name, driver)
-        member.services = None
-        member.service_options = {"progress_interval_s": self._progress_interval_s, "intercept": intercept}
+        driver.peers = self.network.register(config.id, driver.deliver, member.name, observer=driver)
+        member.driver, member.newest = driver, driver.member
+        self._prepare_services(member)
         driver.on_tick.append(partial(self._on_tick, member))
         if self._clock is not None:
-            member.lease_ticker = LeaseTicker(self._clock, driver)
+            member.lease_ticker = LeaseTicker(self._clock, member)
             self._clock.add_follower(member.lease_ticker)
-        member.driver, member.newest = driver, driver.member
         member.leaderless_ticks = 0
         self._loop = driver.loop
         driver.start()
         driver.events.on_started()
+        if parse_retention(self._server.auto_compaction_mode, self._server.auto_compaction_retention):
+            self._start_compactor(member)
         return driver
+
+    def _prepare_services(self, member: LocalMember) -> None:
+        """Lets the first port and the first embedded client of a starting member build the services that they need."""
+        driver = member.running
+        build = partial(build_services, self._server, driver, clock=self._clock, up_s=partial(self._up_s, member))
+        intercept = None if self.intercept is None else partial(self.intercept, member.name, driver)
+        driver.build_unauthenticated_services = partial(build, trusts_callers=True)
+        member.build_services = partial(build, intercept=intercept)
+        member.services = None
+        if (
+            self._server.quota_backend_bytes > 0
+        ):  # the services raise the alarm, also for the writes of embedded clients
+            member.start_services()
+
+    def _up_s(self, member: LocalMember, peer_id: int) -> float:
+        """Returns for how long a member has been connected to a peer. A new connection counts as stable at once."""
+        for peer in self:
+            if peer.config.id == peer_id and peer.driver is not None:
+                return 0 if self.network.links.is_cut(member.name, peer.name) else math.inf
+        return 0
+
+    def _start_compactor(self, member: LocalMember) -> None:
+        from kvcluster.server.compactor import build_compactor, run_compactor  # noqa: PLC0415 - few members need it
+
+        compactor = build_compactor(self._server.auto_compaction_mode, self._server.auto_compaction_retention)
+        assert compactor is not None
+        driver = member.running
+        member.tasks.start(run_compactor(compactor, driver.member, EmbeddedClient(lambda: driver), self._clock))
 
     async def stop(self, member: LocalMember) -> Member:
         """Stops a running member and closes its ports. Returns the stopped Member."""
@@ -323,5 +366,6 @@ class LocalMembers:
             member.lease_ticker = None
         self.network.unregister(member.config.id)
         driver.stop()
+        await cancel_tasks(member.tasks)
         await member.ports.close()
         return driver.member

@@ -180,6 +180,7 @@ def test_a_new_leader_knows_all_acknowledged_leases(three: Network) -> None:
     three.drop = lambda message: False
     results = Results()
     for member in others:
+        member.report_unreachable(leader.id)
         member.leader_requests.time_to_live(7, results)
         member.leader_requests.renew(7, results)
     three.tick(60, only=[member.id for member in others])

@@ -7,6 +7,7 @@ from typing import Any
 from kvcluster.errors import (
     LeaderChangedError,
     NoLeaderError,
+    ProposalDroppedError,
     RequestTimeoutError,
     RequestTooLargeError,
     StoppedError,
@@ -68,7 +69,7 @@ def test_requests_without_a_leader_time_out_and_have_no_effect() -> None:
     network.tick(19)
     assert not write and not read and not renewal
     network.tick(1)
-    assert str(write.only.error) == "etcdserver: request timed out"
+    assert str(write.only.error) == "context deadline exceeded"
     assert isinstance(read.only, RequestTimeoutError) and isinstance(renewal.only, NoLeaderError)
     for host in network.hosts.values():
         host.is_cut = False
@@ -76,25 +77,63 @@ def test_requests_without_a_leader_time_out_and_have_no_effect() -> None:
     assert network[1].store.get(b"late") is None and network[1].pending_count == 0
 
 
-def test_a_write_waits_for_a_new_leader_if_the_old_one_is_unreachable(three: Network) -> None:
+def test_writes_to_a_dead_leader_are_lost_and_only_its_successor_names_the_cause(three: Network) -> None:
     """If the leader is killed, its connections close at once, but the others elect a new leader only a second later."""
-    leader, follower = three.settle(), three.follower()
+    leader = three.settle()
     three.hosts[leader.id].is_cut = True
-    follower.report_unreachable(leader.id)
-    results = put(follower, b"k")
-    three.pump()
-    three.tick(40, only=[id for id in three.hosts if id != leader.id])
-    assert results.only.error is None, "the write was not sent to the new leader"
+    writes = {}
+    for id in three.hosts.keys() - {leader.id}:
+        three[id].report_unreachable(leader.id)
+        writes[id] = put(three[id], b"k")
+    three.tick(70, only=list(writes))
+    assert {three[id].is_leader: str(write.only.error) for id, write in writes.items()} == {
+        True: "etcdserver: request timed out, possibly due to previous leader failure",
+        False: "etcdserver: request timed out",
+    }
+    assert [three[id].store.get(b"k") for id in writes] == [None, None]
 
 
-def test_a_write_waits_until_the_leader_is_reachable_again(three: Network) -> None:
+def test_a_leader_rejects_writes_while_it_transfers_its_leadership(three: Network) -> None:
     leader, follower = three.settle(), three.follower()
-    follower.report_unreachable(leader.id)
-    results = put(follower, b"k")
-    three.pump()
-    assert results == []
-    three.tick(2, only=[leader.id])
-    assert results.only.error is None, "the write was not sent after the leader's next heartbeat"
+    leader.leadership.move(follower.id, Results())
+    write = put(leader, b"k")
+    three.tick(10)
+    assert isinstance(write.only.error, ProposalDroppedError)
+    assert follower.is_leader and follower.store.get(b"k") is None
+
+
+def test_a_read_without_a_leader_fails_when_a_leader_appears(three: Network) -> None:
+    three.settle()
+    follower = three.follower()
+    three.hosts[follower.id].is_cut = True
+    three.tick(20)
+    read = Results()
+    follower.read_barrier(read)
+    three.tick()
+    three.hosts[follower.id].is_cut = False
+    three.tick(5)
+    assert isinstance(read.only, LeaderChangedError)
+
+
+def test_a_read_waits_for_the_first_leader_after_the_start() -> None:
+    network = Network(3)
+    read = Results()
+    network[1].read_barrier(read)
+    network.settle()
+    assert read.only is None
+
+
+def test_the_timeout_of_a_read_begins_when_the_read_before_it_has_failed() -> None:
+    network = Network(3, request_timeout_ticks=20)
+    network.hosts[1].is_cut = True
+    first, second = Results(), Results()
+    for read in (first, second):
+        network[1].read_barrier(read)
+        network.pump()
+    network.tick(39)
+    assert isinstance(first.only, RequestTimeoutError) and not second
+    network.tick()
+    assert isinstance(second.only, RequestTimeoutError)
 
 
 def test_proposals_of_a_leader_that_is_cut_off_time_out() -> None:

@@ -351,7 +351,9 @@ def test_keep_alive_stream_that_ends_with_an_invalid_request_is_forgotten(bench:
 def test_streams_with_hasleader_fail_if_there_is_no_leader() -> None:
     lost = Bench(members=3, election_ticks=5)
     no_leader = (UNAVAILABLE, "etcdserver: no leader")
-    for stream in (lost.watch({"hasleader": "true"}), lost.keep_alive({"hasleader": "true"})):
+    observer = lost.stream("/v3electionpb.Election/Observe", pb.LeaderResponse, {"hasleader": "true"})
+    observer.send(pb.LeaderRequest(name=b"election"))
+    for stream in (lost.watch({"hasleader": "true"}), lost.keep_alive({"hasleader": "true"}), observer):
         assert stream.call.status == no_leader
     without_hasleader = lost.watch()
     without_hasleader.create(b"a")
@@ -359,17 +361,18 @@ def test_streams_with_hasleader_fail_if_there_is_no_leader() -> None:
     assert without_hasleader.call.status is None
 
 
-def test_streams_with_hasleader_end_30_ticks_after_the_leader_is_lost(bench: Bench) -> None:
+def test_streams_with_hasleader_end_at_the_third_check_without_a_leader(bench: Bench) -> None:
     watch, renewals = bench.watch({"hasleader": "true"}), bench.keep_alive({"hasleader": "true"})
     without_hasleader = bench.keep_alive()
     watch.create(b"a")
-    bench.tick(40)
+    observer = bench.stream("/v3electionpb.Election/Observe", pb.LeaderResponse, {"hasleader": "true"})
+    observer.send(pb.LeaderRequest(name=b"election"))
+    bench.tick(45)
     bench.services._member = Leaderless(bench.member)
-    for _ in range(29):
-        bench.services.tick()
-    assert watch.call.status is None and renewals.call.status is None
-    bench.services.tick()
-    assert watch.call.status == renewals.call.status == (UNAVAILABLE, "etcdserver: no leader")
+    bench.tick(24)  # the checks are at the ticks 50, 60 and 70
+    assert watch.call.status is None and renewals.call.status is None and observer.call.status is None
+    bench.tick()
+    assert watch.call.status == renewals.call.status == observer.call.status == (UNAVAILABLE, "etcdserver: no leader")
     assert len(bench.member.hub) == 0 and without_hasleader.call.status is None
 
 
@@ -399,14 +402,15 @@ def test_keep_alive_responses_come_in_order(bench: Bench) -> None:
 
 
 @pytest.mark.pure
-def test_renewals_on_one_stream_do_not_wait_for_each_other(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_renewals_on_one_stream_go_to_the_leader_in_batches(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """A client may renew hundreds of leases on a stream, and each response from the leader takes as long as a write."""
     asked: dict[int, Callable[[LeaseResponse], None]] = {}
     monkeypatch.setattr(LeaderRequests, "renew", lambda requests, id, done: asked.update({id: done}))
     stream = bench.keep_alive()
     for id in (1, 2, 3):
         assert stream.send(pb.LeaseKeepAliveRequest(ID=id)) == []
-    for id, responses in ((2, []), (1, [1, 2]), (3, [3])):
+    assert list(asked) == [1]
+    for id, responses in ((1, [1]), (3, []), (2, [2, 3])):
         asked[id](LeaseResponse(1, 1, 1, 60, 60))
         assert [response.ID for response in stream.responses()] == responses
 
@@ -445,6 +449,7 @@ def test_thousands_of_delayed_keep_alives_complete_in_one_turn(bench: Bench) -> 
         stream.handler.on_message(request)
     assert stream.responses() == []
     bench.put(b"k")  # the member takes charge of the leases again after it has applied an entry
+    bench.tick()
     assert [response.TTL for response in stream.responses()] == [50] * 5000
     stream.handler.on_half_close()
     assert stream.call.status == (0, "")

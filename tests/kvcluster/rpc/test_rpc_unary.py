@@ -9,7 +9,7 @@ import pytest
 from kvcluster import pb
 from kvcluster.errors import StoppedError
 from kvcluster.member import ops
-from kvcluster.wire import UNARY
+from kvcluster.wire import UNARY, codes
 
 from .conftest import Bench, FakeCall
 
@@ -275,7 +275,8 @@ def test_calls_without_a_leader_fail_or_time_out() -> None:
                for name, request in (requests[0], ("KV/Range", pb.RangeRequest(key=b"a")), requests[4])]  # fmt: skip
     assert [call.status for call in waiting] == [None] * 3
     lost.tick(20)
-    assert [call.status for call in waiting[:2]] == [(UNAVAILABLE, "etcdserver: request timed out")] * 2
+    assert waiting[0].status == (codes.DEADLINE_EXCEEDED, "context deadline exceeded")
+    assert waiting[1].status == (UNAVAILABLE, "etcdserver: request timed out")
     assert waiting[2].status == (UNAVAILABLE, "etcdserver: no leader")
 
 

@@ -89,7 +89,7 @@ def parse_retention(mode: str, retention: str) -> float:
 
 @dataclass(frozen=True, kw_only=True)
 class ServerConfig:
-    """The configuration of a `Server`, with the flags of etcd and of `kvcluster serve` as fields.
+    """The configuration of a `Server` or of a `Cluster`'s members, with the flags of etcd and `kvcluster serve` as fields.
 
     The field `data_dir` is the flag --data-dir, and so on; error messages name the flags. The numeric defaults are etcd's.
     `heartbeat_interval` and `election_timeout` are in milliseconds, as in etcd. The fields that begin with `initial_` count

@@ -7,7 +7,8 @@ member. The rest go through the method table that also serves the sockets, so th
 other argument takes the path of the remote client (UnaryCalls), where protobuf converts or rejects it.
 
 For every call the client gets its member from `find`: a fixed one, or the current leader (kvcluster.cluster decides). `find`
-returns a MemberHost: the member and the driver that runs it (server.Driver).
+returns a MemberHost: the member and the driver that runs it (server.Driver). During an election, a client that follows the
+leader waits for the new one (client/leader.py). A client of a fixed member does not, so its write may be lost, as in etcd.
 
 Watches receive their events from the member's watch hub. If a reader is slow, its bounded queue fills up, and the hub serves the
 watcher from the history later. `move_watches` moves watchers to another member, from the next revision they need, so nothing is
@@ -27,7 +28,7 @@ Upstream: server/etcdserver/api/v3client.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, Unpack
@@ -50,8 +51,9 @@ from kvcluster.client.interface import (
     WatchBatch,
     Watcher,
 )
+from kvcluster.client.leader import needs_leader
 from kvcluster.client.queue import WatchQueue
-from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, LeaseNotFoundError, StoppedError, WrongLoopError
+from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, LeaderChangedError, LeaseNotFoundError, ProposalDroppedError, StoppedError, WrongLoopError
 from kvcluster.member import (
     MAX_TXN_OPS,
     Applied,
@@ -82,7 +84,7 @@ if TYPE_CHECKING:
 YIELD_EVERY = 100
 """A lower value spends more iterations of the event loop on reads; a higher one keeps other tasks waiting longer."""
 BACKOFF_S = 0.02
-"""The backoff before retrying a read that failed because the leader changed.
+"""The backoff before retrying a request that failed because of a change of the leader.
 
 It only prevents a busy loop, so it is far below an election timeout.
 """
@@ -111,6 +113,7 @@ class MemberHost(Protocol):
 
     All in-process clients share them, because they live as long as the member.
     """
+    build_unauthenticated_services: Callable[[], RpcServices] | None
 
     @property
     def member(self) -> Member: ...
@@ -127,6 +130,7 @@ class EmbeddedClient(UnaryCalls):
 
     Args:
         find: Returns the member to use now, or raises StoppedError if there is none.
+        follows_leader: Whether `find` returns the leader whenever there is one.
         timeout_s: The timeout of a read, including retries. The member times out writes (request_timeout_ticks).
         progress_interval_s: The interval of progress notifications, for watches that request them.
         max_txn_ops: The member's limit on the operations in one transaction.
@@ -143,11 +147,13 @@ class EmbeddedClient(UnaryCalls):
         self,
         find: Callable[[], MemberHost],
         *,
+        follows_leader: bool = False,
         timeout_s: float = 7.0,  # etcd's request timeout, as in the remote client
         progress_interval_s: float = PROGRESS_INTERVAL_S,
         max_txn_ops: int = MAX_TXN_OPS,
     ) -> None:
         self._find = find
+        self._follows_leader = follows_leader
         self._timeout_s = timeout_s
         self._progress_interval_s = progress_interval_s
         self._watchers: dict[EmbeddedWatcher, None] = {}
@@ -182,33 +188,64 @@ class EmbeddedClient(UnaryCalls):
             raise WrongLoopError
         return host
 
+    async def _wait_for_election(self, host: MemberHost) -> MemberHost:
+        """Returns the member for a request that needs the leader. Raises the error of a read, such as its timeout."""
+        if not self._follows_leader or host.member.is_leader:
+            return host
+        error = await _start_read_barrier(host)
+        if error is not None and not isinstance(error, LeaderChangedError):
+            raise error
+        return self._host()
+
+    async def _retry_dropped(self, write: Callable[[], Awaitable[T]]) -> T:
+        """Retries a write that the leader has dropped, until the transfer of its leadership has ended."""
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + self._timeout_s
+        while True:
+            await unpatched.sleep(BACKOFF_S)
+            try:
+                return await write()
+            except ProposalDroppedError:
+                if loop.time() >= deadline_s:
+                    raise
+
     # -- infrequent calls: the method table -------------------------------------------------------------------------
 
     async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
-        from kvcluster.rpc import RpcServices  # noqa: PLC0415 - the services are slow to load, and many clients need none
-
         async with asyncio.timeout(self._timeout_s if is_read else None):
             while True:
                 host = self._host()
-                call = _Call()
-                if host.unauthenticated_services is None:
-                    host.unauthenticated_services = RpcServices(host.member, trusts_callers=True)
-                host.unauthenticated_services.methods[path.encode()].handler(call, payload)
-                host.wake()
-                self._calls[call] = None
                 try:
-                    return await call.response
+                    return await self._call_once(host, path, payload, is_read)
+                except ProposalDroppedError:
+                    return await self._retry_dropped(lambda: self._call_once(self._host(), path, payload, is_read))
                 except EtcdError as error:
                     if not is_read or not is_retryable(error, is_read=True):
                         raise
-                finally:
-                    del self._calls[call]
                 await unpatched.sleep(BACKOFF_S)
+
+    async def _call_once(self, host: MemberHost, path: str, payload: bytes, is_read: bool) -> bytes:
+        from kvcluster.rpc import RpcServices  # noqa: PLC0415 - the services are slow to load, and many clients need none
+
+        if not host.member.is_leader and needs_leader(path, payload, is_read=is_read):
+            host = await self._wait_for_election(host)
+        call = _Call()
+        if host.unauthenticated_services is None:
+            build_default = partial(RpcServices, host.member, trusts_callers=True)
+            build = host.build_unauthenticated_services or build_default
+            host.unauthenticated_services = build()
+        host.unauthenticated_services.methods[path.encode()].handler(call, payload)
+        host.wake()
+        self._calls[call] = None
+        try:
+            return await call.response
+        finally:
+            del self._calls[call]
 
     @checked
     async def keep_alive_once(self, id: int) -> LeaseInfo:
         request = pb.LeaseKeepAliveRequest(ID=id)  # rejects an ID beyond 64 bits, which a follower could not forward
-        host = self._host()
+        host = await self._wait_for_election(self._host())
         future: asyncio.Future[LeaseResponse | EtcdError] = asyncio.get_running_loop().create_future()
         host.member.leader_requests.renew(request.ID, partial(_settle, future))
         host.wake()
@@ -233,10 +270,7 @@ class EmbeddedClient(UnaryCalls):
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self._timeout_s
         while True:
-            future: asyncio.Future[EtcdError | None] = loop.create_future()
-            member.read_barrier(partial(_settle, future))
-            host.wake()
-            error = await future
+            error = await _start_read_barrier(host)
             if error is None:
                 return member
             if not is_retryable(error, is_read=True) or loop.time() >= deadline_s:
@@ -298,8 +332,8 @@ class EmbeddedClient(UnaryCalls):
 
     # -- writes -----------------------------------------------------------------------------------------------------
 
-    def _propose(self, op: int, payload: bytes, request: Any) -> asyncio.Future[Applied]:
-        """Proposes a change and returns a future for the result.
+    async def _propose(self, op: int, payload: bytes, request: Any, is_retry: bool = False) -> Applied:
+        """Proposes a change and returns the result.
 
         This member applies `request`, to save parsing, while the other members parse `payload`. So `request` must be
         what parsing `payload` gives, and must contain nothing that the caller can change. Otherwise the replicas diverge.
@@ -310,12 +344,20 @@ class EmbeddedClient(UnaryCalls):
         loop = asyncio.get_running_loop()
         if loop is not host.loop:
             raise WrongLoopError
-        future: asyncio.Future[Applied] = loop.create_future()
         member = host.member
+        if member.leader != member.id:
+            host = await self._wait_for_election(host)
+            member = host.member
+        future: asyncio.Future[Applied] = loop.create_future()
         auth_info = SYSTEM if member.auth.is_enabled else None
         member.propose(op, payload, partial(_settle_applied, future), request, auth_info)
         host.wake()
-        return future
+        try:
+            return await future
+        except ProposalDroppedError:
+            if is_retry:
+                raise
+        return await self._retry_dropped(partial(self._propose, op, payload, request, is_retry=True))
 
     async def put(self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False) -> PutResult:
         if not (type(key) is type(value) is bytes and _is_int64(lease) and type(prev_kv) is bool):
@@ -620,6 +662,14 @@ async def _run_steps(steps: Steps[T], turn_cost: int) -> T:
         if budget <= 0:
             await unpatched.sleep(0)
             budget = turn_cost
+
+
+def _start_read_barrier(host: MemberHost) -> asyncio.Future[EtcdError | None]:
+    """Returns a future that gets None once the member can serve a linearizable read, or else the error."""
+    future: asyncio.Future[EtcdError | None] = host.loop.create_future()
+    host.member.read_barrier(partial(_settle, future))
+    host.wake()
+    return future
 
 
 def _settle(future: asyncio.Future[Any], result: Any) -> None:

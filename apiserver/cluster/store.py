@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -16,6 +17,9 @@ from kvcluster.support.timing.virtual_clock import VirtualClock
 if TYPE_CHECKING:
     from kvcluster import AsyncCluster
     from kvcluster.cluster import MemberStatus
+
+REQUEST_TIMEOUT_S = 5.0
+"""How long a request waits for a quorum of the embedded store: etcd's timeout, without its allowance for elections."""
 
 
 class StoreSettings(NamedTuple):
@@ -103,15 +107,15 @@ class ClusterStore:
             self.urls = list(settings.etcd_servers)
             return await kvcluster.connect(settings.etcd_servers)
 
+        server = kvcluster.ServerConfig(quota_backend_bytes=-1)
         if settings.members == 1:
             # Ticks are most of the cost of an idle cluster. A single member sends no heartbeats, so it can tick slowly.
-            tick_ms, election_ticks = self.single_tick_ms, 2
-        else:
-            tick_ms, election_ticks = 20, 10
+            server = replace(server, heartbeat_interval=self.single_tick_ms, election_timeout=10 * self.single_tick_ms)
         store = kvcluster.AsyncCluster(
             members=settings.members,
-            tick_ms=tick_ms,
-            election_ticks=election_ticks,
+            server=server,
+            fast_elections=settings.members > 1,
+            request_timeout_s=REQUEST_TIMEOUT_S,
             time=clock or "real",
             seed=seed or 0,  # with the same member IDs, a copy of the cluster can restore its snapshots
             tune_gc=settings.tune_gc,

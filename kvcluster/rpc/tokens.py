@@ -20,7 +20,7 @@ from kvcluster.config import parse_duration
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member
 from kvcluster.support.process.user_files import read_file
-from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.clock import Clock
 
 DEFAULT_TTL_S: Final = 300
 """etcd's --auth-token-ttl. A client with an expired token must authenticate again."""
@@ -49,13 +49,18 @@ class Tokens(Protocol):
 
 
 class SimpleTokens:
-    """etcd's simple tokens. A token expires on a member that has not seen it for `ttl_s` seconds."""
+    """etcd's simple tokens. A token expires on a member that has not seen it for `ttl_s` seconds.
+
+    The time is that of the member's leases, which a test can advance.
+    """
 
     def __init__(self, member: Member, ttl_s: int = DEFAULT_TTL_S) -> None:
         self._member = member
         self._auth: AuthStore = member.auth
         self._ttl_ticks = max(ttl_s * 1000 // member.config.tick_ms, 1)
         self._used: dict[str, int] = {}
+        self._check_ticks = 1000 // member.config.tick_ms
+        self._checked_tick = self._previous_tick = member.lessor.now_ticks
 
     def new_prefix(self) -> str:
         import secrets
@@ -71,7 +76,7 @@ class SimpleTokens:
         user = self._auth.tokens.get(prefix)
         if user is None:
             return None
-        self._used[prefix] = self._member.now_tick
+        self._used[prefix] = self._member.lessor.now_ticks
         return AuthInfo(user, self._auth.revision)
 
     def must_wait_for(self, token: str) -> bool:
@@ -81,13 +86,16 @@ class SimpleTokens:
         return int(number) > self._member.applied_index
 
     def tick(self) -> None:
-        """Expires unused tokens, with a check every tenth of the TTL."""
-        now = self._member.now_tick
-        if not self._auth.tokens or now % max(self._ttl_ticks // 10, 1):
+        """Expires unused tokens, with a check every second, as in etcd."""
+        now = self._member.lessor.now_ticks
+        previous, self._previous_tick = self._previous_tick, now
+        if now - self._checked_tick < self._check_ticks:
             return
-        self._used = {prefix: self._used.get(prefix, now) for prefix in self._auth.tokens}
+        self._checked_tick = now
+        # If the clock has jumped, a new token was issued before the jump.
+        self._used = {prefix: self._used.get(prefix, previous) for prefix in self._auth.tokens}
         for prefix, used in list(self._used.items()):
-            if now - used >= self._ttl_ticks:
+            if now - used > self._ttl_ticks:
                 del self._used[prefix]
                 del self._auth.tokens[prefix]
 
@@ -95,13 +103,16 @@ class SimpleTokens:
 class JwtTokens:
     """JWT tokens; create them with `build_tokens`. A token is verified once and then cached until it expires."""
 
-    def __init__(self, auth: AuthStore, algorithm: str, private_key: bytes, public_key: bytes, ttl_s: float) -> None:
+    def __init__(
+        self, auth: AuthStore, algorithm: str, private_key: bytes, public_key: bytes, ttl_s: float, clock: Clock
+    ) -> None:
         """Stores the keys. With an empty `private_key`, this member can only verify tokens."""
         self._auth = auth
         self._algorithm = algorithm
         self._private_key = private_key
         self._public_key = public_key
         self._ttl_s = ttl_s
+        self._clock = clock
         self._cache: dict[str, tuple[AuthInfo, float]] = {}
 
     def sign(self, user: str, revision: int) -> str | None:
@@ -110,7 +121,7 @@ class JwtTokens:
 
         if not self._private_key:
             return None
-        claims = {"username": user, "revision": revision, "exp": int(unpatched.time() + self._ttl_s)}
+        claims = {"username": user, "revision": revision, "exp": int(self._clock.now_s() + self._ttl_s)}
         return jwt.encode(claims, self._private_key, algorithm=self._algorithm)
 
     def find(self, token: str) -> AuthInfo | None:
@@ -123,7 +134,7 @@ class JwtTokens:
                 self._cache.clear()
             self._cache[token] = cached
         identity, expires_s = cached
-        if unpatched.time() >= expires_s:
+        if self._clock.now_s() >= expires_s:
             self._cache.pop(token, None)
             return None
         return identity if self._auth.is_current(identity) else None
@@ -132,11 +143,12 @@ class JwtTokens:
         import jwt
 
         try:
+            # PyJWT would compare `exp` with the system time. `find` compares it with our clock.
             claims: dict[str, Any] = jwt.decode(
-                token, self._public_key, algorithms=[self._algorithm], options={"require": ["exp"]}
+                token, self._public_key, algorithms=[self._algorithm], options={"require": ["exp"], "verify_exp": False}
             )
-            return AuthInfo(str(claims["username"]), int(claims["revision"])), float(claims["exp"])
-        except (jwt.PyJWTError, KeyError, TypeError, ValueError):
+            return AuthInfo(str(claims["username"]), int(claims["revision"])), int(claims["exp"])
+        except (jwt.PyJWTError, KeyError, OverflowError, TypeError, ValueError):
             return None
 
     def must_wait_for(self, token: str) -> bool:
@@ -163,7 +175,7 @@ def parse_jwt_options(flag_value: str) -> dict[str, str]:
     return options
 
 
-def build_tokens(member: Member, auth_token: str, ttl_s: int) -> SimpleTokens | JwtTokens:
+def build_tokens(member: Member, auth_token: str, ttl_s: int, clock: Clock) -> SimpleTokens | JwtTokens:
     """Builds the token provider from --auth-token ("simple" or "jwt,…") and --auth-token-ttl.
 
     Raises ConfigError, whose message never contains a key.
@@ -182,7 +194,7 @@ def build_tokens(member: Member, auth_token: str, ttl_s: int) -> SimpleTokens | 
     if algorithm.startswith("HS"):
         private_key = private_key or public_key
     lifetime_s = parse_duration("auth-token", options["ttl"]) if "ttl" in options else float(DEFAULT_TTL_S)
-    tokens = JwtTokens(member.auth, algorithm, private_key, public_key, lifetime_s)
+    tokens = JwtTokens(member.auth, algorithm, private_key, public_key, lifetime_s, clock)
     _check_key_pair(tokens)
     return tokens
 

@@ -11,7 +11,6 @@ Upstream: server/etcdserver/api/v3compactor.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections import deque
 
@@ -19,7 +18,7 @@ from kvcluster.config import parse_retention
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import CompactedError, EtcdError
 from kvcluster.member import Member
-from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
 
@@ -66,15 +65,17 @@ def build_compactor(mode: str, retention: str) -> Compactor | None:
     return Compactor(mode, kept) if kept else None
 
 
-async def run_compactor(compactor: Compactor, member: Member, client: EmbeddedClient) -> None:
-    """Compacts periodically until cancelled."""
-    loop = asyncio.get_running_loop()
+async def run_compactor(
+    compactor: Compactor, member: Member, client: EmbeddedClient, clock: TimerClock | None = None
+) -> None:
+    """Compacts periodically until cancelled. Without a clock, it uses the real time."""
+    clock = clock or LoopClock()
     while True:
-        await unpatched.sleep(compactor.interval_s)
+        await clock.routine.sleep(compactor.interval_s)
         if not member.is_leader:
             compactor.clear()
             continue
-        revision = compactor.due_revision(loop.time(), member.store.revision)
+        revision = compactor.due_revision(clock.monotonic_s(), member.store.revision)
         if revision is None:
             continue
         try:

@@ -16,7 +16,7 @@ from typing import Any
 from kvcluster.config import MEMBER_FILE, ServerConfig
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.member import MemberConfig, MemberRecord
-from kvcluster.server.joining import common_fields
+from kvcluster.server.assembly import common_fields
 from kvcluster.support.process.own_dir import find_data_dir_warning, read_own_file
 from kvcluster.wal import LOCK_FILE, DirFiles, DiskStorage
 

@@ -20,24 +20,7 @@ from kvcluster.errors import ConfigError
 from kvcluster.member import Member, MemberConfig, MemberRecord
 from kvcluster.peer.handshake import fetch_membership
 from kvcluster.peer.secret import PeerSecret
-
-
-def request_timeout_ms(config: ServerConfig) -> int:
-    """Returns how long a request may take: etcd's ReqTimeout, which allows for two elections."""
-    return 5000 + 2 * config.election_timeout
-
-
-def common_fields(config: ServerConfig, incarnation: int) -> dict[str, Any]:
-    """Returns the fields of a MemberConfig that do not depend on the members of the cluster."""
-    return {
-        "incarnation": incarnation,
-        "seed": incarnation & 0xFFFFFFFF,
-        "tick_ms": config.heartbeat_interval,
-        "election_ticks": max(config.election_timeout // config.heartbeat_interval, 2),
-        "request_timeout_ticks": max(request_timeout_ms(config) // config.heartbeat_interval, 1),
-        "max_request_bytes": config.max_request_bytes,
-        "snapshot_entries": config.snapshot_count,
-    }
+from kvcluster.server.assembly import common_fields
 
 
 def describe_membership(member: Member) -> bytes:

@@ -135,6 +135,12 @@ def max_message_bytes(driver: Driver) -> int:
     return driver.member.config.max_request_bytes + GRPC_OVERHEAD_BYTES
 
 
+def _refresh_and_build(tls: ReloadingTls, factory: Callable[[], asyncio.BaseProtocol]) -> asyncio.BaseProtocol:
+    """Builds the protocol of a connection before its handshake, so it gets the certificate that is on disk, as in etcd."""
+    tls.refresh()
+    return factory()
+
+
 class MixedServer:
     """Accepts TLS and plaintext connections on one socket, and tells them apart by the first byte (like cmux)."""
 
@@ -247,7 +253,8 @@ class ClientListener:
     async def serve(self, listening: socket.socket, *, is_tls: bool = False, is_plain: bool = False) -> str:
         """Serves a listening socket and returns its URL. With both `is_tls` and `is_plain` it accepts both protocols."""
         if is_tls and is_plain and self._tls is not None:
-            self._mixed_servers.append(MixedServer(listening, self.port, self._tls.context))
+            factory = partial(_refresh_and_build, self._tls, self.port)
+            self._mixed_servers.append(MixedServer(listening, factory, self._tls.context))
             return url_of(listening, "https")
         return await self._serve(self.port, listening, is_tls)
 
@@ -262,14 +269,15 @@ class ClientListener:
             build = partial(PeerCredFilter, factory)
             self._servers.append(await start_server(self._loop.create_unix_server, build, listening))
             return url
-        context = self._tls.context if is_tls and self._tls is not None else None
+        context = None
+        if is_tls and self._tls is not None:
+            context = self._tls.context
+            factory = partial(_refresh_and_build, self._tls, factory)
         self._servers.append(await serve_tcp(factory, listening, context))
         return url
 
     def _tick(self) -> None:
         self.port.expire(self._loop.time())
-        if self._tls is not None:
-            self._tls.tick()
 
     def _metrics(self) -> tuple[bytes, str]:
         """Returns the metrics and their content type."""

@@ -17,6 +17,7 @@ import os
 import socket
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kvcluster.config import ServerConfig, is_https, parse_retention, parse_url
@@ -26,14 +27,14 @@ from kvcluster.member.force_new_cluster import remove_other_members
 from kvcluster.peer.secret import PeerSecret, read_secret
 from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage
-from kvcluster.rpc import AuthOptions, RpcServices
+from kvcluster.rpc import RpcServices
+from kvcluster.server.assembly import build_listener, build_services, common_fields, request_timeout_ms
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.data_dir import DataDir
 from kvcluster.server.driver import Driver
-from kvcluster.server.joining import build_joining_config, common_fields, describe_membership, request_timeout_ms
+from kvcluster.server.joining import build_joining_config, describe_membership
 from kvcluster.server.keepalive import build_keepalive_policy
 from kvcluster.server.listener import ClientListener, bind_url, max_message_bytes, remove_file, url_of
-from kvcluster.server.origin_check import OriginPolicy, host_names
 from kvcluster.server.peer_monitor import PeerMonitor
 from kvcluster.support.process.listening import is_unix_socket
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
@@ -169,6 +170,7 @@ class MemberServer:
         await self._start_peers(member_config, directory.log_id if directory else incarnation)
         self._warn_about_open_peer_port()
         services = self._build_services()
+        self._driver.build_unauthenticated_services = partial(self._build_services, trusts_callers=True)
         self._driver.start()
         if config.transport == "grpcio":
             await self._start_grpcio(services, sockets)
@@ -208,40 +210,20 @@ class MemberServer:
         driver = self._driver
         if driver is None or not driver.is_running:
             raise StoppedError
-        if driver.unauthenticated_services is None:
-            driver.unauthenticated_services = self._build_services(trusts_callers=True)
         return driver
 
     def _build_services(self, *, trusts_callers: bool = False) -> RpcServices:
-        config = self.config
-        services = RpcServices(
-            self.member,
+        return build_services(
+            self.config,
+            self.driver,
             trusts_callers=trusts_callers,
-            max_txn_ops=config.max_txn_ops,
-            progress_interval_s=config.watch_progress_notify_interval_s,
-            quota_bytes=config.quota_bytes,
-            auth=AuthOptions(
-                config.auth_token, config.auth_token_ttl_s, config.bcrypt_cost, config.client_tls.client_cert_auth
-            ),
             offload=self.driver.offload,
             up_s=self._peers.up_s if self._peers is not None else lambda member: 0,
-            strict_reconfig_check=config.strict_reconfig_check,
-            max_learners=config.max_learners,
         )
-        self.driver.on_tick.append(services.tick)
-        return services
 
     async def _start_listener(self, services: RpcServices, sockets: list[socket.socket]) -> None:
         config = self.config
-        listener = self._listener = ClientListener(
-            self.driver,
-            services,
-            self._client_tls,
-            origin_policy=OriginPolicy(config.cors, config.host_whitelist, host_names(config.advertise_client_urls)),
-            serves_gateway=config.enable_grpc_gateway,
-            max_concurrent_streams=config.max_concurrent_streams,
-            keepalive=build_keepalive_policy(config),
-        )
+        listener = self._listener = build_listener(config, self.driver, services, self._client_tls)
         schemes: dict[socket.socket, set[bool]] = {}
         for listening, url in zip(sockets, config.listen_client_urls, strict=True):
             schemes.setdefault(listening, set()).add(is_https(url))

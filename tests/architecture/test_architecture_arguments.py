@@ -220,7 +220,8 @@ async def create_instances(stack: AsyncExitStack, tmp_path: Path) -> list[Any]:
     return [
         kube, kube.aio, kube.requests, async_kube, async_kube.requests, async_kube.client(),
         apiserver.ObjectCommands(async_kube.client()),
-        etcd, etcd.aio, etcd.requests, async_etcd, async_etcd.client(), remote, kvcluster.Namespaced(remote, b"a/"),
+        etcd, etcd.aio, etcd.requests, etcd.aio.requests, async_etcd, async_etcd.client(),
+        remote, kvcluster.Namespaced(remote, b"a/"),
         stack.enter_context(sync.connect(etcd.url)), kvcluster.ProcessCluster(state_dir=tmp_path),
     ]  # fmt: skip
 

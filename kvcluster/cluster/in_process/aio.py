@@ -39,12 +39,14 @@ from kvcluster.cluster.in_process.handles import AsyncRequests
 from kvcluster.cluster.in_process.members import LocalMember, LocalMembers
 from kvcluster.cluster.in_process.request_faults import RequestFaults
 from kvcluster.cluster.in_process.request_matching import FaultMatch, WatchMatch
+from kvcluster.cluster.in_process.settings import DEFAULTS, build_member_fields, check_server
 from kvcluster.cluster.in_process.snapshots import Snapshots
 from kvcluster.cluster.methods import ClusterMethods
 from kvcluster.cluster.replacement import promote
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.shortcuts import Shortcuts
 from kvcluster.cluster.status.members import MemberStatus, fill_in_lags, query_status
+from kvcluster.config import ServerConfig
 from kvcluster.embedded import EmbeddedClient
 from kvcluster.errors import ConfigError, EtcdError, StoppedError
 from kvcluster.member import Applied, Member, MemberConfig, MemberRecord, member_id, ops
@@ -105,11 +107,9 @@ class AsyncCluster(ClusterMethods[int]):
         time: Time = "real",
         seed: int | None = None,
         port: int | None = None,
-        tick_ms: int = 20,
-        election_ticks: int = 10,
-        request_timeout_s: float = 5.0,
-        watch_progress_notify_interval_s: float = 600.0,
-        snapshot_entries: int = 10_000,
+        server: ServerConfig = DEFAULTS,
+        fast_elections: bool = True,
+        request_timeout_s: float | None = None,
         tune_gc: bool = False,
         intercept_requests: bool = False,
         stop_timeout_s: float = STOP_TIMEOUT_S,
@@ -118,18 +118,18 @@ class AsyncCluster(ClusterMethods[int]):
 
         Args:
             members: The number of members, from 1 to 9.
-            time: "real", or "manual" so that leases expire only through `advance` and `expire`. AsyncCluster has only the
-                real time of its caller's event loop.
+            time: "real", or "manual" so that leases and tokens expire only through `advance` and `expire`. AsyncCluster
+                has only the real time of its caller's event loop.
             seed: The seed for member IDs and elections. None means random.
             port: The client port of the first member; 0 means any free port. The rest get free ports. With None,
                 AsyncCluster opens no ports until `listen`, and Cluster opens free ones.
-            tick_ms: The Raft tick interval in milliseconds. The defaults elect a leader within half a second, even on a
-                slow host, because all members slow down together.
-            election_ticks: The election timeout in ticks. The default is etcd's.
-            request_timeout_s: Seconds after which a write without a quorum times out. The default is etcd's, without
-                its allowance for elections.
-            watch_progress_notify_interval_s: Seconds between the progress notifications of a watch. The default is etcd's.
-            snapshot_entries: The number of entries after which the Raft log is compacted. The default is etcd's.
+            server: The settings of every member, such as TLS, tokens, limits and auto-compaction. Those for names,
+                addresses, peer connections and the disk are rejected.
+            fast_elections: Whether heartbeats and elections take a fifth of etcd's default times. The TTLs of leases
+                and the request timeout stay etcd's. False gives etcd's own timeouts. If `server` has another
+                `heartbeat_interval` or `election_timeout` than the default, neither is shortened.
+            request_timeout_s: Seconds of real time after which a request without a quorum times out. None means
+                etcd's: 5 s plus twice the `election_timeout` of `server`, so 7 s by default.
             tune_gc: Tune the garbage collector of the whole process until the cluster stops, for large stores.
                 Long-lived objects, including the caller's, are frozen (gc.freeze), so their reference cycles are not
                 freed meanwhile.
@@ -138,11 +138,13 @@ class AsyncCluster(ClusterMethods[int]):
             stop_timeout_s: The deadline of the stop, in seconds. Then the stop releases the ports, and raises TimeoutError.
 
         Raises:
-            ConfigError: A setting is out of range.
+            ConfigError: A setting is out of range, or the cluster cannot honour it.
             ValueError: `time` or `stop_timeout_s` is invalid.
         """
         if not 1 <= members <= MAX_MEMBERS:
             raise ConfigError(f"members must be from 1 to {MAX_MEMBERS}, not {members}")
+        check_server(server)
+        shared_fields = build_member_fields(server, fast_elections, request_timeout_s)
         rng = Random(seed)
         token = f"{rng.getrandbits(64):x}"
         names = [f"m{number}" for number in range(members)]
@@ -151,21 +153,13 @@ class AsyncCluster(ClusterMethods[int]):
         records = tuple(MemberRecord(*row) for row in zip(ids, names, urls, strict=True))
         clock = self._clock = find_clock(time)
         self._port = port
-        self._timeout_s = request_timeout_s + 2 * election_ticks * tick_ms / 1000
-        self._progress_interval_s = watch_progress_notify_interval_s
-        self._members = LocalMembers(rng, clock, watch_progress_notify_interval_s, self._tick)
+        self._server = server
+        self._members = LocalMembers(rng, clock, server, self._tick)
         self._request_faults: RequestFaults | None = None
         if intercept_requests:
             self._request_faults = RequestFaults(self._members, clock or LoopClock(), seed or 0)
         for id in ids:
-            try:
-                config = MemberConfig(
-                    id=id, members=records, tick_ms=tick_ms, election_ticks=election_ticks,
-                    request_timeout_ticks=round(request_timeout_s * 1000 / max(tick_ms, 1)),
-                    snapshot_entries=snapshot_entries,
-                )  # fmt: skip
-            except ValueError as cause:
-                raise ConfigError(str(cause)) from cause
+            config = MemberConfig(id=id, members=records, **shared_fields)
             # No snapshots are encoded while a member runs. The state for a restart is written when it is stopped.
             self._members.add(config, MemoryStorage(voters=ids))
         self._last_leader = self._members[0]
@@ -494,12 +488,22 @@ class AsyncCluster(ClusterMethods[int]):
         members = self._members if member is None else [self._members[member]]
         urls = [url for local_member in members for url, tls in local_member.ports.opened if not tls.is_on]
         if not urls:
-            raise RuntimeError("a client in another event loop needs a port without TLS; open one with `listen`")
+            raise RuntimeError(
+                "a client in another event loop needs a port without TLS; open one with `listen(tls=TlsFiles())`"
+            )
         return urls
 
     def _embed_client(self, member: MemberRef | None = None) -> EmbeddedClient:
         find = self._find_leader if member is None else partial(_find_running, self._members[member])
-        client = EmbeddedClient(find, timeout_s=self._timeout_s, progress_interval_s=self._progress_interval_s)
+        config = self._last_leader.config
+        client = EmbeddedClient(
+            find,
+            follows_leader=member is None,
+            # Longer than the member's timeout, so that a read can be retried after an election.
+            timeout_s=(config.request_timeout_ticks + 2 * config.election_ticks) * config.tick_ms / 1000,
+            progress_interval_s=self._server.watch_progress_notify_interval_s,
+            max_txn_ops=self._server.max_txn_ops,
+        )
         self._clients.add(client)
         return client
 
@@ -524,7 +528,7 @@ class AsyncCluster(ClusterMethods[int]):
         *,
         host: str = "127.0.0.1",
         path: str | Path = "",
-        tls: TlsFiles = TlsFiles(),
+        tls: TlsFiles | None = None,
     ) -> str:
         """Opens a client port on a member, for gRPC and HTTP/1.1.
 
@@ -533,7 +537,7 @@ class AsyncCluster(ClusterMethods[int]):
             port: The TCP port. 0 means any free port.
             host: The address to bind.
             path: The path of a Unix socket to open instead. Only this user can connect to it.
-            tls: The certificates, to serve HTTPS.
+            tls: The certificates, to serve HTTPS. None means `client_tls` of `server`; `TlsFiles()` means no TLS.
 
         Returns:
             The client URL.
@@ -544,6 +548,8 @@ class AsyncCluster(ClusterMethods[int]):
         """
         self._members.check_loop()
         local_member = self._members[member]
+        if tls is None:
+            tls = TlsFiles() if path else self._server.client_tls
         address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         url = f"unix://{path}" if path else f"{'https' if tls.is_on else 'http'}://{address}"
         url = await local_member.ports.open(local_member.running, local_member.start_services(), url, tls)
@@ -669,6 +675,18 @@ class AsyncCluster(ClusterMethods[int]):
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop
+    async def apply_late(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
+        """Fails matching writes with "request timed out", and applies them when the rule ends. See `Cluster.apply_late`."""
+        rule = self._intercepted.apply_late(**requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def silence_watches(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
+        """Silences the streams of the matching watches that are open now. See `Cluster.silence_watches`."""
+        rule = self._intercepted.silence_watches(**watches)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
     async def drop_watches(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
         """Breaks the streams of the matching watches that are open now, with all other watches on these streams.
 
@@ -683,7 +701,7 @@ class AsyncCluster(ClusterMethods[int]):
 
         See `Cluster.end_faults`.
         """
-        self._intercepted.clear()
+        await self._intercepted.clear()
 
     # -- snapshots and time -----------------------------------------------------------------------------------------
 
@@ -707,7 +725,7 @@ class AsyncCluster(ClusterMethods[int]):
 
     @in_cluster_loop
     async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
-        """Advances the cluster's clock by the sum of the arguments, so that leases expire. Raft keeps the real time.
+        """Advances the cluster's clock by the sum of the arguments, so that leases and tokens expire.
 
         See `Cluster.advance`.
         """

@@ -3,7 +3,7 @@
     gRPC, gateway ─▶ method table ─▶ log ─▶ the rules that match, oldest first ─▶ service
 
 It wraps the entries of the method table, which both transports share. A request that no rule matches is served at once.
-Any other gets a task, in which each rule may hold it, fail it, or have its response lost.
+Any other gets a task, in which each rule may hold it, fail it, detach it from its client, or have its response lost.
 
 The messages of a stream keep their order: those that follow a held message wait for it.
 """
@@ -58,12 +58,14 @@ class Exchange:
 
     Attributes:
         loses_response: Whether the next response breaks the call instead of being sent.
+        detached: After `detach`, the call that gets the response instead of the client.
     """
 
     def __init__(self, call: ServiceCall, on_close: Callable[[], object] = lambda: None) -> None:
         self._call = call
         self._on_close = on_close
         self.loses_response = False
+        self.detached: QueuedCall | None = None
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._call, name)
@@ -72,6 +74,12 @@ class Exchange:
         """Fails the call without the service."""
         self._call.finish(code, details)
         self._on_close()
+
+    def detach(self, code: int, details: str) -> None:
+        """Fails the client's call, but keeps the request alive with the client's credentials."""
+        call = self._call
+        self._call = self.detached = QueuedCall(call.metadata, call.peer, call.common_name)
+        call.finish(code, details)
 
     def lose(self) -> None:
         break_call(self._call)
@@ -96,6 +104,50 @@ class Exchange:
         self.finish(code, details)
 
 
+class SilentCall:
+    """The call of a silenced stream, as its service sees it. It holds back the responses, and the end of the stream.
+
+    Held responses count as buffered, so the service's backpressure limits them.
+
+    Attributes:
+        rule_count: The number of rules that silence the stream.
+    """
+
+    def __init__(self, call: ServiceCall) -> None:
+        self.rule_count = 0
+        self._call = call
+        self._held: list[tuple[bytes, ...]] = []
+        self._held_bytes = 0
+        self._status: tuple[int, str] | None = None
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._call, name)
+
+    @property
+    def is_active(self) -> bool:
+        return self._status is None and self._call.is_active
+
+    @property
+    def buffered_bytes(self) -> int:
+        return self._call.buffered_bytes + self._held_bytes
+
+    def send(self, *chunks: bytes) -> None:
+        self._held.append(chunks)
+        self._held_bytes += sum(map(len, chunks))
+
+    def finish(self, code: int = codes.OK, details: str = "") -> None:
+        self._status = code, details
+
+    def release(self) -> None:
+        """Sends what was held back, unless the client has left."""
+        if not self._call.is_active:
+            return
+        for chunks in self._held:
+            self._call.send(*chunks)
+        if self._status is not None:
+            self._call.finish(*self._status)
+
+
 class Interceptor:
     """The request log and the active request rules of a cluster, for the method tables of its members.
 
@@ -104,8 +156,8 @@ class Interceptor:
         tasks: The requests to which rules are being applied.
     """
 
-    def __init__(self) -> None:
-        self.log = RequestLog()
+    def __init__(self, log: RequestLog) -> None:
+        self.log = log
         self.rules: tuple[StoreRule, ...] = ()
         self.tasks = Tasks()
 
@@ -153,7 +205,7 @@ async def _apply(
     """Applies the rules that match a request, records them in `faults`, and serves it unless one has failed it."""
     try:
         for rule in rules:
-            if exchange.is_active and rule.is_open and rule.take():
+            if exchange.is_active and exchange.detached is None and rule.is_open and rule.take():
                 faults.append(rule.title)
                 with rule.applying():
                     await rule.action(rule, exchange)

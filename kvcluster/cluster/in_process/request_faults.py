@@ -1,4 +1,4 @@
-"""Fault injection for the requests to an in-process store: errors, latency, hangs, lost responses and broken watches.
+"""Fault injection for the requests to an in-process store: errors, latency, hangs, lost responses, late writes, broken watches.
 
 The faults apply to every client of the members' ports, over gRPC and the JSON gateway, but not to embedded clients.
 request_matching.py describes how they select requests, interceptor.py how they reach them, and
@@ -15,13 +15,15 @@ from kvcluster.cluster.in_process.interceptor import (
     Exchange,
     FaultAction,
     Interceptor,
+    SilentCall,
     StoreRule,
     break_call,
     find_status_of,
 )
 from kvcluster.cluster.in_process.members import LocalMembers
+from kvcluster.cluster.in_process.request_log import RequestLog
 from kvcluster.cluster.in_process.request_matching import FaultMatch, KeyRange, RequestMatcher, WatchMatch
-from kvcluster.errors import EtcdError, StoppedError
+from kvcluster.errors import EtcdError, RequestTimeoutError, StoppedError
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
 from kvcluster.support.timing.timers import TimerClock
@@ -32,6 +34,9 @@ if TYPE_CHECKING:
 
 INJECTED = "injected fault"
 SPARED = "Faults apply only to clients of the ports, not to put, get and keys of the cluster itself."
+NO_WATCH = "matched no open watch"
+MAX_LATE_WRITES = 10_000
+"""The number of writes that one `apply_late` holds, as many as the log keeps. Further ones time out, and are lost."""
 
 
 class RequestFaults:
@@ -41,17 +46,23 @@ class RequestFaults:
     """
 
     def __init__(self, members: LocalMembers, clock: TimerClock, seed: int) -> None:
-        self._interceptor = Interceptor()
+        self._interceptor = Interceptor(RequestLog(members))
         members.intercept = self._interceptor.wrap
         self.log = self._interceptor.log
         self.rules = FaultRules(self.log.buffer, seed, SPARED)
         self._members = members
         self._clock = clock
+        self._silenced: dict[ServerWatchStream, SilentCall] = {}
 
-    def _add(self, title: str, action: FaultAction, requests: FaultMatch) -> FaultRule[RequestMatcher]:
+    def _add(
+        self, title: str, action: FaultAction, requests: FaultMatch, *, only_writes: bool = False
+    ) -> FaultRule[RequestMatcher]:
         frequency, match = split_frequency(requests)
+        matcher = RequestMatcher(self._members, **match)
+        if only_writes:
+            matcher.restrict_to_writes()
         self.log.use()
-        rule = RequestRule(self.rules, title, RequestMatcher(**match), self._remove, action, **frequency)
+        rule = RequestRule(self.rules, title, matcher, self._remove, action, **frequency)
         self._interceptor.rules = (*self._interceptor.rules, rule)
         return rule
 
@@ -100,42 +111,98 @@ class RequestFaults:
 
         return self._add("lose_response", action, requests)
 
+    def apply_late(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
+        """Fails matching writes with "request timed out", and applies them when the rule ends. See `Cluster.apply_late`."""
+
+        async def action(rule: StoreRule, exchange: Exchange) -> None:
+            timed_out = find_status_of(RequestTimeoutError())
+            if rule.hits > MAX_LATE_WRITES:
+                exchange.reject(*timed_out)
+                return
+            exchange.detach(*timed_out)
+            assert exchange.detached is not None
+            rule.late_effects.append(exchange.detached.responses.get)
+            await rule.hold(self._clock)
+
+        return self._add("apply_late", action, requests, only_writes=True)
+
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Breaks the streams of the matching watches that are open now, with all other watches on these streams.
 
         See `Cluster.drop_watches`.
         """
         options, match = split_frequency(watches)
-        matcher = RequestMatcher(method="Watch", **match)
-        logged = self.log.use().find(matcher)
-        rule = FaultRule(self.rules, "drop_watches", matcher, lambda _: None, miss="matched no open watch", **options)
-        for stream in self._list_watch_streams():
-            if hits := sum(matcher.covers_keys([KeyRange(*keys)]) for keys in stream.ranges):
-                rule.hit(hits)
-                for entry in logged:
-                    if entry.call is stream.call:
-                        entry.faults.append(rule.title)
-                break_call(stream.call)
-                stream.on_cancel()
+        matcher = RequestMatcher(self._members, method="Watch", **match)
+        rule = FaultRule(self.rules, "drop_watches", matcher, lambda _: None, miss=NO_WATCH, **options)
+        for stream in self._hit_watch_streams(rule):
+            break_call(stream.call)
+            stream.on_cancel()
         rule.end()
         return rule
 
-    def _list_watch_streams(self) -> list[ServerWatchStream]:
-        services = [member.services for member in self._members if member.services is not None]
-        return [stream for service in services for stream in service.watch.streams]
+    def silence_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
+        """Silences the streams of the matching watches that are open now. See `Cluster.silence_watches`."""
+        options, match = split_frequency(watches)
+        matcher = RequestMatcher(self._members, method="Watch", **match)
+        streams: list[ServerWatchStream] = []
+        rule = FaultRule(
+            self.rules, "silence_watches", matcher, lambda _: self._end_silence(streams), miss=NO_WATCH, **options
+        )
+        streams.extend(self._hit_watch_streams(rule))
+        for stream in streams:
+            silent_call = self._silenced.setdefault(stream, SilentCall(stream.call))
+            silent_call.rule_count += 1
+            stream.redirect(silent_call)
+        return rule
 
-    def clear(self) -> None:
+    def _end_silence(self, streams: list[ServerWatchStream]) -> None:
+        for stream in streams:
+            silent_call = self._silenced[stream]
+            silent_call.rule_count -= 1
+            if silent_call.rule_count == 0:
+                del self._silenced[stream]
+                stream.redirect(stream.call)
+                silent_call.release()
+                stream.on_drain()
+
+    def _hit_watch_streams(self, rule: FaultRule[RequestMatcher]) -> list[ServerWatchStream]:
+        """Returns the open streams with a watch that matches a rule. Records the hits in the rule and in the log."""
+        matcher = rule.matcher
+        logged = self.log.use().find(matcher)
+        streams = []
+        for member, stream in self._list_watch_streams():
+            hits = sum(matcher.covers_keys([KeyRange(*keys)]) for keys in stream.ranges)
+            if hits and matcher.covers_member(member):
+                rule.hit(hits)
+                streams.append(stream)
+                for entry in logged:
+                    if entry.call is stream.call:
+                        entry.faults.append(rule.title)
+        return streams
+
+    def _list_watch_streams(self) -> list[tuple[str, ServerWatchStream]]:
+        """Returns the open streams, each with the name of its member."""
+        streams = []
+        for member in self._members:
+            if member.services is not None:
+                streams += [(member.name, stream) for stream in member.services.watch.streams]
+        return streams
+
+    async def clear(self) -> None:
         """Ends all faults of requests. Delayed and hanging requests are then served. `heal` ends those of the network.
 
         See `Cluster.end_faults`.
         """
+        ending = list(self.rules.active)
         self.rules.stop_all()
+        for rule in ending:
+            await rule.wait_late_effects()
         self.rules.check()
 
     def reject_all(self) -> None:
         """Ends all rules without a check, and fails the requests that they hold, because the members are about to stop."""
         self.rules.reject_all(StoppedError)
-        for stream in self._list_watch_streams():
+        for _, stream in self._list_watch_streams():
             if isinstance(stream.call, QueuedCall):  # the gateway would wait a second for a watch to finish
                 stream.call.disconnect()
 

@@ -15,6 +15,7 @@ from typing import Any, Unpack
 
 from google.protobuf.message import DecodeError
 
+from kvcluster.cluster.in_process.members import LocalMembers
 from kvcluster.cluster.in_process.request_matching import (
     REQUEST_TYPES,
     KeyRange,
@@ -123,7 +124,8 @@ class LoggedRequest:
 class RequestLog:
     """The requests that clients have sent to the ports of a cluster. Embedded clients and shortcuts are not logged."""
 
-    def __init__(self) -> None:
+    def __init__(self, members: LocalMembers) -> None:
+        self._members = members
         self.arrivals: deque[tuple[str, str, ServiceCall, bytes]] = deque(maxlen=MAX_REQUESTS)
         self._taking = threading.Lock()  # `len`, `iter` and `str` may be called in another thread
         self.is_used = False
@@ -172,7 +174,7 @@ class RequestLog:
 
     def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
         """Finds logged requests. See `Requests.filter`."""
-        return self.use().find(RequestMatcher(**match))
+        return self.use().find(RequestMatcher(self._members, **match))
 
     def count(self, **match: Unpack[Match]) -> int:
         """Counts logged requests. See `Requests.count`."""
@@ -180,14 +182,14 @@ class RequestLog:
 
     def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
         """Formats the most recent requests as a table, for debugging. It shows no values. See `Requests.tail`."""
-        return self.use().tail(count, RequestMatcher(**match))
+        return self.use().tail(count, RequestMatcher(self._members, **match))
 
     async def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
         """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
 
         See `Requests.wait`.
         """
-        return await self.use().wait(count, timeout_s, RequestMatcher(**match), lambda: self.tail(5))
+        return await self.use().wait(count, timeout_s, RequestMatcher(self._members, **match), lambda: self.tail(5))
 
     def clear(self) -> None:
         """Removes all requests from the log."""

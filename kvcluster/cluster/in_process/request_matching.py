@@ -1,9 +1,10 @@
-"""Selects requests to the store by method and key prefix, for fault rules and for queries of the request log.
+"""Selects requests to the store by method, key prefix and member, for fault rules and for queries of the request log.
 
     method="Put"                              every Put; a put inside a transaction is a Txn
     method="Lease*"                           `*` is a wildcard
     prefix="locks/"                           every request that names a key with this prefix
     method="LeaseKeepAlive", prefix="locks/"  the renewals of the leases to which such a key is attached
+    member="m1"                               every request to the ports of this member
 
 A range matches if it can contain a key with the prefix. A transaction names the keys of its comparisons and of both
 branches, because the branch is not known before it is applied.
@@ -16,6 +17,8 @@ from typing import Any, NamedTuple, Protocol, TypedDict
 
 from kvcluster import pb
 from kvcluster.client import prefix_end
+from kvcluster.cluster.in_process.members import LocalMembers
+from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.shortcuts import to_bytes, to_string
 from kvcluster.support.faults.request_log import compile_pattern, describe_difference
 from kvcluster.support.faults.rules import FaultFrequency, FaultOptions
@@ -29,6 +32,8 @@ REQUEST_TYPES: dict[str, Any] = {
     for method in service.methods
 }
 """The class of the request of each method. No two services have a method with the same name."""
+WRITE_METHODS = ("Put", "DeleteRange", "Txn", "Compact", "LeaseGrant", "LeaseRevoke")
+"""The methods that change keys or leases with a single proposal."""
 MAX_KEYS_SHOWN = 3
 """The number of a request's keys in a message. A transaction may have hundreds."""
 
@@ -40,6 +45,8 @@ class Match(TypedDict, total=False):
     """The name of a gRPC method, such as "Put", "Range", "Txn", "Watch" or "LeaseKeepAlive". `*` is a wildcard."""
     prefix: str | bytes
     """The prefix of a key that the request names: also in a range, in a transaction, or through a lease."""
+    member: MemberRef
+    """The member that gets the request: its number, its name, or "leader" or "follower" for one that has this role now."""
 
 
 class FaultMatch(Match, FaultFrequency, total=False):
@@ -51,6 +58,8 @@ class WatchMatch(FaultOptions, total=False):
 
     prefix: str | bytes
     """The prefix of a key that the watch covers."""
+    member: MemberRef
+    """The member that serves the watch: its number, its name, or "leader" or "follower" for one that has this role now."""
 
 
 class KeyRange(NamedTuple):
@@ -77,6 +86,7 @@ class KeyRange(NamedTuple):
 class Logged(Protocol):
     """What a matcher reads of an entry of the request log."""
 
+    member: str
     method: str
 
     @property
@@ -84,26 +94,46 @@ class Logged(Protocol):
 
 
 class RequestMatcher:
-    """A compiled `Match`. Raises ValueError for an unknown method."""
+    """A compiled `Match`. Raises ValueError for an unknown method or member."""
 
-    def __init__(self, *, method: str = "", prefix: str | bytes = b"") -> None:
-        fields = {"method": method, "prefix": prefix}
+    def __init__(
+        self, members: LocalMembers, *, method: str = "", prefix: str | bytes = b"", member: MemberRef | None = None
+    ) -> None:
+        self._member = ""
+        if member is not None:  # the log may have requests to a member that was removed since
+            self._member = members.all[members.index_of(member, may_be_removed=True)].name
+        fields = {"method": method, "prefix": prefix, "member": self._member}
         self.description = ", ".join(f"{field}={value!r}" for field, value in fields.items() if value) or "any request"
         self._method = method
         self._methods = _find_methods(method)
         self._prefix = to_bytes(prefix)
 
+    def restrict_to_writes(self) -> None:
+        """Stops matching other requests than writes. Raises ValueError if no method would be left."""
+        if self._methods.isdisjoint(WRITE_METHODS):
+            raise ValueError(f"method {self._method!r}: it must select one of {', '.join(WRITE_METHODS)}")
+        if not self._methods.issubset(WRITE_METHODS):
+            self._methods = self._methods.intersection(WRITE_METHODS)
+            self._method = " or ".join(sorted(self._methods))
+
+    def covers_member(self, name: str) -> bool:
+        return not self._member or name == self._member
+
     def covers_keys(self, ranges: Sequence[KeyRange]) -> bool:
         return not self._prefix or any(keys.has_key_with(self._prefix) for keys in ranges)
 
     def covers_entry(self, entry: Logged) -> bool:
-        return entry.method in self._methods and (not self._prefix or self.covers_keys(entry.ranges))
+        if entry.method not in self._methods or not self.covers_member(entry.member):
+            return False
+        return not self._prefix or self.covers_keys(entry.ranges)
 
     def find_differences(self, entry: Logged) -> list[str]:
         differences = [] if entry.method in self._methods else [describe_difference(self._method, entry.method)]
         if not self.covers_keys(entry.ranges):
             sent = describe_keys(entry.ranges) or "no key"
             differences.append(describe_difference(f"the prefix {to_string(self._prefix)}", sent))
+        if not self.covers_member(entry.member):
+            differences.append(describe_difference(f"the member {self._member}", f"it to {entry.member}"))
         return differences
 
 

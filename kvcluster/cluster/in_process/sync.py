@@ -477,6 +477,47 @@ class Cluster:
         return Fault(self._caller, fault)
 
     @checked
+    def apply_late(self, **requests: Unpack[FaultMatch]) -> Fault:
+        """Fails matching writes with "request timed out", and applies them when the rule ends.
+
+        Use it to test that a client does not take a timeout for a failure. The error comes at once. The end of the rule
+        waits until the writes are applied; with `times` or `nth`, too, it ends only when you end it. A write is lost if
+        its member stops before that.
+
+        Args:
+            **requests: The `FaultMatch` fields, which select among Put, DeleteRange, Txn, Compact, LeaseGrant and
+                LeaseRevoke.
+
+        Returns:
+            The active rule. Use it as a context manager, or call its `end`.
+
+        Raises:
+            ValueError: An argument is invalid, or `method` selects none of these methods.
+        """
+        fault = self._caller.call(self.aio.apply_late, **requests)
+        return Fault(self._caller, fault)
+
+    @checked
+    def silence_watches(self, **watches: Unpack[WatchMatch]) -> Fault:
+        """Silences the streams of the matching watches that are open now.
+
+        Use it to test that a client notices a dead watch. The streams stay open, but send nothing for any of their
+        watches until the rule ends: no events, no progress notifications and no errors. Then they catch up. Other calls,
+        pings and new streams work.
+
+        Args:
+            **watches: The `WatchMatch` fields, which select the watches.
+
+        Returns:
+            The active rule. Its `hits` is the number of matching watches; `requests.wait` waits for one.
+
+        Raises:
+            ValueError: The member is unknown.
+        """
+        fault = self._caller.call(self.aio.silence_watches, **watches)
+        return Fault(self._caller, fault)
+
+    @checked
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> Fault:
         """Breaks the streams of the matching watches that are open now, with all other watches on these streams.
 
@@ -534,7 +575,9 @@ class Cluster:
 
     @checked
     def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
-        """Advances the cluster's clock by the sum of the arguments, so that leases expire. Raft keeps the real time.
+        """Advances the cluster's clock by the sum of the arguments, so that leases and tokens expire.
+
+        Progress notifications and auto-compaction follow the clock too. Raft keeps the real time, so no election follows.
 
         Args:
             seconds: The seconds to add.

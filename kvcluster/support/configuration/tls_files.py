@@ -1,4 +1,4 @@
-"""The TLS settings of a listener or a peer. Embedded clusters need them without the other flags of a server."""
+"""The TLS settings of a listener or a peer."""
 
 from typing import NamedTuple
 

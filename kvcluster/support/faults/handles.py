@@ -124,6 +124,12 @@ class AsyncFault(AsyncRuleHandle):
         super().__init__(caller, lambda: rule.current)
         self._first = rule
 
+    @in_cluster_loop
+    async def __aexit__(self, error_type: object, *_: object) -> None:
+        rule = self._first.current
+        rule.__exit__(error_type)
+        await rule.wait_late_effects()
+
     @property
     def hits(self) -> int:
         """The number of requests that the fault has affected. For delayed watches, it counts events."""

@@ -14,8 +14,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Container, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from random import Random
 from typing import Any, Generic, Protocol, Self, TypedDict, TypeVar
 
@@ -25,6 +25,8 @@ from kvcluster.support.timing.timers import TimerClock
 
 MAX_NEAREST = 3
 """The number of different requests that the error of an unused fault shows. More would hide the nearest."""
+LATE_EFFECTS_S = 10.0
+"""How long the end of a rule waits for its late effects: longer than etcd's request timeout. A paused member has them later."""
 
 Selection = TypeVar("Selection", bound=Matcher[Any], covariant=True)
 Action = TypeVar("Action")
@@ -148,6 +150,7 @@ class FaultRule(Generic[Selection]):
         hits: The number of requests that the rule has applied to; for delayed watches, the number of events.
         is_over: Whether the rule has ended.
         current: The rule that stands for this one in a cluster that was reset since; otherwise this one.
+        late_effects: Each waits for something that the end of the rule causes and no client waits for, such as a write.
     """
 
     def __init__(
@@ -163,6 +166,7 @@ class FaultRule(Generic[Selection]):
         self.hits = 0
         self.is_over = False
         self.current = self
+        self.late_effects: list[Callable[[], Awaitable[object]]] = []
         self.title = title
         self.matcher = matcher
         self._rules = rules
@@ -210,6 +214,14 @@ class FaultRule(Generic[Selection]):
         """
         self.stop()
         self._rules.check_rule(self)
+
+    async def wait_late_effects(self) -> None:
+        """Waits for what the end of the rule has caused, so that the next statement of a test sees it."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LATE_EFFECTS_S):
+                while self.late_effects:
+                    wait = self.late_effects.pop()
+                    await wait()
 
     def stop(self) -> None:
         """Ends the fault without a check."""

@@ -28,14 +28,14 @@ ALPN = ["http/1.1", "h2"]
 gRPC clients offer only h2. curl and browsers offer both and get HTTP/1.1, which serves /health and JSON.
 """
 RELOAD_TICKS = 10
-"""The number of ticks between checks for changed files.
+"""The number of ticks between checks for changed files of the peer port.
 
 That is one second by default. Until the next check, new connections get the old certificate.
 """
 
 
 class ReloadingTls:
-    """The reloadable TLS context for new connections. Call `tick` on each tick of the member to pick up changed files."""
+    """The reloadable TLS context for new connections. Call `refresh` before each handshake, or `tick` on each tick."""
 
     def __init__(self, files: TlsFiles, client_context: Any = None) -> None:
         """Loads the files. Raises ConfigError if they are invalid.
@@ -53,7 +53,12 @@ class ReloadingTls:
 
     def tick(self) -> None:
         self._ticks += 1
-        if self._ticks % RELOAD_TICKS == 0 and (failure := self.reload_if_changed()) is not None:
+        if self._ticks % RELOAD_TICKS == 0:
+            self.refresh()
+
+    def refresh(self) -> None:
+        """Loads files that have changed, or logs why they are invalid."""
+        if (failure := self.reload_if_changed()) is not None:
             log.warning("invalid new certificate, using the old one: %s", failure)
 
     def _read_mtimes(self) -> tuple[float, ...]:

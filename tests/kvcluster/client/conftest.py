@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest
 
-from kvcluster import AsyncCluster
+from kvcluster import AsyncCluster, ServerConfig
 from kvcluster.client import Client, connect
 
 Key = Callable[[str], bytes]
@@ -39,7 +39,7 @@ async def client(request: pytest.FixtureRequest) -> AsyncIterator[Client]:
         async with await connect(request.getfixturevalue("etcd_url")) as remote:
             yield remote
         return
-    async with AsyncCluster(members=1, watch_progress_notify_interval_s=0.2) as cluster:
+    async with AsyncCluster(members=1, server=ServerConfig(watch_progress_notify_interval_s=0.2)) as cluster:
         if request.param == "embedded":
             yield cluster.client()
             return

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from kvcluster import AsyncCluster, WatchBatch, Watcher, connect
+from kvcluster import AsyncCluster, ServerConfig, WatchBatch, Watcher, connect
 from kvcluster.cluster.in_process.snapshots import MAX_FROZEN_BYTES, MEMBER_BYTES
 from kvcluster.errors import ConfigError, NotLeaderError, RequestTimeoutError, StoppedError
 from kvcluster.server import extract_database
@@ -86,7 +86,7 @@ async def test_a_stopped_leader_is_replaced():
 
 
 async def test_a_restarted_member_keeps_its_log_and_catches_up():
-    async with AsyncCluster(members=3, snapshot_entries=50) as cluster:
+    async with AsyncCluster(members=3, server=ServerConfig(snapshot_count=50)) as cluster:
         client = cluster.client()
         await client.put(b"before", b"1")
         leader = await cluster.wait_leader()
@@ -219,8 +219,8 @@ async def test_invalid_arguments_are_rejected():
     for members in (0, -1, 10):
         with pytest.raises(ConfigError, match="members must be from 1 to 9"):
             AsyncCluster(members=members)
-    with pytest.raises(ConfigError, match="tick_ms must be from 1"):
-        AsyncCluster(tick_ms=0)
+    with pytest.raises(ConfigError, match="request_timeout_s must be positive"):
+        AsyncCluster(request_timeout_s=0)
     async with AsyncCluster() as cluster:
         with pytest.raises(ValueError, match="no member 1"):
             cluster.client(1)

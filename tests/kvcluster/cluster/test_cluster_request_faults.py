@@ -15,6 +15,7 @@ from urllib.request import urlopen
 import pytest
 
 from kvcluster import (
+    AsyncCluster,
     Cluster,
     Compare,
     Fault,
@@ -289,3 +290,80 @@ def test_broken(store):
     assert 1 == 2
 """
     assert "= 1 failed in" in run_pytest(tmp_path, suite)
+
+
+# -- members, late writes and silent watches --------------------------------------------------------------------------------
+
+
+@pytest.mark.etcd(members=3)
+@pytest.mark.parametrize("member", [0, "m0", "leader"])
+async def test_a_fault_selects_a_member(etcd: Cluster, client: RemoteClient, member: int | str):
+    async with await connect(etcd.urls[1]) as other:
+        with etcd.fail("DataLoss", member=member):
+            await other.put(b"a", b"1")
+            with pytest.raises(RpcError):
+                await client.put(b"a", b"2")
+    assert [request.status for request in etcd.requests.filter(member=member)] == ["DataLoss"]
+
+
+@pytest.mark.etcd(members=3)
+async def test_a_fault_for_another_member_is_reported(etcd: Cluster, client: RemoteClient):
+    with pytest.raises(UnusedFaultError, match="the member m1; the client sent it to m0"), etcd.hang(member=1):
+        await client.watch(b"a")
+    with pytest.raises(UnusedFaultError, match="matched no open watch"):
+        etcd.silence_watches(member=1).end()
+    with pytest.raises(ValueError, match="there is no member m7"):
+        etcd.hang(member="m7")
+
+
+@pytest.mark.parametrize("ends_all", [False, True])
+async def test_a_late_write_is_applied_when_its_fault_has_ended(ends_all: bool):
+    async with AsyncCluster(members=3, port=0, intercept_requests=True) as etcd, await connect(etcd.urls[1]) as client:
+        fault = await etcd.apply_late(times=1)
+        with pytest.raises(errors.RequestTimeoutError):
+            await client.put(b"a", b"late")
+        await client.put(b"a", b"newer")
+        await (etcd.end_faults() if ends_all else fault.end())
+        assert await etcd.get("a") == "late"
+
+
+async def test_a_late_write_keeps_its_user(etcd: Cluster, client: RemoteClient):
+    await client.user_add("root", "secret")
+    await client.user_grant_role("root", "root")
+    await client.auth_enable()
+    async with await connect(etcd.url, user="root", password="secret") as root:
+        with etcd.apply_late(), pytest.raises(errors.RequestTimeoutError):
+            await root.put(b"a", b"1")
+    assert etcd.get("a") == "1"
+
+
+@pytest.mark.parametrize("interrupt", [Cluster.reset, lambda etcd: etcd.restart_member(0)], ids=["reset", "restart"])
+async def test_a_late_write_is_lost_with_its_member(etcd: Cluster, client: RemoteClient, interrupt: Any):
+    with etcd.apply_late():
+        with pytest.raises(errors.RequestTimeoutError):
+            await client.put(b"a", b"1")
+        await asyncio.to_thread(interrupt, etcd)
+    assert etcd.get("a") is None
+
+
+async def test_only_writes_are_applied_late(etcd: Cluster, client: RemoteClient):
+    with pytest.raises(UnusedFaultError, match="the client sent Range"), etcd.apply_late():
+        await client.get(b"a")
+    with pytest.raises(ValueError, match="it must select one of Put"):
+        etcd.apply_late(method="Watch")
+
+
+async def test_a_silent_watch_catches_up_after_its_last_fault(etcd: Cluster, client: RemoteClient):
+    watcher = await client.watch(b"a")
+    first_batch = asyncio.ensure_future(anext(watcher))
+    with etcd.silence_watches():
+        with etcd.silence_watches(prefix="a"):
+            revisions = [etcd.put("a", bytes(1 << 20)) for _ in range(8)]  # more than a stream buffers
+        await client.get(b"a")  # an event on this connection would arrive before the response
+        await client.get(b"a")
+        assert not first_batch.done()
+    async with asyncio.timeout(WAIT_S):
+        events = list((await first_batch).events)
+        while len(events) < len(revisions):
+            events += (await anext(watcher)).events
+    assert [event.kv.mod_revision for event in events] == revisions

@@ -96,7 +96,7 @@ async def test_every_argument_for_a_member_rejects_what_is_neither_a_name_nor_a_
 
 
 def test_a_timeout_without_a_leader_says_so():
-    with Cluster(members=3, request_timeout_s=0.05, election_ticks=3) as etcd:
+    with Cluster(members=3, request_timeout_s=0.05) as etcd:
         etcd.partition(0, 1, 2)
         etcd.restart_member(etcd.leader() or 0)  # it would need an election timeout to notice
         states = r"\(m0: .*, m2: .*; the network is partitioned\)"

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kvcluster import AsyncCluster, ClientClosedError
+from kvcluster import AsyncCluster, ClientClosedError, ServerConfig
 from kvcluster.client import Client, KeyValue, prefix_end
 from tests.call_counter import CountedCalls
 from tests.waiting import WAIT_S
@@ -49,7 +49,8 @@ async def test_a_put_costs_at_most_100_calls(cluster: AsyncCluster):
 
 
 async def test_concurrent_puts_cost_at_most_21_calls_each():
-    async with AsyncCluster(tick_ms=1000) as cluster:  # so that there are few ticks during a run
+    few_ticks = ServerConfig(heartbeat_interval=1000, election_timeout=10_000)
+    async with AsyncCluster(server=few_ticks) as cluster:
         client = cluster.client()
         await client.put(b"a", b"1")
 

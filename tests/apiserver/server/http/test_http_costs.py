@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from kvcluster import ServerConfig
 from tests import builders
 from tests.apiserver.server.http.conftest import HEADERS, open_wire, serve, until
 from tests.call_counter import CountedCalls
@@ -30,7 +31,7 @@ DELIVERY_CALLS = 2
 @pytest.fixture
 async def http():
     """On a busy host, each request would coincide with one of the store's usual ticks, and count its calls too."""
-    async with serve(tick_ms=1000) as http:
+    async with serve(server=ServerConfig(heartbeat_interval=1000, election_timeout=10_000)) as http:
         yield http
 
 

@@ -53,13 +53,19 @@ class ReloadingTls:
 
     def tick(self) -> None:
         self._ticks += 1
-        if self._ticks % RELOAD_TICKS == 0:
-            self.refresh()
+        if self._ticks % RELOAD_TICKS == 0 and (failure := self.reload_if_changed()) is not None:
+            log.warning("invalid new certificate, using the old one: %s", failure)
 
     def refresh(self) -> None:
-        """Loads files that have changed, or logs why they are invalid."""
-        if (failure := self.reload_if_changed()) is not None:
-            log.warning("invalid new certificate, using the old one: %s", failure)
+        """Loads files that have changed. As in etcd, handshakes fail while the files are invalid."""
+        failure = self.reload_if_changed()
+        if failure is None:
+            self.context.sni_callback = None
+            return
+        log.warning("rejecting a TLS connection: %s", failure)
+        self._mtimes = ()  # so that the next connection loads the files again
+        # OpenSSL calls this for every handshake, also without a server name.
+        self.context.sni_callback = lambda *_: ssl.ALERT_DESCRIPTION_INTERNAL_ERROR
 
     def _read_mtimes(self) -> tuple[float, ...]:
         files = self._files
@@ -67,7 +73,7 @@ class ReloadingTls:
         return tuple(os.stat(path).st_mtime_ns for path in paths if path)
 
     def reload_if_changed(self) -> str | None:
-        """Loads files that have changed. Returns an error message if they are invalid; the old certificate then stays in use."""
+        """Loads files that have changed. Returns an error message if they are invalid; the context is then unchanged."""
         try:
             mtimes = self._read_mtimes()
         except OSError as error:

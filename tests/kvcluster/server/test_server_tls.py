@@ -200,7 +200,6 @@ async def test_certificate_that_is_revoked_later_is_rejected(
     response, session = await asyncio.to_thread(ask, None)
     assert response == b"HTTP/1.1 200"
     authority.revoke(mallory[0], pem)
-    pass_ticks(server)
     for earlier in (None, session):
         assert (await asyncio.to_thread(ask, earlier))[0] == b""
 
@@ -284,7 +283,7 @@ async def test_plaintext_and_tls_ports_reject_each_others_clients(start: StartSe
             assert response.status == 200
 
 
-async def test_new_certificate_is_loaded_unless_it_is_broken(start: StartServer, authority: Authority):
+async def test_each_connection_gets_the_certificate_that_is_on_disk(start: StartServer, authority: Authority):
     server = await start(listen_client_urls=URLS, client_tls=server_files(authority))
     context = ssl.create_default_context(cafile=authority.ca_file)
 
@@ -297,11 +296,13 @@ async def test_new_certificate_is_loaded_unless_it_is_broken(start: StartServer,
     assert await served_name() == "server"
     cert_file, _ = authority.issue("renewed", file="server")
     os.utime(cert_file, ns=(1, 1))  # so that the mtime is sure to differ
-    pass_ticks(server)
     assert await served_name() == "renewed"
     authority.write("server.crt", b"nothing\n")
-    pass_ticks(server)
-    assert await served_name() == "renewed"
+    for _ in range(2):
+        with pytest.raises((ssl.SSLError, ConnectionError)):  # as on etcd 3.7.1
+            await served_name()
+    authority.issue("repaired", file="server")
+    assert await served_name() == "repaired"
 
 
 async def test_new_files_for_connections_between_members_are_loaded(authority: Authority):

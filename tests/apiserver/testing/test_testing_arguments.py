@@ -86,4 +86,5 @@ def test_typed_markers_are_those_of_pytest() -> None:
 )  # fmt: skip
 def test_a_handle_has_all_methods_for_tests(handle: type, inner: type) -> None:
     methods = {name for name, _ in inspect.getmembers(inner, inspect.isfunction) if name[0] != "_"}
-    assert methods - {"hit", "covers", "explain", "find_number", "start_with", "stop", "waive"} <= {*dir(handle)}
+    internal = {"hit", "covers", "explain", "find_number", "start_with", "stop", "wait_late_effects", "waive"}
+    assert methods - internal <= {*dir(handle)}

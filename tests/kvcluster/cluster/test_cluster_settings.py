@@ -77,6 +77,12 @@ def test_settings_apply_after_a_reset_and_to_a_new_member(etcd: Cluster):
             post(url, "kv/range", key="YQ==")
 
 
+@pytest.mark.etcd(server=ServerConfig(quota_backend_bytes=100_000))
+def test_the_quota_applies(etcd: Cluster):
+    with connect(etcd.url) as client, pytest.raises(errors.NoSpaceError):
+        client.put(b"a", bytes(200_000))
+
+
 async def test_settings_apply_to_embedded_clients():
     async with AsyncCluster(server=ServerConfig(max_learners=2)) as cluster:
         await cluster.add_member(learner=True)

@@ -28,7 +28,7 @@ Upstream: server/etcdserver/api/v3client.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, Unpack
@@ -53,7 +53,16 @@ from kvcluster.client.interface import (
 )
 from kvcluster.client.leader import needs_leader
 from kvcluster.client.queue import WatchQueue
-from kvcluster.errors import CompactedError, EmptyKeyError, EtcdError, LeaderChangedError, LeaseNotFoundError, ProposalDroppedError, StoppedError, WrongLoopError
+from kvcluster.errors import (
+    CompactedError,
+    EmptyKeyError,
+    EtcdError,
+    LeaderChangedError,
+    LeaseNotFoundError,
+    ProposalDroppedError,
+    StoppedError,
+    WrongLoopError,
+)
 from kvcluster.member import (
     MAX_TXN_OPS,
     Applied,
@@ -197,28 +206,19 @@ class EmbeddedClient(UnaryCalls):
             raise error
         return self._host()
 
-    async def _retry_dropped(self, write: Callable[[], Awaitable[T]]) -> T:
-        """Retries a write that the leader has dropped, until the transfer of its leadership has ended."""
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + self._timeout_s
-        while True:
-            await unpatched.sleep(BACKOFF_S)
-            try:
-                return await write()
-            except ProposalDroppedError:
-                if loop.time() >= deadline_s:
-                    raise
-
     # -- infrequent calls: the method table -------------------------------------------------------------------------
 
     async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
-        async with asyncio.timeout(self._timeout_s if is_read else None):
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + self._timeout_s
+        async with asyncio.timeout_at(deadline_s if is_read else None):
             while True:
                 host = self._host()
                 try:
                     return await self._call_once(host, path, payload, is_read)
-                except ProposalDroppedError:
-                    return await self._retry_dropped(lambda: self._call_once(self._host(), path, payload, is_read))
+                except ProposalDroppedError:  # the leader is transferring its leadership
+                    if loop.time() >= deadline_s:
+                        raise
                 except EtcdError as error:
                     if not is_read or not is_retryable(error, is_read=True):
                         raise
@@ -332,11 +332,14 @@ class EmbeddedClient(UnaryCalls):
 
     # -- writes -----------------------------------------------------------------------------------------------------
 
-    async def _propose(self, op: int, payload: bytes, request: Any, is_retry: bool = False) -> Applied:
-        """Proposes a change and returns the result.
+    def _propose(self, op: int, payload: bytes, request: Any) -> asyncio.Future[Applied]:
+        """Proposes a change and returns a future for the result.
 
         This member applies `request`, to save parsing, while the other members parse `payload`. So `request` must be
         what parsing `payload` gives, and must contain nothing that the caller can change. Otherwise the replicas diverge.
+
+        While the leader changes, the error is ProposalDroppedError. The caller then takes the path through `_call`, which
+        waits and retries. A coroutine that did so here would slow down every write.
         """
         if self._closed:
             raise ClientClosedError
@@ -345,19 +348,13 @@ class EmbeddedClient(UnaryCalls):
         if loop is not host.loop:
             raise WrongLoopError
         member = host.member
-        if member.leader != member.id:
-            host = await self._wait_for_election(host)
-            member = host.member
+        if member.leader != member.id and self._follows_leader:
+            raise ProposalDroppedError
         future: asyncio.Future[Applied] = loop.create_future()
         auth_info = SYSTEM if member.auth.is_enabled else None
         member.propose(op, payload, partial(_settle_applied, future), request, auth_info)
         host.wake()
-        try:
-            return await future
-        except ProposalDroppedError:
-            if is_retry:
-                raise
-        return await self._retry_dropped(partial(self._propose, op, payload, request, is_retry=True))
+        return future
 
     async def put(self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False) -> PutResult:
         if not (type(key) is type(value) is bytes and _is_int64(lease) and type(prev_kv) is bool):
@@ -366,7 +363,10 @@ class EmbeddedClient(UnaryCalls):
             raise EmptyKeyError
         # hot path: tuple.__new__ is faster than the NamedTuple constructor
         fields = _new_tuple(PutFields, (key, value, lease, prev_kv, False, False))
-        applied = await self._propose(ops.PUT, encode_put(fields), fields)
+        try:
+            applied = await self._propose(ops.PUT, encode_put(fields), fields)
+        except ProposalDroppedError:
+            return await super().put(key, value, lease=lease, prev_kv=prev_kv)
         if not applied.body:
             return _new_tuple(PutResult, (applied.revision, None))
         return codec.decode_put(pb.PutResponse.FromString(applied.body), applied.revision)
@@ -375,7 +375,10 @@ class EmbeddedClient(UnaryCalls):
         request = pb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=prev_kv)
         if not request.key:
             raise EmptyKeyError
-        applied = await self._propose(ops.DELETE_RANGE, request.SerializeToString(), request)
+        try:
+            applied = await self._propose(ops.DELETE_RANGE, request.SerializeToString(), request)
+        except ProposalDroppedError:
+            return await super().delete(key, range_end, prev_kv=prev_kv)
         return codec.decode_delete(pb.DeleteRangeResponse.FromString(applied.whole_body()), applied.revision)
 
     async def put_if(self, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0) -> PutIfResult:
@@ -387,7 +390,10 @@ class EmbeddedClient(UnaryCalls):
             raise EmptyKeyError
         fields = _new_tuple(PutFields, (key, value, lease, False, False, False))
         payload = encode_put_if(fields, mod_revision)
-        applied = await self._propose(ops.TXN, payload, plan_put_if(fields, mod_revision))
+        try:
+            applied = await self._propose(ops.TXN, payload, plan_put_if(fields, mod_revision))
+        except ProposalDroppedError:
+            return await super().put_if(key, value, mod_revision=mod_revision, lease=lease)
         if applied.body.startswith(_SUCCEEDED):
             return _new_tuple(PutIfResult, (True, applied.revision, None))
         return codec.decode_put_if(pb.TxnResponse.FromString(applied.whole_body()), applied.revision)
@@ -400,7 +406,10 @@ class EmbeddedClient(UnaryCalls):
         ):  # the service decides how to read, and queues large ranges
             return await super()._txn(request)
         check_txn(plan, self._max_txn_ops)
-        applied = await self._propose(ops.TXN, payload, plan)
+        try:
+            applied = await self._propose(ops.TXN, payload, plan)
+        except ProposalDroppedError:
+            return await super()._txn(request)
         response = pb.TxnResponse.FromString(applied.whole_body())
         response.header.revision = applied.revision
         return response
@@ -409,7 +418,10 @@ class EmbeddedClient(UnaryCalls):
         request = pb.LeaseGrantRequest(TTL=ttl_s, ID=id)
         if not request.ID:
             request.ID = self._host().member.new_lease_id()
-        applied = await self._propose(ops.LEASE_GRANT, request.SerializeToString(), request)
+        try:
+            applied = await self._propose(ops.LEASE_GRANT, request.SerializeToString(), request)
+        except ProposalDroppedError:
+            return await super().grant(ttl_s, id=id)
         response = pb.LeaseGrantResponse.FromString(applied.body)
         return LeaseInfo(response.ID, response.TTL, response.TTL)
 

@@ -14,7 +14,8 @@ A holder may lose its key without noticing, for example while its process is pau
 `compare_owner` or `compare_leader` into their transaction.
 
 A write with an unknown outcome is never retried, and could leave a key that blocks all other contenders. So a
-linearizable read precedes each write of a contender's key: reads fail over until they find a member with a quorum.
+linearizable read precedes each write of a contender's key or a session's lease: reads fail over until they find a member
+with a quorum (leader.py).
 
 Upstream: client/v3/concurrency.
 """
@@ -30,6 +31,7 @@ from typing import TypeVar
 
 from kvcluster.client.interface import Client, Compare, DeleteOp, KeyValue, PutOp, RangeOp, RangeResult, prefix_end
 from kvcluster.client.keepalive import KeepAlive, keep_alive
+from kvcluster.client.leader import confirm_leader
 from kvcluster.errors import CompactedError, KvClusterError
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.predicates import check_callback
@@ -92,6 +94,7 @@ class Session:
 
     async def __aenter__(self) -> Session:
         if self._owns_lease:
+            await confirm_leader(self.client)
             self.lease = (await self.client.grant(self._ttl_s)).id
         self._keep_alive = keep_alive(self.client, self.lease, ttl_s=self._ttl_s)
         await self._keep_alive.__aenter__()
@@ -106,6 +109,7 @@ class Session:
         finally:
             if self._owns_lease:
                 try:
+                    await confirm_leader(self.client)
                     await self.client.revoke(self.lease)
                 except (KvClusterError, OSError):
                     pass  # it expires by itself
@@ -362,9 +366,10 @@ class Election:
         """
         if not self._key:
             raise NotLeader
-        result = await self._session.client.txn(
-            [Compare(self._key, "create", "==", self._revision)], [PutOp(self._key, value, self._session.lease)]
-        )
+        is_candidate = Compare(self._key, "create", "==", self._revision)
+        put = PutOp(self._key, value, self._session.lease)
+        await confirm_leader(self._session.client)
+        result = await self._session.client.txn([is_candidate], [put])
         if not result.succeeded:
             raise NotLeader
 

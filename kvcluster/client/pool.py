@@ -39,6 +39,8 @@ class ChannelPool:
         self.loop = asyncio.get_running_loop()
         self.metadata: dict[str, str] = {}
         """The gRPC metadata of every call, which holds the auth token."""
+        self.is_leader_in_doubt = False
+        """Set by each failover, and cleared once the new endpoint has reached a leader (retry.py)."""
         self._context = context
         self._endpoints = list(endpoints)
         self._channels: list[Channel | None] = [None] * len(self._endpoints)
@@ -120,6 +122,7 @@ class ChannelPool:
             if (channel := self._channels[index]) is not None:
                 channel.drain()
         if index == self._current:
+            self.is_leader_in_doubt = True
             self._advance()
 
     def _advance(self) -> None:

@@ -25,8 +25,9 @@ from kvcluster.client.channel import Channel
 from kvcluster.client.endpoints import TlsConfig
 from kvcluster.client.errors import TOKEN_ERRORS
 from kvcluster.client.interface import Watcher
+from kvcluster.client.leader import needs_leader
 from kvcluster.client.pool import ChannelPool, build_pool
-from kvcluster.client.retry import call_with_retry, needs_leader
+from kvcluster.client.retry import call_with_retry
 from kvcluster.client.watch import WatchSession
 from kvcluster.errors import AuthNotEnabledError
 from kvcluster.support.configuration.argument_types import checked
@@ -127,7 +128,9 @@ class RemoteClient(UnaryCalls):
         def attempt(channel: Channel) -> Awaitable[bytes]:
             return channel.call(path, payload, require_leader=require_leader)
 
-        return await call_with_retry(self._pool, attempt, is_read=is_read, timeout_s=self.timeout_s)
+        return await call_with_retry(
+            self._pool, attempt, is_read=is_read, timeout_s=self.timeout_s, require_leader=require_leader
+        )
 
     async def _find_channel(self) -> Channel:
         """Returns a channel to the first endpoint that accepts a connection."""

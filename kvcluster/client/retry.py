@@ -3,12 +3,15 @@
     call to the current endpoint
       the member fails, retryable (errors.py) --> next endpoint, after a backoff if all have been tried --> call ...
       the member fails, outcome unknown       --> raises that error; the next call goes to the next endpoint
+      the leader drops the proposal           --> the same endpoint, with the same backoff --> call ...
       the request is rejected                 --> raises that error
       timeout_s expires                       --> raises the last error, or TimeoutError for a write in flight
 
 The backoff doubles from MIN_BACKOFF_S to MAX_BACKOFF_S, with 10 % jitter against a thundering herd (clientv3 waits 25
 ms after it has tried a quorum). Each endpoint gets only a share of a read's timeout, because a frozen member accepts
 connections and never responds. A write gets that share for connecting, and all the remaining time once it is sent.
+
+The member that has failed may have been the leader. So after a failover, a read precedes the first write (leader.py).
 
 Upstream: client/v3/retry_interceptor.go.
 """
@@ -23,8 +26,9 @@ from typing import TypeVar
 from kvcluster import pb
 from kvcluster.client.channel import Channel
 from kvcluster.client.errors import is_endpoint_failure, is_retryable
+from kvcluster.client.leader import PROBE_KEY
 from kvcluster.client.pool import ChannelPool
-from kvcluster.errors import NotSupportedForLearnerError
+from kvcluster.errors import EtcdError, NotSupportedForLearnerError, ProposalDroppedError
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
 
@@ -39,8 +43,6 @@ MIN_CALLER_TIMEOUT_S = 0.05
 
 An earlier cancellation says nothing about the endpoint, and causes no failover.
 """
-
-_READS_THROUGH_LEADER = ("/LeaseKeepAlive", "/LeaseTimeToLive", "/Authenticate")
 
 
 class Backoff:
@@ -60,23 +62,31 @@ class Backoff:
             await unpatched.sleep(backoff_s(rounds, MIN_BACKOFF_S, MAX_BACKOFF_S) * SystemRandom().uniform(0.9, 1.1))
 
 
-def needs_leader(path: str, payload: bytes, *, is_read: bool) -> bool:
-    """Returns whether a member can serve the request only while it has a leader."""
-    if path.endswith("/Range"):
-        return not pb.RangeRequest.FromString(payload).serializable
-    if path.endswith("/Txn"):
-        txn = pb.TxnRequest.FromString(payload)
-        return not all(op.request_range.serializable for op in (*txn.success, *txn.failure))
-    return path.endswith(_READS_THROUGH_LEADER) if is_read else not path.endswith("/Defragment")
-
-
 def is_rejected_by_learner(error: BaseException | None, pool: ChannelPool) -> bool:
     """Returns whether a learner has rejected the request, and there is another endpoint to try."""
     return isinstance(error, NotSupportedForLearnerError) and len(pool) > 1
 
 
+async def _probe_leader(pool: ChannelPool, channel: Channel) -> None:
+    """Makes one attempt at a linearizable read. Raises its error only if another endpoint may do better."""
+    request = pb.RangeRequest(key=PROBE_KEY).SerializeToString()
+    try:
+        await channel.call("/etcdserverpb.KV/Range", request, require_leader=True)
+    except EtcdError as error:
+        # Other errors, such as a lack of permission for this key, say nothing about the write.
+        if is_endpoint_failure(error):
+            raise
+    if pool.endpoint == channel.endpoint:  # unless another call has failed over meanwhile
+        pool.is_leader_in_doubt = False
+
+
 async def call_with_retry(
-    pool: ChannelPool, attempt: Callable[[Channel], Awaitable[T]], *, is_read: bool, timeout_s: float
+    pool: ChannelPool,
+    attempt: Callable[[Channel], Awaitable[T]],
+    *,
+    is_read: bool,
+    timeout_s: float,
+    require_leader: bool = False,
 ) -> T:
     """Runs `attempt` on a connected channel until it succeeds or must not be retried.
 
@@ -94,6 +104,8 @@ async def call_with_retry(
                     async with asyncio.timeout(share_s) as attempt_timeout:
                         channel = await pool.acquire()
                         if not is_read:
+                            if require_leader and pool.is_leader_in_doubt:
+                                await _probe_leader(pool, channel)
                             attempt_timeout.reschedule(None)
                             is_writing, last_error = True, None
                         return await attempt(channel)
@@ -101,6 +113,9 @@ async def call_with_retry(
                     if pool.loop.time() - started_s >= MIN_CALLER_TIMEOUT_S:
                         pool.fail_over(endpoint, is_unresponsive=True)
                     raise
+                except ProposalDroppedError as error:
+                    # The leader is transferring its leadership. It would drop a forwarded write too, but silently.
+                    last_error = error
                 except Exception as error:
                     is_learner = is_rejected_by_learner(error, pool)
                     if not is_learner and not is_endpoint_failure(error):

@@ -447,6 +447,7 @@ class ProcessCluster(ClusterMethods[str]):
             if self._must_replace(name):
                 learners = await find_learners(self.members)
                 self._check_replaceable(process, learners)
+                await self.wait_leader()  # if this member has led, its peers would forward the removal to it
                 await self._replace(process, is_learner=name in learners)
                 return True
             started = self._spawn(process)

@@ -8,6 +8,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Protocol
 
 from kvcluster.client import RemoteClient
+from kvcluster.client.leader import confirm_leader
 from kvcluster.cluster.faults import ClusterFaults, HasLeader
 from kvcluster.cluster.processes.links import edit_links
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
@@ -79,6 +80,7 @@ class ProcessFaults(ClusterFaults[str]):
     @asynccontextmanager
     async def open_client(self) -> AsyncIterator[RemoteClient]:
         async with await self._connect() as client:
+            await confirm_leader(client)  # the caller may just have killed the leader
             yield client
 
 

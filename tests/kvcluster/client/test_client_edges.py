@@ -72,7 +72,7 @@ def test_error_class_is_found_by_the_message():
 
 def test_error_with_an_unknown_message_is_classified_by_its_code():
     assert type(error_of(12, "unknown service x")) is errors.UnimplementedError
-    assert type(error_of(4, "context deadline exceeded")) is TimeoutError
+    assert type(error_of(4, "Deadline Exceeded")) is TimeoutError
     assert type(error_of(14, "the server is shutting down")) is UnavailableError
     rejected = error_of(9, "etcdserver: not capable")
     assert type(rejected) is RpcError and rejected.code == 9 and str(rejected) == "etcdserver: not capable"

@@ -14,6 +14,7 @@ from kvcluster.client import RemoteClient, Watcher
 from kvcluster.client.concurrency import SessionExpired
 from kvcluster.client.interface import LeaseInfo
 from kvcluster.client.sync import connect as connect_sync
+from kvcluster.support.process.tasks import cancel_tasks
 from tests.repetitions import integration_after
 from tests.waiting import WAIT_S
 
@@ -203,6 +204,42 @@ async def test_learner_is_skipped(cluster: AsyncCluster):
         assert await read_until(watcher, b"v") == [b"v"]
 
 
+async def test_put_after_a_failover_is_not_forwarded_to_the_dead_leader(cluster: AsyncCluster):
+    member, urls = await choose(cluster, "leader")
+    await cluster.faults.kill(member)
+    async with await connect(urls, timeout_s=WAIT_S) as client:
+        await client.put(b"k", b"v")
+        assert (await client.get(b"k")).kv.version == 1
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+async def test_embedded_client_waits_for_the_election(cluster: AsyncCluster, fault: str):
+    client = cluster.client()
+    kept, revoked = await client.grant(WAIT_S), await client.grant(WAIT_S)
+    await FAULTS[fault](cluster.faults, await cluster.wait_leader())
+    await asyncio.gather(
+        cluster.put("a", ""),
+        client.put_if(b"b", b"", mod_revision=0),
+        client.delete(b"c"),
+        client.grant(WAIT_S),
+        client.revoke(revoked.id),
+        client.keep_alive_once(kept.id),
+    )
+    assert [kv.version for kv in (await client.range(b"a", b"z")).kvs] == [1, 1]
+
+
+async def test_puts_outlast_a_transfer_of_the_leadership(cluster: AsyncCluster):
+    leader, urls = await choose(cluster, "leader")
+    transferee = (leader + 2) % 3
+    async with await connect(urls, timeout_s=WAIT_S) as remote, await connect(urls, timeout_s=WAIT_S) as admin:
+        await cluster.faults.pause(transferee)  # so the transfer lasts until the leader gives it up
+        transfer = asyncio.ensure_future(admin.move_leader(cluster.member(transferee).id))
+        for _ in range(5):
+            await asyncio.gather(remote.put(b"k", b""), cluster.put("k", ""))
+        assert (await remote.get(b"k")).kv.version == 10
+        await cancel_tasks([transfer])
+
+
 # -- keep-alives, locks and elections -------------------------------------------------------------------------------
 
 
@@ -232,6 +269,23 @@ async def test_standby_takes_over_a_lock_and_an_election(cluster: AsyncCluster, 
         assert (await election.leader()).value == b"standby"
         await until_success(lambda: first.keep_alive_once(active.lease))
         await cluster.faults.heal()
+
+
+@pytest.mark.parametrize("step", ["grant", "proclaim", "revoke"])
+async def test_session_on_a_follower_outlasts_the_death_of_the_leader(cluster: AsyncCluster, step: str):
+    async def kill_leader_before(next_step: str) -> None:
+        if next_step == step:
+            await cluster.faults.kill("leader")
+
+    client = cluster.client("follower")
+    await kill_leader_before("grant")
+    async with Session(client) as session:
+        election = Election(session, b"election")
+        await election.campaign(b"old")
+        await kill_leader_before("proclaim")
+        await election.proclaim(b"new")
+        await kill_leader_before("revoke")
+    assert await cluster.keys() == []
 
 
 @pytest.mark.parametrize("failure", [None, errors.StoppedError()], ids=["silent", "stopped"])

@@ -23,7 +23,7 @@ from kvcluster.bench.driver import (
 )
 from kvcluster.bench.environment import STATUS
 from kvcluster.bench.etcd.codec import Codec
-from kvcluster.bench.etcd.failover import find_other_endpoint
+from kvcluster.bench.etcd.failover import find_other_endpoint, read_key
 from kvcluster.bench.etcd.watchers import EtcdWatchers
 from kvcluster.bench.etcd.writing import Putter, TransactionWriter
 from kvcluster.bench.model import Readers, Watchers, Writers
@@ -129,16 +129,14 @@ class EtcdDriver:
 
     async def revision(self) -> int:
         # A read gives the revision to every user; in etcd 3.6 a status request requires the root role.
-        request = pb.RangeRequest(key=self._codec.keys[0]).SerializeToString()
         async with self._connect() as channel:
-            response = await self._call(channel, RANGE, request, "reading the revision")
-        return int(pb.RangeResponse.FromString(response).header.revision)
+            response = await read_key(self._plan, channel, self._codec.keys[0])
+        return int(response.header.revision)
 
     async def has_key(self, key: int) -> bool:
-        request = pb.RangeRequest(key=self._codec.keys[key]).SerializeToString()
         async with self._connect() as channel:
-            response = await self._call(channel, RANGE, request, "reading a key")
-        return bool(pb.RangeResponse.FromString(response).kvs)
+            response = await read_key(self._plan, channel, self._codec.keys[key])
+        return bool(response.kvs)
 
     async def describe_flow_control(self) -> str:
         return ""

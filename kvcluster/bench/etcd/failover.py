@@ -1,13 +1,15 @@
-"""Finds another member when one has failed."""
+"""Finds another member when one has failed, and waits for the election."""
 
 from __future__ import annotations
 
 import asyncio
 
+from kvcluster import pb
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
 from kvcluster.bench.driver import DriverContext
 from kvcluster.bench.plan import Plan
-from kvcluster.errors import ConnectionLostError
+from kvcluster.bench.workloads.unary import RANGE
+from kvcluster.errors import ConnectionLostError, LeaderChangedError, RequestTimeoutError
 
 RETRY_S = 0.05
 """It adds up to this much to the measured recovery: 5 % of a default election timeout."""
@@ -40,3 +42,19 @@ async def find_other_endpoint(plan: Plan, failed: int) -> tuple[int, BenchChanne
         if loop.time() > deadline or all(isinstance(error.__cause__, ConnectionLostError) for error in errors):
             raise LoadError(f"{plan.endpoints[failed % count]} failed, and no other endpoint works: {errors[0]}")
         await asyncio.sleep(RETRY_S)
+
+
+async def read_key(plan: Plan, channel: BenchChannel, key: bytes) -> pb.RangeResponse:
+    """Makes a linearizable read, which is retried during an election for plan.timeout_s. Raises LoadError."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + plan.timeout_s
+    request = pb.RangeRequest(key=key).SerializeToString()
+    while True:
+        outcome = await channel.call(RANGE, request, plan.timeout_s)
+        if outcome.ok:
+            return pb.RangeResponse.FromString(outcome.payload)
+        # No backoff is needed, because the member reports these errors only after it has waited itself.
+        is_election = outcome.details in (LeaderChangedError.message, RequestTimeoutError.message)
+        if not is_election or loop.time() > deadline:
+            endpoint = channel.channel.endpoint
+            raise LoadError(f"reading a key failed at {endpoint}: {outcome.details} (code {outcome.code})")

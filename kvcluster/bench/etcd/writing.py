@@ -13,7 +13,7 @@ from kvcluster.bench.arrivals import UnaryConnection
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
 from kvcluster.bench.driver import CREATE, DriverContext, Failure, PutsDone, WriteDone
 from kvcluster.bench.etcd.codec import Codec
-from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint
+from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint, read_key
 from kvcluster.bench.model import Writers
 from kvcluster.bench.ownership import NOT_OURS, is_marked
 from kvcluster.bench.workloads import unary
@@ -26,7 +26,11 @@ _REVISION_TAG = b"\x18"
 
 
 class _Connections:
-    """The connections of one writer. If their member fails, writes in flight fail, and new ones wait for another member."""
+    """The connections of one writer. If their member fails, writes in flight fail, and new ones wait for another member.
+
+    Any member that fails may have been the leader, so new writes also wait until a read has succeeded. A follower would
+    forward them to the dead leader, and fail them only after its request timeout.
+    """
 
     def __init__(self, context: DriverContext, settings: Writers, codec: Codec) -> None:
         self._context = context
@@ -35,7 +39,8 @@ class _Connections:
         self._all_channels: list[BenchChannel] = []
         self._channels: list[BenchChannel] = []
         self._waiting: list[Callable[[], None]] | None = None
-        """During a move to another member: the writes that wait for it. They count as in flight, which bounds them."""
+        """During a failover: the writes that wait for its end. They count as in flight, which bounds them."""
+        self._has_failed_over = False
         self._tasks = Tasks()
 
     async def connect(self) -> None:
@@ -44,10 +49,10 @@ class _Connections:
         if not can_fail_over(self._context):
             self._use(channels, self._context.interrupt)
             return
-        self._use(channels, self._on_lost)
+        self._use(channels, partial(self._on_member_failed, 0))
         # A connection to every member shows the failure of a leader that has none of our other connections.
         for number, channel in enumerate(await open_channels(plan, len(plan.endpoints))):
-            channel.channel.on_lost = partial(self._context.member_failed, number)
+            channel.channel.on_lost = partial(self._on_member_failed, number)
             self._all_channels.append(channel)
 
     async def close(self) -> None:
@@ -61,26 +66,34 @@ class _Connections:
         for channel in channels:
             channel.channel.on_lost = on_lost
 
-    def _on_lost(self, reason: str) -> None:
-        self._waiting = []
-        for channel in self._channels:
-            channel.close()
-        self._context.member_failed(0, reason)
-        self._tasks.start(self._move())
+    def _on_member_failed(self, endpoint: int, reason: str) -> None:
+        # Each connection to the member reports its failure. The failure of a second member interrupts the run.
+        if not self._has_failed_over:
+            self._has_failed_over = True
+            self._waiting = []
+            self._tasks.start(self._fail_over(endpoint))
+        self._context.member_failed(endpoint, reason)
 
-    async def _move(self) -> None:
-        plan = self._context.plan
+    async def _fail_over(self, failed: int) -> None:
         try:
-            endpoint, first = await find_other_endpoint(plan, 0)
-            self._all_channels.append(first)  # so that it is closed if the others fail
-            others = await open_channels(replace(plan, endpoints=[plan.endpoints[endpoint]]), self._conns - 1)
+            if failed == 0:
+                await self._move()
+            await read_key(self._context.plan, self._channels[0], self._codec.keys[0])
         except LoadError as error:
             self._context.interrupt(str(error))
             return
-        self._use([first, *others], self._context.interrupt)
         waiting, self._waiting = self._waiting or [], None
         for write in waiting:
             write()
+
+    async def _move(self) -> None:
+        plan = self._context.plan
+        for channel in self._channels:
+            channel.close()
+        endpoint, first = await find_other_endpoint(plan, 0)
+        self._all_channels.append(first)  # so that it is closed if the others fail
+        others = await open_channels(replace(plan, endpoints=[plan.endpoints[endpoint]]), self._conns - 1)
+        self._use([first, *others], self._context.interrupt)
 
 
 class Putter(_Connections):

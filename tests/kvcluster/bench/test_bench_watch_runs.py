@@ -148,6 +148,7 @@ async def test_run_survives_the_failure_of_the_leader():
     scenario = result.watch.to_json()["scenario"]
     assert [step["name"] for step in scenario["steps"]] == ["member-failure", "catch-up"]
     assert scenario["failover_ms"] > 0 and "catch_up_ms" in scenario
+    assert not any("timed out" in message for message in result.error_messages), "a put went to the dead leader"
     assert "A member failed" in build_text(result)
 
 

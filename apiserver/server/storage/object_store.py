@@ -8,11 +8,13 @@ If the store's leader fails during a write, the client does not learn whether th
 "leader changed" or a lost connection. Then this module reads the key, for up to RETRY_FOR_S:
 
     the key has not changed            → write again (if the first write arrives late, its condition fails)
-    it has the written value           → the write happened. Each value has a uid, so no two writers write equal values
-    it has another value               → another write came first
+    its next version has our value     → the write happened. Each value has a uid, so no two writers write equal values
+    its next version has another value → another write came first
+    that version cannot be read        → the outcome stays unknown, so the request fails with the first error
 
-One case remains in which a client gets an error for a write that succeeded: a creation fails with "already exists" if another
-client changes the new object before this module reads the key.
+One case remains in which a write happens twice. The condition of a creation holds again once the object is deleted. If a
+frozen leader returns only after that, the first attempt creates the object again. kube-apiserver's clients risk the same
+when they retry.
 
 Upstream: apiserver/pkg/storage/etcd3/store.go.
 """
@@ -21,6 +23,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
@@ -278,15 +281,42 @@ async def _write(
 
     async def attempt() -> PutIfResult:
         current = await kv.get(key)
-        result = PutIfResult(False, current.revision, current.kv)
         if mod_revision == (0 if current.kv is None else current.kv.mod_revision):
             result = await write()
-        now = result.kv
-        if not result.succeeded and value == (None if now is None else now.value):  # an earlier attempt has succeeded
-            return PutIfResult(True, result.revision if now is None else now.mod_revision, now)
-        return result
+            if result.succeeded:
+                return result
+            current = await kv.get(key)  # an earlier attempt may just have been applied
+        return PutIfResult(False, current.revision, current.kv)
 
-    return await _retry(attempt, first)
+    result = await _retry(attempt, first)
+    if result.succeeded:
+        return result
+    if value is None:
+        return result._replace(succeeded=result.kv is None)
+    if mod_revision == (0 if result.kv is None else result.kv.mod_revision):
+        return result  # the condition on a related key has failed
+
+    # The key has changed. If that was an earlier attempt, a conflict would make the caller apply its change twice.
+    next_version = await read_with_retries(partial(_find_next_version, kv, result.kv, mod_revision))
+    if next_version is None:
+        raise first
+    if next_version.value == value:
+        return PutIfResult(True, next_version.mod_revision, next_version)
+    return result
+
+
+async def _find_next_version(kv: Client, newest: KeyValue | None, mod_revision: int) -> KeyValue | None:
+    """Returns the version of a key that followed `mod_revision`, or None if a deletion or a compaction hides it."""
+    version = newest
+    with suppress(CompactedError):
+        if version is not None and mod_revision == 0:
+            return (await kv.get(version.key, revision=version.create_revision)).kv
+        while version is not None:
+            previous = (await kv.get(version.key, revision=version.mod_revision - 1)).kv
+            if previous is not None and previous.mod_revision == mod_revision:
+                return version
+            version = previous
+    return None
 
 
 async def read_with_retries(read: Callable[[], Awaitable[T]]) -> T:

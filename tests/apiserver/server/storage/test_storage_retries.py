@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from apiserver.server.storage import object_store
-from apiserver.server.storage.object_store import delete_if_unchanged, put_if_unchanged, read_with_retries
+from apiserver.server.storage.object_store import Replacement, delete_if_unchanged, put_if_unchanged, read_with_retries
 from kvcluster import AsyncCluster
 from kvcluster.errors import LeaderChangedError, RequestTimeoutError
 
@@ -35,8 +35,8 @@ class Failing:
     async def delete_if(self, key, **named):
         return await self._write(lambda: self._kv.delete_if(key, **named))
 
-    async def get(self, key):
-        return await self._kv.get(key)
+    async def get(self, key, **named):
+        return await self._kv.get(key, **named)
 
 
 @pytest.fixture
@@ -116,8 +116,11 @@ class Late:
     async def delete_if(self, key, **named):
         return await self._write(lambda: self._kv.delete_if(key, **named))
 
-    async def get(self, key):
-        return await self._kv.get(key)
+    async def get(self, key, **named):
+        return await self._kv.get(key, **named)
+
+    async def txn(self, *arguments):
+        return await self._write(lambda: self._kv.txn(*arguments))
 
 
 async def test_a_write_that_happens_during_its_retry_succeeds(kv):
@@ -126,3 +129,30 @@ async def test_a_write_that_happens_during_its_retry_succeeds(kv):
     assert (created.succeeded, created.revision, found.version) == (True, found.mod_revision, 1)
     assert (await delete_if_unchanged(Late(kv), KEY, mod_revision=created.revision)).succeeded
     assert (await kv.get(KEY)).kv is None
+
+
+async def test_a_write_of_several_keys_that_happens_during_its_retry_succeeds(kv):
+    related = [Replacement(b"other", b"{2}", 0)]
+    assert (await put_if_unchanged(Late(kv), KEY, b"{1}", mod_revision=0, related=related)).succeeded
+
+
+@pytest.mark.parametrize("exists", [True, False])
+async def test_a_write_that_another_client_has_overwritten_is_no_conflict(kv, exists):
+    revision = (await kv.put(KEY, b"{1}")).revision if exists else 0
+    client = Failing(kv, done=True, meanwhile=lambda: kv.put(KEY, b"{other}"))
+    result = await put_if_unchanged(client, KEY, b"{2}", mod_revision=revision)
+    assert result.succeeded
+    assert (await kv.get(KEY, revision=result.revision)).kv.value == b"{2}"
+
+
+@pytest.mark.parametrize("hidden_by", ["deletion", "compaction"])
+async def test_an_update_whose_outcome_stays_unknown_raises_its_error(kv, hidden_by):
+    async def hide():
+        if hidden_by == "deletion":
+            await kv.delete(KEY)
+        else:
+            await kv.compact((await kv.put(KEY, b"{other}")).revision)
+
+    before = await kv.put(KEY, b"{1}")
+    with pytest.raises(RequestTimeoutError):
+        await put_if_unchanged(Failing(kv, done=True, meanwhile=hide), KEY, b"{2}", mod_revision=before.revision)

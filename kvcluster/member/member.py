@@ -118,6 +118,9 @@ MAX_QUEUED_FORWARD_BYTES: Final = 16 << 20
 etcd keeps 4,096 proposals for each peer. This is room for as many proposals of 4 KiB.
 """
 
+TICK_ADVANCE_WINDOW_MS: Final = 5000
+"""For how long after a restart the connections to its peers can make a member campaign early (etcd: ConnReadTimeout)."""
+
 _LARGE_OPS: Final = (ops.PUT, ops.TXN)
 """The operations whose entries contain values."""
 
@@ -225,6 +228,8 @@ class Member:
         self._revoker = self._new_revoker()
         self._known_leader = NO_MEMBER
         self._has_had_leader = False
+        self._first_peers: dict[int, None] = {}
+        """The first two peers that have connected since the start."""
         self._is_publishing = False
         self._is_raising_alarm = False
         self._rejected_tick = -1
@@ -612,6 +617,21 @@ class Member:
         """Records that a member is reachable again."""
         self._timeout_causes.on_reachable(id, self._timeout_tick)
         self._node.report_reachable(id)
+        if len(self._first_peers) < 2:
+            self._first_peers[id] = None
+            if len(self._first_peers) == 2:
+                self._advance_election_ticks()
+
+    def _advance_election_ticks(self) -> None:
+        """Skips most of the first election timeout after a restart (etcd's --initial-election-tick-advance).
+
+        So when a lost quorum returns, a restarted member often wins, and the former leader's pending writes are lost.
+        """
+        is_restart = self.term > 0 and self.now_tick * self.config.tick_ms < TICK_ADVANCE_WINDOW_MS
+        if is_restart and self.leader == NO_MEMBER:
+            for _ in range(self.config.election_ticks - 2):  # two ticks remain for a leader's heartbeat
+                self._node.tick()
+            self._mirror_raft()
 
     def has_ready(self) -> bool:
         # These are the conditions of `ready`. A request that it would leave queued must not count, or the driver would

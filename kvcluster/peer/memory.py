@@ -42,9 +42,10 @@ class MemoryNetwork:
         """Registers the function that receives messages to `member_id`."""
         self._deliver[member_id] = deliver
         self._names[member_id] = name
-        for other in self._observers.values():
-            other.reachable(member_id)
         if observer is not None:
+            for other_id, other in self._observers.items():
+                other.reachable(member_id)
+                asyncio.get_running_loop().call_soon(observer.reachable, other_id)  # once the member has started
             self._observers[member_id] = observer
         return MemoryTransport(self, member_id)
 

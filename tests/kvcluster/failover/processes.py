@@ -1,4 +1,4 @@
-"""Plays a scenario of the table on three processes of etcd, or of a server that takes the same flags.
+"""The player's cluster as three processes of etcd, or of a server that takes the same flags.
 
 The client is plain grpcio without retries, so a result is the status that the member sent.
 """
@@ -12,9 +12,8 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import AsyncIterator, Awaitable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import AsyncIterator, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -23,20 +22,12 @@ import grpc
 from kvcluster import pb
 from tests.kvcluster.failover import table
 from tests.kvcluster.failover.network import Network
-from tests.kvcluster.failover.table import Call, Fault, Moment, Result, Role, Row, Scenario
+from tests.kvcluster.failover.player import DisturbedError, StatusError, ask, wait_until_serving
+from tests.kvcluster.failover.table import Fault, Role, Scenario
 from tests.ports import free_ports
 from tests.processes import pause_and_wait
-from tests.waiting import WAIT_S
 
 OUR_COMMAND = (sys.executable, "-m", "kvcluster", "serve")
-
-MAX_DELAY_S = 0.3
-"""The longest stall of the host in a valid run. It is below TOLERANCE_S, and an early call still precedes any election."""
-
-POLL_S = 0.1
-
-EVENT_WAIT_S = 3.0
-"""How long an open watch may take to deliver a write of a healthy cluster."""
 
 CHANNEL_OPTIONS = (
     ("grpc.enable_retries", 0),
@@ -55,8 +46,44 @@ CONNECTION_ERRORS = (
 """Parts of the messages that grpcio makes up for a refused or closed connection."""
 
 
-class DisturbedError(Exception):
-    """The host was too busy to play the scenario as described, so the run says nothing about the server."""
+class GrpcioStream:
+    def __init__(self, call: Any) -> None:
+        self._call = call
+
+    async def write(self, request: bytes) -> None:
+        # If the stream has ended, the read reports its status.
+        with contextlib.suppress(asyncio.InvalidStateError, grpc.aio.AioRpcError):
+            await self._call.write(request)
+
+    async def read(self) -> bytes:
+        try:
+            response: bytes = await self._call.read()
+        except grpc.aio.AioRpcError as error:
+            raise StatusError(error.code().name, _normalize(error.code(), error.details() or "")) from None
+        assert response is not grpc.aio.EOF, "the stream has ended with OK"
+        return response
+
+
+def _normalize(code: grpc.StatusCode, message: str) -> str:
+    """Replaces the messages of the client's library, which contain ports and depend on its version."""
+    if code is grpc.StatusCode.UNAVAILABLE and any(part in message.lower() for part in CONNECTION_ERRORS):
+        return table.CONNECTION_LOST
+    return message
+
+
+class GrpcioConnection:
+    def __init__(self, channel: grpc.aio.Channel) -> None:
+        self._channel = channel
+
+    async def call(self, path: str, request: bytes, metadata: Mapping[str, str]) -> bytes:
+        call = self._channel.unary_stream(path)(request, metadata=tuple(metadata.items()))
+        try:
+            return await GrpcioStream(call).read()
+        finally:
+            call.cancel()
+
+    def open_stream(self, path: str, metadata: Mapping[str, str]) -> GrpcioStream:
+        return GrpcioStream(self._channel.stream_stream(path)(metadata=tuple(metadata.items())))
 
 
 @dataclass
@@ -65,28 +92,6 @@ class Member:
     client_port: int
     peer_port: int
     process: subprocess.Popen[bytes]
-
-    def connect(self) -> grpc.aio.Channel:
-        return grpc.aio.insecure_channel(f"127.0.0.1:{self.client_port}", CHANNEL_OPTIONS)
-
-    async def ask(self, method: str, request: Any, timeout_s: float = WAIT_S) -> bytes:
-        """Makes a call that is no row of the table, on a connection of its own."""
-        async with self.connect() as channel:
-            call = channel.unary_unary(f"/etcdserverpb.{method}")
-            response: bytes = await call(request.SerializeToString(), timeout=timeout_s)
-            return response
-
-    async def status(self) -> pb.StatusResponse:
-        return pb.StatusResponse.FromString(await self.ask("Maintenance/Status", pb.StatusRequest()))
-
-    async def wait_until_serving(self) -> None:
-        async with asyncio.timeout(WAIT_S):
-            while True:
-                assert self.process.poll() is None, f"this member has exited: {' '.join(self.command)}"
-                with contextlib.suppress(grpc.aio.AioRpcError):
-                    await self.ask("KV/Range", pb.RangeRequest(key=b"ready"))
-                    return
-                await asyncio.sleep(POLL_S)
 
 
 def _spawn(command: list[str]) -> subprocess.Popen[bytes]:
@@ -102,20 +107,41 @@ def _kill(member: Member) -> None:
 class Cluster:
     """Three member processes, by their roles."""
 
-    def __init__(self, members: dict[Role, Member], network: Network, first_status: pb.StatusResponse) -> None:
-        self.members = members
-        self.version = first_status.version
+    def __init__(self, members: Sequence[Member], network: Network) -> None:
+        self.members = dict(zip(Role, members, strict=True))
+        """The roles are arbitrary until `assign_roles`."""
+        self.version = ""
         self._network = network
-        self._term = first_status.raftTerm
+        self._term = 0
 
-    async def check_roles(self) -> None:
-        """Raises DisturbedError if there was an election since the members got their roles."""
-        for member in self.members.values():
-            status = await member.status()
+    @contextlib.asynccontextmanager
+    async def connect(self, role: Role) -> AsyncIterator[GrpcioConnection]:
+        member = self.members[role]
+        assert member.process.poll() is None, f"this member has exited: {' '.join(member.command)}"
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{member.client_port}", CHANNEL_OPTIONS) as channel:
+            yield GrpcioConnection(channel)
+
+    async def _fetch_statuses(self) -> list[pb.StatusResponse]:
+        responses = [await ask(self, role, "Maintenance/Status", pb.StatusRequest()) for role in Role]
+        return [pb.StatusResponse.FromString(response) for response in responses]
+
+    async def assign_roles(self) -> None:
+        await wait_until_serving(self)
+        statuses = await self._fetch_statuses()
+        ids = [status.header.member_id for status in statuses]
+        if statuses[0].leader not in ids:
+            raise DisturbedError("an election before the fault")
+        followers = list(self.members.values())
+        leader = followers.pop(ids.index(statuses[0].leader))
+        random.shuffle(followers)
+        self.members = dict(zip(Role, [leader, *followers], strict=True))
+        self.version = statuses[0].version
+        self._term = statuses[0].raftTerm
+
+    async def inject(self, scenario: Scenario) -> None:
+        for status in await self._fetch_statuses():
             if not status.leader or status.raftTerm != self._term:
                 raise DisturbedError("an election before the fault")
-
-    def inject(self, scenario: Scenario) -> None:
         for role in scenario.victims:
             member = self.members[role]
             match scenario.fault:
@@ -128,7 +154,7 @@ class Cluster:
                 case Fault.STOP:
                     member.process.terminate()
 
-    def heal(self, scenario: Scenario) -> None:
+    async def heal(self, scenario: Scenario) -> None:
         for role in scenario.victims:
             member = self.members[role]
             match scenario.fault:
@@ -170,178 +196,6 @@ async def run_cluster(command: Sequence[str], fault: Fault) -> AsyncIterator[Clu
             stack.callback(_kill, member)
             members.append(member)
 
-        for member in members:
-            await member.wait_until_serving()
-        statuses = [await member.status() for member in members]
-        ids = [status.header.member_id for status in statuses]
-        if statuses[0].leader not in ids:
-            raise DisturbedError("an election before the fault")
-        leader = members.pop(ids.index(statuses[0].leader))
-        random.shuffle(members)
-        yield Cluster({Role.LEADER: leader, Role.FOLLOWER: members[0], Role.OTHER: members[1]}, network, statuses[0])
-
-
-def _normalize(code: grpc.StatusCode, message: str) -> str:
-    """Replaces the messages of the client's library, which contain ports and depend on its version."""
-    if code is grpc.StatusCode.UNAVAILABLE and any(part in message.lower() for part in CONNECTION_ERRORS):
-        return table.CONNECTION_LOST
-    return message
-
-
-class Caller:
-    """Makes the call of one row."""
-
-    def __init__(self, row: Row, channel: grpc.aio.Channel) -> None:
-        self.row = row
-        self._channel = channel
-        self._path, request = row.request()
-        self._request = request.SerializeToString()
-        self._stream: Any = None
-
-    async def prepare(self, leader: grpc.aio.Channel) -> None:
-        """Does what precedes the fault."""
-        row = self.row
-        if row.call in table.NEED_LEASE:
-            request = pb.LeaseGrantRequest(ID=row.lease_id, TTL=table.LEASE_TTL_S)
-            await leader.unary_unary("/etcdserverpb.Lease/LeaseGrant")(request.SerializeToString(), timeout=WAIT_S)
-        if row.call in table.KEEP_ALIVES or row.moment is Moment.BEFORE:
-            result = await self.call()
-            if (result.code, result.message) != ("OK", ""):
-                raise DisturbedError(f"{row.name} before the fault: {result}")
-
-    async def call(self) -> Result:
-        # The deadline is not sent to the member. If it were, the member's error would race with the client's.
-        return await self._observe(asyncio.wait_for(self._exchange(), table.DEADLINE_S))
-
-    async def wait_for_event(self) -> Result:
-        """Waits until the watch, which is already open, receives an event or ends."""
-        result = await self._observe(self._receive())
-        if result.code == "OK":
-            return replace(result, duration_s=0.0)
-        return result
-
-    async def _observe(self, response: Awaitable[bytes]) -> Result:
-        start_s = time.monotonic()
-        try:
-            code, message = "OK", self._remark(await response)
-        except grpc.aio.AioRpcError as error:
-            code, message = error.code().name, _normalize(error.code(), error.details() or "")
-        except TimeoutError:
-            code, message = "DEADLINE_EXCEEDED", table.CLIENT_DEADLINE
-        return Result(code, message, time.monotonic() - start_s)
-
-    async def _exchange(self) -> bytes:
-        metadata = tuple(self.row.metadata.items())
-        if self.row.call not in (*table.KEEP_ALIVES, *table.WATCHES):
-            response: bytes = await self._channel.unary_unary(self._path)(self._request, metadata=metadata)
-            return response
-        if self.row.call in table.WATCHES and self.row.moment is not Moment.BEFORE:
-            # If the member rejects a stream during a separate write, grpcio replaces the status with INTERNAL.
-            self._stream = self._channel.unary_stream(self._path)(self._request, metadata=metadata)
-            return await self._receive()
-        if self._stream is None:
-            self._stream = self._channel.stream_stream(self._path)(metadata=metadata)
-        # If the stream has ended, the read reports its status.
-        with contextlib.suppress(asyncio.InvalidStateError, grpc.aio.AioRpcError):
-            await self._stream.write(self._request)
-        return await self._receive()
-
-    async def _receive(self) -> bytes:
-        response: bytes = await self._stream.read()
-        assert response is not grpc.aio.EOF, f"{self.row.name}: the stream has ended with OK"
-        return response
-
-    def _remark(self, response: bytes) -> str:
-        """Returns the message of a result whose status is OK."""
-        if self.row.call in table.KEEP_ALIVES and pb.LeaseKeepAliveResponse.FromString(response).TTL <= 0:
-            return table.NO_LEASE
-        if self.row.call is Call.TIME_TO_LIVE and pb.LeaseTimeToLiveResponse.FromString(response).TTL <= 0:
-            return table.NO_LEASE
-        if self.row.call in table.WATCHES:
-            watch = pb.WatchResponse.FromString(response)
-            if watch.canceled:
-                return f"(canceled: {watch.cancel_reason})"
-        return ""
-
-
-class Timeline:
-    """The time since the fault. It also notes how late this process was woken, as a measure of how busy the host is."""
-
-    def __init__(self) -> None:
-        self._start_s = time.monotonic()
-        self.worst_delay_s = 0.0
-
-    async def wait_until(self, at_s: float) -> None:
-        due_s = self._start_s + at_s
-        while (now_s := time.monotonic()) < due_s:
-            step_s = min(POLL_S, due_s - now_s)
-            await asyncio.sleep(step_s)
-            self.worst_delay_s = max(self.worst_delay_s, time.monotonic() - now_s - step_s)
-
-
-async def play(
-    cluster: Cluster, scenario: Scenario, rows: Sequence[Row], max_delay_s: float = MAX_DELAY_S
-) -> dict[Row, Result]:
-    """Plays rows of a scenario on a new cluster, in the steps that table.py describes.
-
-    Raises:
-        DisturbedError: The leader changed before the fault, or the host has stalled for more than `max_delay_s` during it.
-    """
-    async with contextlib.AsyncExitStack() as stack:
-        channels = {role: await stack.enter_async_context(member.connect()) for role, member in cluster.members.items()}
-        callers: dict[Moment, list[Caller]] = {moment: [] for moment in Moment}
-        for row in rows:
-            caller = Caller(row, channels[row.member])
-            await caller.prepare(channels[Role.LEADER])
-            callers[row.moment].append(caller)
-        for channel in channels.values():
-            await channel.channel_ready()
-
-        # etcd looks once a second whether it has a leader. The fault must not always fall into the same part of that second.
-        await asyncio.sleep(random.random())
-        await cluster.check_roles()
-
-        cluster.inject(scenario)
-        timeline = Timeline()
-        calls: dict[Row, asyncio.Task[Result]] = {}
-        stack.push_async_callback(_cancel, calls)
-        watches = {caller.row: asyncio.create_task(caller.wait_for_event()) for caller in callers[Moment.BEFORE]}
-        stack.push_async_callback(_cancel, watches)
-        for moment, at_s in ((Moment.EARLY, scenario.early_s), (Moment.LATE, scenario.late_s)):
-            await timeline.wait_until(at_s)
-            calls |= {caller.row: asyncio.create_task(caller.call()) for caller in callers[moment]}
-        await timeline.wait_until(scenario.heal_s)
-        if timeline.worst_delay_s > max_delay_s:
-            raise DisturbedError(f"the host has stalled for {timeline.worst_delay_s:.1f} s")
-        cluster.heal(scenario)
-        await asyncio.gather(*calls.values())
-
-        for member in cluster.members.values():
-            await member.wait_until_serving()
-        calls |= {caller.row: asyncio.create_task(caller.call()) for caller in callers[Moment.AFTER]}
-        results = {row: await call for row, call in calls.items()}
-
-        witness = cluster.members[Role.FOLLOWER]
-        for row in watches:
-            await witness.ask("KV/Put", pb.PutRequest(key=row.key))
-        for row, watch in watches.items():
-            try:
-                results[row] = await asyncio.wait_for(watch, EVENT_WAIT_S)
-            except TimeoutError:
-                results[row] = Result("OK", table.NO_EVENT, 0.0)
-
-        keys, lease_ids = await _read_state(witness)
-        return {row: replace(results[row], applied=row.was_applied(keys, lease_ids)) for row in rows}
-
-
-async def _cancel(tasks: dict[Row, asyncio.Task[Result]]) -> None:
-    for task in tasks.values():
-        task.cancel()
-    await asyncio.gather(*tasks.values(), return_exceptions=True)
-
-
-async def _read_state(member: Member) -> tuple[list[bytes], list[int]]:
-    """Returns all keys and the IDs of all leases. The list of leases is local, so the linearizable read comes first."""
-    keys = pb.RangeResponse.FromString(await member.ask("KV/Range", pb.RangeRequest(key=b"\0", range_end=b"\0")))
-    leases = pb.LeaseLeasesResponse.FromString(await member.ask("Lease/LeaseLeases", pb.LeaseLeasesRequest()))
-    return [pair.key for pair in keys.kvs], [lease.ID for lease in leases.leases]
+        cluster = Cluster(members, network)
+        await cluster.assign_roles()
+        yield cluster

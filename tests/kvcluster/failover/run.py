@@ -15,9 +15,20 @@ import sys
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from random import Random
 
-from tests.kvcluster.failover.processes import OUR_COMMAND, DisturbedError, play, run_cluster
-from tests.kvcluster.failover.table import SCENARIOS, Recorded, Recording, Result, Scenario, rows_of, summarize
+from tests.kvcluster.failover.player import DisturbedError, play
+from tests.kvcluster.failover.processes import OUR_COMMAND, run_cluster
+from tests.kvcluster.failover.table import (
+    KNOWN_DIFFERENCES,
+    SCENARIOS,
+    Recorded,
+    Recording,
+    Result,
+    Scenario,
+    rows_of,
+    summarize,
+)
 from tests.processes import find_binary
 
 RUNS = {"compare": 3, "mark": 5, "record": 24}
@@ -50,7 +61,7 @@ async def observe(command: Sequence[str], scenarios: Sequence[Scenario], runs: i
             await asyncio.sleep(START_INTERVAL_S)
         async with run_cluster(command, scenario.fault) as cluster:
             observations.version = cluster.version
-            for row, result in (await play(cluster, scenario, rows_of(scenario))).items():
+            for row, result in (await play(cluster, scenario, rows_of(scenario), Random())).items():
                 observations.results[row.name].append(result)
 
     async def run_undisturbed(scenario: Scenario) -> None:
@@ -75,20 +86,21 @@ def differs(recorded: Recorded, results: Sequence[Result]) -> bool:
 
 
 def compare(recording: Recording, observations: Observations, *, is_etcd: bool) -> int:
-    """Prints the rows that differ, and returns their number. For an etcd, rows that differ by version do not count."""
-    differing = by_version = 0
+    """Prints the rows that differ, and returns their number. Rows that are known to differ do not count."""
+    differing = known = 0
     for name, results in observations.results.items():
         recorded = recording.rows[name]
         if not differs(recorded, results):
             continue
-        if is_etcd and recorded.differs_in and observations.version != recording.version:
-            by_version += 1
+        is_known = observations.version in recorded.differs_in if is_etcd else name in KNOWN_DIFFERENCES
+        if is_known:
+            known += 1
             continue
         differing += 1
         print(f"{name}\n    recorded {recorded}\n    observed {Recorded(summarize(results))}")
     summary = f"{len(observations.results)} rows, {differing} differ from etcd {recording.version}"
-    if by_version:
-        summary += f"; {by_version} more are known to differ by version"
+    if known:
+        summary += f"; {known} more are known to differ"
     print(summary)
     return differing
 

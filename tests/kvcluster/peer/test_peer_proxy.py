@@ -14,7 +14,7 @@ from kvcluster.links import Links, find_partition_sides
 from kvcluster.peer.proxy import Proxy
 from kvcluster.peer.secret import PeerSecret
 from kvcluster.peer.tcp import TcpPeerTransport
-from kvcluster.raft import Message, MessageType
+from kvcluster.raft import Entry, EntryType, Message, MessageType
 from tests.ports import free_ports
 
 DELAY_S = 0.05
@@ -87,6 +87,18 @@ async def test_a_partition_loses_only_messages_between_its_sides(net: Net):
     await net.apply()
     net.send(1, 2, 3)
     assert await net.receive(2) == (1, 3), "the message from before `heal` was not lost"
+
+
+async def test_a_forwarded_write_arrives_after_the_partition(net: Net):
+    net.links.groups = find_partition_sides(net.links.routes, [["m1"]])
+    await net.apply()
+    net.transports[1].send([Message(MessageType.PROP, 2, 1, entries=[Entry(0, 0, EntryType.NORMAL, b"write")])])
+    net.send(3, 2, 2)
+    assert await net.receive(2) == (3, 2)
+    net.links.heal()
+    await net.apply()
+    net.send(1, 2, 3)
+    assert (await net.inboxes[2].get()).type is MessageType.PROP
 
 
 async def test_delayed_messages_keep_their_order_when_the_delay_ends(net: Net):

@@ -104,11 +104,9 @@ async def test_the_tutorial_about_device_drivers(tmp_path: Path):
 
 def test_the_tutorial_about_the_store(tmp_path: Path):
     commands = snippets("store.md", "sh").replace("kvcluster up", "kvcluster up --base-port 0")
-    # A reader takes longer to type the next command than the members need to elect a new leader.
-    wait_leader = "until etcdctl get any; do :; done"  # a read needs a leader
-    commands = commands.replace("kvcluster kill leader\n", f"kvcluster kill leader\n{wait_leader}\n")
     output = run(tmp_path, "sh", "-ec", f"trap 'kvcluster down' EXIT\n{commands}trap - EXIT")
-    cut_off, healed, rebooted = re.findall(r"^greeting\n(.*)\n", output, re.M)
+    during_election, cut_off, healed, rebooted = re.findall(r"^greeting\n(.*)\n", output, re.M)
+    assert during_election == "hello"
     assert cut_off == "hello after the failover"
     assert healed == rebooted == "hello from the quorum"
     shown, printed = (re.sub(r"[0-9.]+", "0", text).splitlines() for text in (snippets("store.md", "text"), output))

@@ -55,7 +55,9 @@ async def test_a_worker_without_a_quorum_fails_and_the_others_continue(etcd, wor
     leader = etcd.leader()
     isolated = (leader + 1) % 3
     etcd.partition([isolated], [member for member in range(3) if member != isolated])
-    with pytest.raises(aetcd.ConnectionFailedError, match="request timed out"):
+    # As in etcd, the error depends on whether the member has already noticed that it has lost its leader.
+    timeouts = (aetcd.ConnectionFailedError, aetcd.ConnectionTimeoutError)
+    with pytest.raises(timeouts, match="request timed out|context deadline exceeded"):
         await run_once(workers[isolated], "sum", do)
     assert await run_once(workers[leader], "sum", do) == b"42"
     etcd.heal()

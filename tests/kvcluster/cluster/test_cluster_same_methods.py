@@ -40,12 +40,13 @@ async def test_a_script_with_faults_of_members(has_processes: bool, tmp_path: Pa
         assert etcd.url == f"http://{etcd.host}:{etcd.port}"
         await etcd.put("greeting", "hello")
         old_leader = await etcd.wait_leader()
-        assert await etcd.lose_leader() != old_leader
-        await etcd.kill(old_leader)
-        assert not etcd.is_running(old_leader)
-        await etcd.wait_leader()
+        new_leader = await etcd.lose_leader()
+        assert new_leader != old_leader
+        await etcd.kill(new_leader)
+        assert not etcd.is_running(new_leader)
+        await etcd.put("during the election", "")
         assert await etcd.get("greeting") == "hello"
-        assert await etcd.keys() == ["greeting"]
+        assert await etcd.keys() == ["during the election", "greeting"]
 
 
 async def test_a_script_with_faults_of_requests_and_snapshots():

@@ -31,6 +31,8 @@ class DelayTable(NamedTuple):
     """From a change of an admission policy or its binding until it applies to requests."""
     pod_start_s: float = 0.0
     """From the arrival of a pod on a simulated node until its containers are created."""
+    pod_state_s: float = 0.0
+    """The minimum duration of each later state of a simulated pod. With 0, the pod skips the states in which it only waits."""
     pod_stop_s: float = 0.0
     """From SIGTERM until a simulated node reports that the container has exited, at most the grace period."""
 
@@ -53,6 +55,8 @@ REALISTIC = DelayTable(
     # we add half a second for the runtime. They also exceed the waits that a manual clock skips, so a test can see both states.
     pod_start_s=1.5,
     pod_stop_s=1.5,
+    # genericPlegRelistPeriod: the kubelet notices that a container has started or exited at its next poll.
+    pod_state_s=1.0,
 )
 
 FAST = DelayTable(

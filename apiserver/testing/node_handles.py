@@ -139,18 +139,18 @@ class AsyncPods:
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
-    async def fail(self, exit_code: int = 1, *, optional: bool = False) -> AsyncRule:
+    async def fail(self, exit_code: int = 1, seconds: float = 0.0, *, optional: bool = False) -> AsyncRule:
         """Makes the containers of each pod fail once. See `Pods.fail`."""
-        rule = self._pods.get().fail(exit_code, optional=optional)
+        rule = self._pods.get().fail(exit_code, seconds, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
-    async def finish(self, *, optional: bool = False) -> AsyncRule:
+    async def finish(self, seconds: float = 0.0, *, optional: bool = False) -> AsyncRule:
         """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
 
         See `Pods.finish`.
         """
-        rule = self._pods.get().finish(optional=optional)
+        rule = self._pods.get().finish(seconds, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
@@ -309,35 +309,40 @@ class Pods:
         return Rule(self._caller, rule)
 
     @checked
-    def fail(self, exit_code: int = 1, *, optional: bool = False) -> Rule:
+    def fail(self, exit_code: int = 1, seconds: float = 0.0, *, optional: bool = False) -> Rule:
         """Makes the containers of each pod fail once.
 
         With restartPolicy Never, the pod fails. Otherwise the containers are restarted.
 
         Args:
             exit_code: The exit code of the containers, from 1 to 255.
+            seconds: How long each container runs, from its start. One that has already run for longer exits at once.
             optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
 
         Raises:
-            ValueError: The exit code is out of range.
+            ValueError: The exit code is out of range, or `seconds` is negative.
         """
-        rule = self._caller.call(self._pods.fail, exit_code, optional=optional)
+        rule = self._caller.call(self._pods.fail, exit_code, seconds, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
-    def finish(self, *, optional: bool = False) -> Rule:
+    def finish(self, seconds: float = 0.0, *, optional: bool = False) -> Rule:
         """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
 
         Args:
+            seconds: How long each container runs, from its start. One that has already run for longer exits at once.
             optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
+
+        Raises:
+            ValueError: `seconds` is negative.
         """
-        rule = self._caller.call(self._pods.finish, optional=optional)
+        rule = self._caller.call(self._pods.finish, seconds, optional=optional)
         return Rule(self._caller, rule)
 
     @checked

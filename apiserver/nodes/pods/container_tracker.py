@@ -242,12 +242,14 @@ class ContainerTracker:
         self.starts, self.pulls = BackOff(), BackOff()
         self.not_before_s, self.pull_failure = 0.0, None
 
-    def set_probe_results(self, *, is_ready: bool) -> None:
+    def set_probe_results(self, *, is_ready: bool, is_started: bool = True) -> None:
         """Sets constant results for all probes instead of running them.
 
-        The readiness probe reports `is_ready`, and the others succeed.
+        The readiness probe reports `is_ready`, the startup probe is pending unless `is_started`, and liveness succeeds.
         """
         self.probes = [] if is_ready else [ProbeState.constant("readiness", False)]
+        if not is_started:
+            self.probes.append(ProbeState.constant("startup", None))
 
     def resume_liveness_probe(self, now_s: float) -> None:
         """Runs the liveness probe again, after `set_probe_results` has made it succeed."""

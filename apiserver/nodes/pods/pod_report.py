@@ -53,16 +53,17 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
         status |= {"reason": machine.reason, "message": machine.message}
     if machine.is_rejected:
         return status
+    outcome = _phase_for_conditions(machine, phase)
     status |= {
         "hostIP": host.address,
         "hostIPs": [{"ip": host.address}],
         "conditions": build_pod_conditions(
             pod,
-            phase,
+            outcome,
             now,
-            has_sandbox=machine.sandbox is not None,
+            has_sandbox=machine.sandbox is not None and not machine.is_over,
             uninitialized=[]
-            if _is_initialized(machine) or phase == "Succeeded"
+            if _is_initialized(machine) or outcome == "Succeeded"
             else _unready_names(machine, "init", "sidecar"),
             unready=_unready_names(machine, "sidecar", "main"),
             others=restart_conditions(pod["spec"], phase, is_restarting=machine.is_restarting)
@@ -70,7 +71,7 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
         ),
     }
     # A pod that has ended keeps its address, even if no earlier status has reported it.
-    sandbox = machine.sandboxes[-1] if machine.is_over and machine.sandboxes else machine.sandbox
+    sandbox = machine.sandboxes[-1] if machine.is_terminating and machine.sandboxes else machine.sandbox
     address = host.address if sandbox is not None and pod["spec"].get("hostNetwork") else sandbox and sandbox.ip
     if address:
         status |= {"podIP": address, "podIPs": [{"ip": address}]}
@@ -94,6 +95,25 @@ def phase_of(machine: PodStateMachine) -> str:
         return "Succeeded" if all_succeeded and not machine.reason else "Failed"
     has_run = all(tracker.has_run for tracker in machine.of_role("main"))
     return "Running" if _is_initialized(machine) and has_run else "Pending"
+
+
+def _phase_for_conditions(machine: PodStateMachine, phase: str) -> str:
+    """Returns the phase that follows from the containers alone, from which a kubelet derives the conditions.
+
+    So Ready has the reason PodCompleted while the phase is still Running, until the sandbox has stopped. A pod that is deleted
+    before its containers have run is Failed without the reason PodFailed.
+    """
+    trackers, main = machine.of_role("init", "sidecar", "main"), machine.of_role("main")
+    if machine.has_final_status or any(tracker.is_running or tracker.restarts_all for tracker in trackers):
+        return phase
+    if machine.reason:
+        return "Failed"
+    if all(tracker.has_exited and (machine.is_terminating or not tracker.may_start) for tracker in main):
+        return "Succeeded" if all(tracker.has_succeeded for tracker in main) else "Failed"
+    for tracker in machine.of_role("init"):
+        if tracker.has_exited and not tracker.has_succeeded and not tracker.may_start:
+            return "Failed"
+    return "Pending" if machine.is_over else phase
 
 
 def _is_initialized(machine: PodStateMachine) -> bool:
@@ -157,9 +177,7 @@ def _states(machine: PodStateMachine, tracker: ContainerTracker, runtime: str) -
     if tracker.waiting is not None:
         waiting = {"reason": tracker.waiting.reason, "message": tracker.waiting.message}
         return {"waiting": {name: value for name, value in waiting.items() if value}}, last
-    is_initializing = (
-        tracker.role != "ephemeral" and bool(machine.of_role("init", "sidecar")) and not machine.is_initialized
-    )
+    is_initializing = tracker.role != "ephemeral" and bool(machine.of_role("init", "sidecar"))
     return {"waiting": {"reason": "PodInitializing" if is_initializing else "ContainerCreating"}}, last
 
 

@@ -48,7 +48,7 @@ class ProbeState:
         self._extra_s = FIRST_EXTRA_S
 
     @classmethod
-    def constant(cls, kind: ProbeKind, result: bool) -> ProbeState:
+    def constant(cls, kind: ProbeKind, result: bool | None) -> ProbeState:
         """Returns a probe that always has this result and never runs."""
         probe = cls(kind, {}, 0.0)
         probe.result, probe.is_running = result, True

@@ -132,7 +132,7 @@ def build_pod_conditions(
         containers_ready = ConditionStatus("False", "ContainersNotReady", message)
     conditions = {
         **{type: others[type] for type in RESIZE_CONDITIONS if type in others},  # the kubelet puts these first
-        "PodReadyToStartContainers": ConditionStatus(str(has_sandbox and not is_terminal)),
+        "PodReadyToStartContainers": ConditionStatus(str(has_sandbox)),
         "Initialized": initialized,
         "Ready": readiness_of(pod) if containers_ready.status == "True" else containers_ready,
         "ContainersReady": containers_ready,

@@ -12,6 +12,7 @@ device_status     writes device conditions to ResourceClaims
 device_handle     fails, recovers or removes a device in tests
 pod_runs          tracks the pods that have pending work
 pod_run           a fake container runtime for one pod
+pacing            keeps a pod in each state until clients can see it
 behaviors         container behavior, from images (image_names), commands (command_outcomes), annotations and rules
 assumptions       the record of what was assumed about containers
 container_inputs  what the cluster holds for a command: variables, files (mounted_files) and Services (service_hosts)

@@ -6,8 +6,8 @@ An unknown command runs forever if the pod's restartPolicy is Always. Otherwise 
 of a Job, and the command succeeds after one second. Unknown init containers succeed at once. A Behavior
 names such an assumed outcome, which the node records (assumptions.py).
 
-A node that may not assume success fails a pod that is meant to complete, if the exit code of one of its main containers is
-unknown. It still assumes the outcome of init containers, sidecars and servers.
+A node that may not assume success fails a pod that is meant to complete, if the exit code of a main container or an init
+container is unknown. It still assumes the outcome of sidecars, of servers, and of the init containers of servers.
 """
 
 from __future__ import annotations
@@ -109,8 +109,8 @@ def crash(exit_code: int, reason: str = "") -> Override:
     return Override({"end": Exit(0.0, exit_code, reason)})
 
 
-def exit_once(exit_code: int) -> Override:
-    return Override({"end": Exit(0.0, exit_code)}, is_once=True)
+def exit_once(exit_code: int, after_s: float = 0.0) -> Override:
+    return Override({"end": Exit(after_s, exit_code)}, is_once=True)
 
 
 def fail_pulls(message: str = "") -> Override:
@@ -177,11 +177,17 @@ def find_behaviors(
                     behaviors[name] = _ignore_inputs_in_checks(pod, name, behaviors[name])
                 behaviors[name] = behaviors[name]._replace(**_fields(rule))
     if unknown is not ENDLESS:
-        for container in spec["containers"]:
-            if container.get("restartPolicy") != "Always":  # which overrides the pod's policy, and makes it a server
-                name = container["name"]
-                behaviors[name] = _decide_completion(behaviors[name], assume_success=assume_success)
+        deciding = _names_without_servers(spec["containers"])
+        if deciding and not assume_success:
+            deciding += _names_without_servers(spec.get("initContainers") or ())
+        for name in deciding:
+            behaviors[name] = _decide_completion(behaviors[name], assume_success=assume_success)
     return behaviors
+
+
+def _names_without_servers(containers: Iterable[Object]) -> list[str]:
+    """A container's own restartPolicy Always overrides that of its pod, and makes it a server or a sidecar."""
+    return [container["name"] for container in containers if container.get("restartPolicy") != "Always"]
 
 
 def _ignore_inputs_in_checks(pod: Object, name: str, behavior: Behavior) -> Behavior:

@@ -141,10 +141,6 @@ class ContainerLogs:
         log = self._find(pod, container)
         log.release(self._clock.now_s())
         if query.previous:
-            if log.previous is None and not ((status.get("lastState") or {}).get("terminated")):
-                name = pod["metadata"]["name"]
-                message = f'previous terminated container "{container}" in pod "{name}" not found'
-                raise RejectedError(400, message)
             # If a container waits for its next start, its last run is both the current and the previous one.
             lines = log.lines if waiting is not None else log.previous or deque()
             return read_log(log, query._replace(follow=False), lines, self._clock)
@@ -299,6 +295,9 @@ def check_started(pod: Object, container: str, *, previous: bool) -> Object:
     waiting = ((status or {}).get("state") or {}).get("waiting")
     if status is None or (waiting is not None and not previous and not (status.get("lastState") or {})):
         raise waiting_error(pod["metadata"]["name"], container, (waiting or {}).get("reason") or "")
+    if previous and not (status.get("lastState") or {}).get("terminated"):
+        name = pod["metadata"]["name"]
+        raise RejectedError(400, f'previous terminated container "{container}" in pod "{name}" not found')
     return status
 
 

@@ -181,8 +181,7 @@ class PodSelection:
 
     def slow_start(self, seconds: float, *, optional: bool = False) -> PodRule:
         """Delays the start of the pods. See `Pods.slow_start`."""
-        if seconds < 0:
-            raise ValueError(f"seconds {seconds}: it must not be negative")
+        _check_seconds(seconds)
         return self._rules.add("slow_start", self, Override({"start_s": seconds}), optional=optional)
 
     def image_pull_error(self, message: str = "", *, optional: bool = False) -> PodRule:
@@ -211,23 +210,24 @@ class PodSelection:
         """
         return self._rules.add("out_of_memory", self, crash(137, "OOMKilled"), optional=optional)
 
-    def fail(self, exit_code: int = 1, *, optional: bool = False) -> PodRule:
+    def fail(self, exit_code: int = 1, seconds: float = 0.0, *, optional: bool = False) -> PodRule:
         """Makes the containers of each pod fail once. See `Pods.fail`."""
         if _validate_exit_code(exit_code) == 0:
             raise ValueError("exit_code 0 is not a failure; use finish()")
-        return self._rules.add("fail", self, exit_once(exit_code), optional=optional)
+        _check_seconds(seconds)
+        return self._rules.add("fail", self, exit_once(exit_code, seconds), optional=optional)
 
-    def finish(self, *, optional: bool = False) -> PodRule:
+    def finish(self, seconds: float = 0.0, *, optional: bool = False) -> PodRule:
         """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
 
         See `Pods.finish`.
         """
-        return self._rules.add("finish", self, exit_once(0), optional=optional)
+        _check_seconds(seconds)
+        return self._rules.add("finish", self, exit_once(0, seconds), optional=optional)
 
     def handle_term(self, exit_code: int = 0, seconds: float = 0.0, *, optional: bool = False) -> PodRule:
         """Makes the containers handle SIGTERM. Use it to test graceful shutdown. See `Pods.handle_term`."""
-        if seconds < 0:
-            raise ValueError(f"seconds {seconds}: it must not be negative")
+        _check_seconds(seconds)
         on_term = Override({"on_term": Exit(seconds, _validate_exit_code(exit_code))})
         return self._rules.add("handle_term", self, on_term, optional=optional)
 
@@ -359,6 +359,11 @@ class PodRules:
             ScopedOverride(rule, rule.action, rule.pods.container) for rule in self._rules if rule.pods.covers(pod)
         ]
         return find_behaviors(pod, rules, done, inputs, assume_success=self._assume_success)
+
+
+def _check_seconds(seconds: float) -> None:
+    if not seconds >= 0:  # NaN fails every comparison.
+        raise ValueError(f"seconds {seconds}: it must not be negative")
 
 
 def _validate_exit_code(exit_code: int) -> int:

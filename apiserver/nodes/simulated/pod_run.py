@@ -5,7 +5,7 @@
     time ────────────────────────────────────────────────────────┘
 
 The kubelet's state machine (apiserver/nodes/pods) makes the decisions. Its actions take no time, unless a container's
-Behavior says otherwise.
+Behavior says otherwise. Between them, the pod waits until clients can see its state (pacing.py).
 
 On real nodes, kubelet/pod_worker.py does this job.
 """
@@ -70,6 +70,7 @@ from apiserver.nodes.simulated.container_inputs import ContainerInputs
 from apiserver.nodes.simulated.image_names import not_found
 from apiserver.nodes.simulated.node_images import NEVER_PULL, find_image_failure
 from apiserver.nodes.simulated.nodes import SimulatedNode
+from apiserver.nodes.simulated.pacing import Pace, Stage, exits_before_ready, plan_stages
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN, should_restart
@@ -77,10 +78,7 @@ from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN, should_restart
 RUNTIME = "simulated"
 STATUS_FIELDS = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
 EXIT_VISIBLE_S = 0.1
-"""How long a container's exit is visible before the container is restarted.
-
-Without a delay, the exit and the restart would share one status write, and no watch would see the exit.
-"""
+"""How long a container's exit is visible at least, before the container is restarted."""
 SHORT_S = 1.0
 """A later step of a pod, such as a restart after its backoff, is routine: a virtual clock does not skip ahead to it."""
 LONG_S = 3600.0
@@ -156,7 +154,8 @@ class PodRun:
         self._stops: dict[str, tuple[float, int]] = {}  # exit time and exit code of the containers that got SIGTERM
         self._hooks: list[tuple[float, PodAction, ActionFailure | None]] = []
         self._mount: PodAction | None = None  # waits until the pod may start
-        self._restart_not_before_s = 0.0
+        self._pace = Pace()
+        self._stages: dict[str, list[Stage]] = {}  # the current and the remaining stages of containers, by ID
         self._devices: Mapping[str, Objects] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._timers: list[TimerHandle] = []
@@ -231,11 +230,15 @@ class PodRun:
         now_s, machine = self._context.clock.now_s(), self.state_machine
         size = machine.size
         size.rejection = self._context.find_resize_rejection(machine.pod) if size.has_pending_resize else None
+        self._pace.is_waiting = False
         while self._advance(now_s):
             pass
         for event in machine.events:
             self._record(event.type, event.reason, event.message, event.container)
         machine.events.clear()
+        if self._shows_every_state and any(tracker.is_busy for tracker in machine.trackers.values()):
+            return  # A kubelet reports nothing while it starts containers. The task of the start settles the pod again.
+        self._pace.is_published = True
         writing = self._status.update(self._build_status())
         if writing is not None:
             writing.add_done_callback(self._on_write_done)
@@ -249,7 +252,7 @@ class PodRun:
     def is_idle(self) -> bool:
         """Whether no work is pending, and the last observed pod contains the written status."""
         return (
-            not (self._timers or self.is_sending)
+            not (self._timers or self.is_sending or self._pace.is_waiting)
             and int(self.state_machine.pod["metadata"]["resourceVersion"]) >= self._status.version
         )
 
@@ -275,6 +278,8 @@ class PodRun:
         )
 
     def _on_write_done(self, _: asyncio.Task[None]) -> None:
+        if self._pace.is_waiting:
+            self.settle()
         if not self._is_closed:
             self._on_written(self)
 
@@ -285,10 +290,34 @@ class PodRun:
         """How long the pod waits before its containers are created; inf while a rule holds them."""
         return max(self._context.delays.pod_start_s, *(behavior.start_s for behavior in self._behaviors.values()))
 
+    @property
+    def _shows_every_state(self) -> bool:
+        """Whether the pod has all states of a real one. Otherwise it only shows that containers run and exit."""
+        return self._context.delays.pod_state_s > 0
+
+    def _try_leave_state(self, now_s: float) -> bool:
+        if self.state_machine.is_deleted:
+            self._pace.until_s = now_s  # The grace period has begun, so only the write may delay SIGTERM.
+        return self._pace.try_leave_state(now_s, is_writing=self._status.is_writing)
+
     def _advance(self, now_s: float) -> bool:
         """Runs the next step. Returns whether there was one."""
         machine = self.state_machine
-        has_exits = self._exit_containers(now_s)
+        exits, probed = self._find_exits(now_s), self._find_probed()
+        is_paused = self._pace.is_paused or (self._shows_every_state and self._status.is_writing)
+        # A container that could not be started has never run, so its exit does not wait.
+        start_errors = [container for container in exits if self._exit_of(container)[2] == START_ERROR.reason]
+        if start_errors:
+            self._exit_containers(start_errors, now_s)
+            return True
+        if (is_paused or exits or probed) and not self._try_leave_state(now_s):
+            return False
+        if exits:
+            self._exit_containers(exits, now_s)
+            return True
+        if probed:
+            self._pass_probes(probed, now_s)
+            return True
         for name, tracker in machine.trackers.items():
             if not tracker.image and self._find_image_failure(name) is None:
                 tracker.image = f"{RUNTIME}://{tracker.spec.get('image', '')}"
@@ -296,15 +325,17 @@ class PodRun:
         self._hooks = [hook for hook in self._hooks if hook[0] > now_s]
         for _, action, result in hooks:
             machine.finish(action, now_s, result)
+            if action.detail == "postStart":
+                self._show_running(action.name, now_s)
+        if hooks:
+            return True
         if self._mount is not None and (machine.is_deleted or now_s >= machine.started_s + self._start_delay_s):
             mount, self._mount = self._mount, None
             self._prepare(mount, now_s)
-        if now_s < self._restart_not_before_s and not machine.is_deleted:
-            return has_exits
         actions = machine.advance(now_s)
         for action in actions:
             self._execute(action, now_s)
-        return has_exits or bool(actions)
+        return bool(actions)
 
     def _set_timers(self, now_s: float) -> None:
         for timer in self._timers:
@@ -318,6 +349,10 @@ class PodRun:
 
     def _due(self, now_s: float) -> Iterator[Due]:
         machine = self.state_machine
+        if self._pace.is_waiting:  # All steps wait, even if the pod's deadline passes.
+            if not self._status.is_writing:
+                yield Due(max(self._pace.until_s, now_s))
+            return
         if self._mount is not None:
             yield Due(machine.started_s + self._start_delay_s)
         for at_s, _, _ in self._hooks:
@@ -329,9 +364,6 @@ class PodRun:
                 will_restart = should_restart(tracker.spec, exit_code, tracker.restart_policy)
                 is_service = self._behaviors[container.name].end.after_s >= LONG_S
                 yield Due(at_s, is_routine=container.id not in self._stops and (will_restart or is_service))
-        if now_s < self._restart_not_before_s:  # the state machine waits until then, even if the pod's deadline passes
-            yield Due(self._restart_not_before_s)
-            return
         if machine.due_s is not None:
             yield Due(machine.due_s, is_routine=not machine.is_terminating and machine.due_s - now_s > SHORT_S)
         active_deadline_s = machine.pod["spec"].get("activeDeadlineSeconds")
@@ -344,14 +376,53 @@ class PodRun:
         """Returns the exit time, exit code and status reason of a running container."""
         end = self._behaviors[container.name].end
         at_s = container.started_s + end.after_s
+        if at_s < inf and end.reason != START_ERROR.reason and self._is_starting(container):
+            at_s = inf
         stop_s, exit_code = self._stops.get(container.id, (inf, 0))
         return (at_s, end.exit_code, end.reason) if at_s <= stop_s else (stop_s, exit_code, "")
 
-    def _exit_containers(self, now_s: float) -> bool:
-        """Marks the containers whose exit time has come as exited. Returns whether there were any."""
+    def _is_starting(self, container: Container) -> bool:
+        """Returns whether a running container has a postStart hook or probes to pass before it may exit by itself."""
+        tracker = self.state_machine.trackers[container.name]
+        if tracker.post_start == "due":
+            return True
+        if tracker.post_start:
+            return any(action.id == container.id and at_s < inf for at_s, action, _ in self._hooks)
+        return bool(self._stages.get(container.id)) and not self._exits_before_ready(container.name)
+
+    def _exits_before_ready(self, name: str) -> bool:
+        tracker = self.state_machine.trackers[name]
+        return exits_before_ready(tracker, self._behaviors[name], shows_every_state=self._shows_every_state)
+
+    def _find_exits(self, now_s: float) -> list[Container]:
+        """Returns the running containers whose exit time has come."""
         running = [container for container in self._containers.values() if container.state == "running"]
-        exited = [(container, *end[1:]) for container in running if (end := self._exit_of(container))[0] <= now_s]
-        for container, exit_code, reason in exited:
+        return [container for container in running if self._exit_of(container)[0] <= now_s]
+
+    def _find_probed(self) -> list[Container]:
+        """Returns the containers that can move on to their next stage."""
+        if not self._stages or self.state_machine.is_terminating:
+            return []
+        containers = [self._containers[id] for id, stages in self._stages.items() if stages]
+        return [container for container in containers if not self.state_machine.trackers[container.name].post_start]
+
+    def _pass_probes(self, containers: list[Container], now_s: float) -> None:
+        for container in containers:
+            del self._stages[container.id][0]
+            self._show_running(container.name, now_s)
+        self._report_containers(now_s)
+
+    def _show_running(self, name: str, now_s: float) -> None:
+        """Begins a new state of a running container. After a sidecar, the next container would start at once."""
+        is_sidecar = self.state_machine.trackers[name].role == "sidecar"
+        self._pace.enter_state(now_s + self._context.delays.pod_state_s, pauses=is_sidecar and self._shows_every_state)
+
+    def _exit_containers(self, containers: list[Container], now_s: float) -> None:
+        """Marks running containers as exited."""
+        was_terminating = self.state_machine.is_terminating
+        for container in containers:
+            _, exit_code, reason = self._exit_of(container)
+            self._stages.pop(container.id, None)
             message = annotation_of(self.state_machine.pod, TERMINATION_MESSAGE)
             if reason == START_ERROR.reason:
                 message = _describe_missing_program(self.state_machine.trackers[container.name].spec["command"])
@@ -369,19 +440,25 @@ class PodRun:
             once_for = self._behaviors[container.name].once_for
             if once_for is not None and container.id not in self._stops:
                 self._done.add((once_for, container.name))
-        if exited:
-            self._behaviors = self._find_behaviors(self.state_machine.pod)
-            self._report_containers(now_s)
-            if any(self.state_machine.trackers[container.name].may_start for container, _, _ in exited):
-                self._restart_not_before_s = now_s + EXIT_VISIBLE_S
-        return bool(exited)
+        self._behaviors = self._find_behaviors(self.state_machine.pod)
+        self._report_containers(now_s)
+        visible_s = self._context.delays.pod_state_s
+        if any(self.state_machine.trackers[container.name].may_start for container in containers):
+            visible_s = max(visible_s, EXIT_VISIBLE_S)
+        if visible_s and not was_terminating:
+            self._pace.enter_state(now_s + visible_s, pauses=True)
 
     def _report_containers(self, now_s: float) -> None:
         """Reports the containers and their probe results to the state machine."""
         self.state_machine.on_runtime_change(self._sandboxes, list(self._containers.values()), now_s)
         for name, tracker in self.state_machine.trackers.items():
-            if tracker.is_running:
+            if tracker.is_running and tracker.current is not None:
                 self._record_running(name)
+                stages = self._stages.get(tracker.current.id, ())
+                is_started = Stage.NOT_STARTED not in stages
+                if stages and self._exits_before_ready(name):
+                    tracker.set_probe_results(is_started=is_started, is_ready=False)
+                    continue
                 is_ready, predictions = self._behaviors[name].is_ready, self._behaviors[name].predictions
                 if is_ready and _find_exec_failure(tracker.spec, predictions, "liveness"):
                     tracker.resume_liveness_probe(now_s)  # It may have succeeded until a Service or a file has changed.
@@ -389,7 +466,7 @@ class PodRun:
                     _find_probe_failure(tracker.spec, predictions, probe.kind) for probe in tracker.probes
                 ):
                     continue  # The state machine runs the probe and gets the error.
-                tracker.set_probe_results(is_ready=is_ready)
+                tracker.set_probe_results(is_started=is_started, is_ready=is_ready and not stages)
                 if not is_ready and name not in self._unready:
                     failure = _find_exec_failure(tracker.spec, predictions, "readiness")
                     message = UNHEALTHY if failure is None else f"Readiness probe failed: {failure.message}"
@@ -435,6 +512,8 @@ class PodRun:
                     sandbox._replace(is_ready=sandbox.is_ready and sandbox.id != action.id)
                     for sandbox in self._sandboxes
                 ]
+                if self._shows_every_state and self._has_stopped_init_container():
+                    self._pace.enter_state(now_s, pauses=True)  # A kubelet writes the final phase right after this.
             case "remove_container":
                 del self._containers[action.id]
             case "remove_pod":
@@ -443,6 +522,14 @@ class PodRun:
         if action.verb not in ("pull", "probe", "stop", "resize"):
             self._report_containers(now_s)
         self.state_machine.finish(action, now_s, result)
+
+    def _has_stopped_init_container(self) -> bool:
+        """Returns whether a sidecar or an init container has got SIGTERM.
+
+        Only such pods had a recorded status between the stop of the sandbox and the final phase.
+        """
+        trackers = self.state_machine.of_role("init", "sidecar")
+        return any(tracker.current is not None and tracker.current.id in self._stops for tracker in trackers)
 
     def retry(self) -> None:
         """Retries the failed actions, after an object that the pod needs has changed."""
@@ -516,6 +603,10 @@ class PodRun:
             id, uid, action.name, action.attempt, "running", action.detail, now_s, now_s,
             annotations={IMAGE: image, RESOURCES: json.dumps(granted)} if differs_from_spec else {IMAGE: image},
         )  # fmt: skip
+        if stages := plan_stages(tracker, self._behaviors[action.name], shows_every_state=self._shows_every_state):
+            self._stages[id] = stages
+        if "postStart" not in (tracker.spec.get("lifecycle") or {}):
+            self._show_running(action.name, now_s)
         if self._has_start_events:
             if is_enabled("ContainerEventsWithoutName"):
                 created, started = "Container created", "Container started"

@@ -134,15 +134,38 @@ def test_a_job_with_an_unknown_outcome_fails_without_a_retry(strict: LocalCluste
 def test_only_an_unknown_exit_code_fails_a_pod(
     strict: LocalCluster, containers: list[Object], phase: str, reason: str | None
 ):
-    helpers = [script("./prepare", "prepare"), script("./mesh", "sidecar", restartPolicy="Always")]
+    helpers = [script("echo ready", "prepare"), script("./mesh", "sidecar", restartPolicy="Always")]
     run(strict, pod(restartPolicy="Never", initContainers=helpers, containers=containers))
     status = strict.get("pod/p")["status"]
     assert (status["phase"], status.get("reason")) == (phase, reason)
-    assert {("Pod/p", "prepare", Outcome.SUCCEEDS), ("Pod/p", "sidecar", Outcome.KEEPS_RUNNING)} <= list_outcomes(
-        strict
-    )
+    assert ("Pod/p", "sidecar", Outcome.KEEPS_RUNNING) in list_outcomes(strict)
     if reason:
         assert strict.logs("pod/p", container="c").splitlines() == ["c started", f"simulated node: {status['message']}"]
+
+
+@pytest.mark.parametrize("restart", ["Never", "OnFailure"])
+@pytest.mark.parametrize(
+    "check", [script("./check && echo PASSED", "check"), container("check", "tests:1"), container("check", "postgres")]
+)
+def test_an_init_container_with_an_unknown_exit_code_fails_its_job(strict: LocalCluster, restart: str, check: Object):
+    checks = job(restart=restart)
+    checks["spec"]["template"]["spec"] |= {
+        "initContainers": [script("true", "first"), check],
+        "containers": [script("true")],
+    }
+    run(strict, checks)
+    [failed] = [each for each in strict.get("job/work")["status"]["conditions"] if each["type"] == "Failed"]
+    [status] = [each["status"] for each in strict.list("pods")]
+    terminated = status["initContainerStatuses"][1]["state"]["terminated"]
+    assert failed["reason"] == status["reason"] == terminated["reason"] == "OutcomeUnknown"
+    assert status["containerStatuses"][0]["state"] == {"waiting": {"reason": "PodInitializing"}}
+    assert list_outcomes(strict) == {("Job/work", "check", Outcome.UNKNOWN)}
+
+
+def test_the_init_container_of_a_server_is_assumed_to_succeed(strict: LocalCluster):
+    run(strict, pod(initContainers=[script("./prepare", "prepare")]))
+    assert strict.get("pod/p")["status"]["phase"] == "Running"
+    assert ("Pod/p", "prepare", Outcome.SUCCEEDS) in list_outcomes(strict)
 
 
 def test_a_loop_that_counts_runs_for_as_long_as_it_can_be_interpreted(strict: LocalCluster):

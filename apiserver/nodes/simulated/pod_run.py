@@ -236,8 +236,9 @@ class PodRun:
         for event in machine.events:
             self._record(event.type, event.reason, event.message, event.container)
         machine.events.clear()
-        if self._shows_every_state and any(tracker.is_busy for tracker in machine.trackers.values()):
-            return  # A kubelet reports nothing while it starts containers. The task of the start settles the pod again.
+        if self._shows_every_state and not self._pace.is_waiting and self._is_within_sync():
+            self._set_timers(now_s)
+            return
         self._pace.is_published = True
         writing = self._status.update(self._build_status())
         if writing is not None:
@@ -512,8 +513,13 @@ class PodRun:
                     sandbox._replace(is_ready=sandbox.is_ready and sandbox.id != action.id)
                     for sandbox in self._sandboxes
                 ]
-                if self._shows_every_state and self._has_stopped_init_container():
-                    self._pace.enter_state(now_s, pauses=True)  # A kubelet writes the final phase right after this.
+                if (
+                    self._shows_every_state
+                    and self._list_signaled("init", "sidecar")
+                    and not self._list_signaled("main")
+                ):
+                    # In the recording, only such pods have a status between this and the final phase.
+                    self._pace.enter_state(now_s, pauses=True)
             case "remove_container":
                 del self._containers[action.id]
             case "remove_pod":
@@ -523,13 +529,10 @@ class PodRun:
             self._report_containers(now_s)
         self.state_machine.finish(action, now_s, result)
 
-    def _has_stopped_init_container(self) -> bool:
-        """Returns whether a sidecar or an init container has got SIGTERM.
-
-        Only such pods had a recorded status between the stop of the sandbox and the final phase.
-        """
-        trackers = self.state_machine.of_role("init", "sidecar")
-        return any(tracker.current is not None and tracker.current.id in self._stops for tracker in trackers)
+    def _list_signaled(self, *roles: str) -> list[Container]:
+        """Returns the latest runs of the containers with these roles, if they have got SIGTERM."""
+        runs = [tracker.current for tracker in self.state_machine.of_role(*roles)]
+        return [run for run in runs if run is not None and run.id in self._stops]
 
     def retry(self) -> None:
         """Retries the failed actions, after an object that the pod needs has changed."""
@@ -691,6 +694,17 @@ class PodRun:
         self._tasks.add(task)
 
     # ------------------------------------------------------------------------------------------------ reporting
+
+    def _is_within_sync(self) -> bool:
+        """Returns whether a kubelet would report nothing now, because it is starting or stopping the pod's containers."""
+        machine = self.state_machine
+        if machine.is_terminating:
+            has_exits = any(run.state == "exited" for run in self._list_signaled("main", "sidecar"))
+            return has_exits and any(tracker.is_running for tracker in machine.trackers.values())
+        if any(tracker.is_busy for tracker in machine.trackers.values()):
+            return True
+        # A pod with an endless hook becomes idle, and its status is then the only record of its sandbox.
+        return any(action.detail == "postStart" and at_s < inf for at_s, action, _ in self._hooks)
 
     def _build_status(self) -> Object:
         written = self._status.status

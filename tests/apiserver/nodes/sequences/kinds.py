@@ -71,6 +71,8 @@ KINDS = {
     "job-with-init": Kind(_spec("Never", _task(), _task("init"))),
     "server-with-two-inits": Kind(_spec("Always", _server(), _task("init"), _task("second"))),
     "init-fails": Kind(_spec("Never", _task(), _task("init", exit_code=1))),
+    "init-crash-loop": Kind(_spec("Always", _server(), _task("init", exit_code=1)), until="restarts:2"),
+    "post-start-hook": Kind(_spec("Always", _server(lifecycle={"postStart": {"exec": {"command": ["sleep", "2"]}}}))),
     "server-with-sidecar": Kind(_spec("Always", _server(), _SIDECAR)),
     "job-with-sidecar": Kind(_spec("Never", _task(), _SIDECAR)),
     "readiness-probe": Kind(_spec("Always", _server(readinessProbe=_PROBE))),
@@ -83,6 +85,7 @@ KINDS = {
     "deleted-creating": Kind(_MISSING_VOLUME, delete_at="ContainerCreating"),
     "deleted-initializing": Kind(_spec("Always", _server(), _task("init", seconds=3600)), delete_at="init=running"),
     "deleted-running": Kind(_spec("Always", _server()), delete_at="main=running"),
+    "deleted-with-sidecar": Kind(_spec("Always", _server(), _SIDECAR), delete_at="main=running"),
     "deleted-succeeded": Kind(_spec("Never", _task()), delete_at="Succeeded"),
     "deleted-failed": Kind(_spec("Never", _task(exit_code=1)), delete_at="Failed;"),
 }

@@ -35,6 +35,7 @@ class Change(NamedTuple):
     rule: str = ""
     arguments: dict[str, Any] = {}
     annotations: dict[str, str] = {}
+    container: str = ""
 
 
 NEUTRAL_RULES = {"slow_start": {"seconds": 3}, "handle_term": {"exit_code": 2, "seconds": 2}, "use": {"cpu": "1"}}
@@ -67,7 +68,7 @@ def simulate(kinds: dict[str, Kind], change: Change, delays: str) -> dict[str, l
         urllib.request.urlopen(f"{kube.url}/api/v1/namespaces/default/pods?watch=1", timeout=WAIT_S) as watch,
     ):
         if change.rule:
-            getattr(kube.pods(), change.rule)(**change.arguments)
+            getattr(kube.pods(container=change.container), change.rule)(**change.arguments)
         for name, kind in kinds.items():
             manifest = kind.build_pod(name)
             manifest["metadata"]["annotations"] = change.annotations
@@ -155,6 +156,19 @@ def test_with_realistic_delays_every_kind_of_pod_has_the_recorded_states(change:
     for name, actual in simulate(KINDS, CHANGES[change], "realistic").items():
         print(name, *actual, sep="\n  ")  # The output of a failed test ends with the pod that differs.
         check_sequence(name, actual, CHANGES[change].effect)
+
+
+@pytest.mark.parametrize(
+    ("name", "rule", "becomes"),
+    [
+        ("init-fails", "finish", "job-with-init"),
+        ("job-with-init", "fail", "init-fails"),
+        ("init-crash-loop", "crash_loop", "init-crash-loop"),
+    ],
+)
+def test_a_rule_for_an_init_container_removes_no_state(name: str, rule: str, becomes: str):
+    sequences = simulate({name: KINDS[name]}, Change(rule=rule, container="init"), "realistic")
+    assert sequences[name] == RECORDED[becomes]
 
 
 @pytest.mark.parametrize("change", ["nothing", "finish", "simulate-fail", "crash_loop", annotations.COMPLETE_AFTER])

@@ -110,7 +110,7 @@ class LeaderRequests:
         self.pending_revocations: PendingRevocations | None = None
         """Set by the member while a large write is paused."""
         self.is_stalled: Callable[[], bool] = lambda: False
-        """Set by the driver. Returns whether the member has missed several ticks, as after a freeze."""
+        """Set by the driver. Returns whether the member has just missed several ticks, as after a freeze."""
         self._config = config
         self._member = config.id
         self._lessor = lessor

@@ -52,7 +52,11 @@ MAX_READIES = 64
 A request needs only a few, so the limit matters only for long chains, such as revocations.
 """
 STALLED_TICKS = 3
-"""A leader that has not ticked for this long must confirm that it still leads before it renews a lease (etcd: isActive)."""
+"""A leader that has not ticked for this long must confirm that it still leads before it renews a lease (etcd: isActive).
+
+It must also do so for two election timeouts afterwards. The renewals that arrived during a freeze may be read after the
+first tick, and before the first message of a successor.
+"""
 SMALL_BYTES = 64 << 10
 """Maximum size of new log entries that are synced in the event loop if the disk is fast.
 
@@ -120,6 +124,7 @@ class Driver:
         self._is_running = False
         self._is_stopped = False
         self._next_tick = 0.0
+        self._stalled_until_tick = 0
         self._timer: asyncio.TimerHandle | None = None
         self._dirty: list[Flushable] = []
         self._changed: list[asyncio.Future[None]] = []
@@ -191,6 +196,7 @@ class Driver:
             return
         held, self._held = self._held, []
         self.is_paused = self._is_scheduled = False
+        self._record_stall()
         self.start()
         for message in held:
             self.deliver(message)
@@ -251,10 +257,20 @@ class Driver:
             await changed
 
     def _is_stalled(self) -> bool:
+        return self.is_paused or self.member.now_tick < self._stalled_until_tick or self._has_missed_ticks()
+
+    def _has_missed_ticks(self) -> bool:
         last_tick_s = self._next_tick - self.tick_s
-        return self.is_paused or self.loop.time() > last_tick_s + STALLED_TICKS * self.tick_s
+        return self.loop.time() > last_tick_s + STALLED_TICKS * self.tick_s
+
+    def _record_stall(self) -> None:
+        """Remembers missed ticks. Call it before the next tick is scheduled, which would hide them."""
+        if self._has_missed_ticks():
+            # By then, a leader without a quorum has stepped down.
+            self._stalled_until_tick = self.member.now_tick + 2 * self.member.config.election_ticks
 
     def _tick(self) -> None:
+        self._record_stall()
         now = self.loop.time()
         self._next_tick = max(self._next_tick + self.tick_s, now)  # ticks that the event loop has missed are skipped
         self._timer = self.loop.call_at(self._next_tick, self._tick)

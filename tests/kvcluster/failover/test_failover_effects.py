@@ -94,3 +94,39 @@ def test_a_write_that_is_cancelled_while_its_member_has_no_leader_is_never_appli
         assert pb.PutResponse.FromString(response).header.revision == 3
 
     run(Fault.PARTITION, test)
+
+
+def test_a_resumed_leader_does_not_confirm_a_forwarded_renewal_of_a_revoked_lease() -> None:
+    async def test(cluster: Cluster) -> None:
+        await begin_session(cluster)
+        async with cluster.connect(Role.FOLLOWER) as follower:
+            stream = follower.open_stream(KEEP_ALIVE, {})
+            await cluster.inject(FROZEN_LEADER)
+            await stream.write(RENEWAL)
+            await asyncio.sleep(6)  # the lease has expired, and the renewal has not timed out yet
+            assert await list_keys(cluster) == []
+            await cluster.heal(FROZEN_LEADER)
+            assert pb.LeaseKeepAliveResponse.FromString(await stream.read()).TTL == 0
+
+    run(Fault.FREEZE, test)
+
+
+def test_a_waiter_that_gives_up_while_its_member_has_no_leader_leaves_no_key() -> None:
+    async def test(cluster: Cluster) -> None:
+        await ask(cluster, Role.OTHER, "Lease/LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=600))
+        await ask(cluster, Role.OTHER, "KV/Put", pb.PutRequest(key=b"lock/holder"))
+        request = pb.LockRequest(name=b"lock", lease=7).SerializeToString()
+        async with cluster.connect(Role.OTHER) as isolated:
+            waiter = asyncio.create_task(isolated.call("/v3lockpb.Lock/Lock", request, {}))
+            await asyncio.sleep(0.5)
+            assert await list_keys(cluster) == [b"lock/7", b"lock/holder"]
+            await cluster.inject(PARTITIONED_FOLLOWER)
+            await asyncio.sleep(2.5)  # the longest election timeout has passed
+            waiter.cancel()
+            await asyncio.sleep(0.5)
+            await cluster.heal(PARTITIONED_FOLLOWER)
+            await wait_until_serving(cluster)
+            await asyncio.sleep(0.5)
+        assert await list_keys(cluster) == [b"lock/holder"]
+
+    run(Fault.PARTITION, test)

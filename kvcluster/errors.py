@@ -226,7 +226,10 @@ class RequestTimeoutError(EtcdError):
 
 
 class DeadlineExceededError(EtcdError, TimeoutError):
-    """A write has waited in vain for its member to get a leader. The gRPC code is DEADLINE_EXCEEDED."""
+    """A write has waited in vain for its member to get a leader. The gRPC code is DEADLINE_EXCEEDED.
+
+    A server sends the same status when the deadline of a call has passed, so it does not prove that a write had no effect.
+    """
 
     message = "context deadline exceeded"
 

@@ -12,9 +12,9 @@ If the store's leader fails during a write, the client does not learn whether th
     its next version has another value → another write came first
     that version cannot be read        → the outcome stays unknown, so the request fails with the first error
 
-One case remains in which a write happens twice. The condition of a creation holds again once the object is deleted. If a
-frozen leader returns only after that, the first attempt creates the object again. kube-apiserver's clients risk the same
-when they retry.
+One case remains in which a write happens twice. The condition of a creation holds again once the object is deleted. So if
+another client deletes the object between two attempts, the attempt that is applied later creates it again. kube-apiserver's
+clients risk the same when they retry.
 
 Upstream: apiserver/pkg/storage/etcd3/store.go.
 """

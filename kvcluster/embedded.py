@@ -352,7 +352,8 @@ class EmbeddedClient(UnaryCalls):
             raise ProposalDroppedError
         future: asyncio.Future[Applied] = loop.create_future()
         auth_info = SYSTEM if member.auth.is_enabled else None
-        member.propose(op, payload, partial(_settle_applied, future), request, auth_info)
+        is_cancelled = None if member.leader else future.cancelled
+        member.propose(op, payload, partial(_settle_applied, future), request, auth_info, is_cancelled)
         host.wake()
         return future
 
@@ -634,11 +635,14 @@ class _Call:
     metadata: Mapping[str, str] = {}
     peer = "embedded"
     common_name = ""
-    is_active = True
     buffered_bytes = 0
 
     def __init__(self) -> None:
         self.response: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+
+    @property
+    def is_active(self) -> bool:
+        return not self.response.cancelled()
 
     def has_room(self, is_large: bool) -> bool:
         return True

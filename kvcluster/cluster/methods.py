@@ -46,7 +46,7 @@ class ClusterMethods(ABC, Generic[Id]):
 
     @in_cluster_loop
     async def kill(self, member: MemberRef) -> None:
-        """Crashes a member, without a leadership transfer. A process gets SIGKILL, and any other member is stopped."""
+        """Crashes a member, without a leadership transfer. Its connections break without a response. A process gets SIGKILL."""
         await self.faults.kill(member)
 
     @in_cluster_loop

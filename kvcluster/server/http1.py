@@ -21,9 +21,11 @@ import asyncio
 import json
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from importlib import import_module
 from typing import Any, cast
 
+from kvcluster.errors import StoppedError
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
 from kvcluster.server.metering import RequestMeter
@@ -169,6 +171,9 @@ class Http1:
         if meter is None:  # the client has disconnected
             raise asyncio.CancelledError
         try:
+            # A paused member stands for a frozen process, which does not even report its status.
+            with suppress(StoppedError):
+                await self._driver.until(lambda: not self._driver.is_paused)
             return await self._route(request, meter)
         finally:
             meter.finish_request()

@@ -285,6 +285,11 @@ class ClientListener:
 
         return MemberMetrics(self._driver, self.port, self._services).expose()
 
+    def abort_connections(self) -> None:
+        """Drops all connections without a response or a GOAWAY, as the death of the process would."""
+        for connection, _, _ in list(self.port.clients()):
+            connection.abort()
+
     async def stop(self) -> None:
         """Closes the port. Clients get a GOAWAY; their connections are aborted after SHUTDOWN_GRACE_S. Idempotent."""
         while self._socket_paths:  # before closing the sockets, because another server may use the path after that

@@ -29,7 +29,9 @@ class LocalFaults(ClusterFaults[int]):
         self._members = members
 
     async def kill(self, member: MemberRef) -> None:
-        await self._cluster.stop_member(member)
+        local_member = self._members[member]
+        local_member.ports.abort_connections()  # first, because a dead process cannot respond with "server stopped"
+        await self._cluster.stop_member(local_member.name)
 
     async def pause(self, member: MemberRef) -> None:
         self._members[member].running.pause()

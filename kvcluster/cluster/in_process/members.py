@@ -88,6 +88,10 @@ class ClientPorts:
                 with suppress(OSError):  # another process bound it first
                     placeholder.bind((address.hostname, address.port))
 
+    def abort_connections(self) -> None:
+        for listener in self._listeners:
+            listener.abort_connections()
+
     async def stop_listeners(self) -> None:
         """Closes the ports. After a cancellation, another call does the rest."""
         for listener in list(self._listeners):
@@ -338,9 +342,8 @@ class LocalMembers:
         driver.build_unauthenticated_services = partial(build, trusts_callers=True)
         member.build_services = partial(build, intercept=intercept)
         member.services = None
-        if (
-            self._server.quota_backend_bytes > 0
-        ):  # the services raise the alarm, also for the writes of embedded clients
+        # The services raise the alarm, also for the writes of embedded clients.
+        if self._server.quota_backend_bytes > 0:
             member.start_services()
 
     def _up_s(self, member: LocalMember, peer_id: int) -> float:

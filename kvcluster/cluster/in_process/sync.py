@@ -268,7 +268,7 @@ class Cluster:
 
     @checked
     def kill(self, member: MemberRef) -> None:
-        """Crashes a member, without a leadership transfer. A process gets SIGKILL, and any other member is stopped."""
+        """Crashes a member, without a leadership transfer. Its connections break without a response. A process gets SIGKILL."""
         self._caller.call(self.aio.kill, member)
 
     @checked

@@ -46,6 +46,13 @@ class _VirtualLoop(asyncio.SelectorEventLoop):
         return self._skipper.now_s
 
 
+def block_loop(duration_s: float) -> None:
+    """Lets the time pass while the event loop runs nothing, as in a frozen process."""
+    loop = asyncio.get_running_loop()
+    assert isinstance(loop, _VirtualLoop)
+    loop._skipper.now_s += duration_s
+
+
 def in_virtual_time(main: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine. Computing takes no time, so durations do not depend on the host."""
     with asyncio.Runner(loop_factory=_VirtualLoop) as runner:

@@ -12,11 +12,20 @@ from typing import Protocol
 from kvcluster.bench.measurements import STOPPED_BY_USER, WatchResult
 from kvcluster.bench.model import Watchers
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
-from kvcluster.support.claims import Claim
+from kvcluster.support.claims import Claim, Statement
 
-COMPLETES = "the operations complete until the end of the run"
-DELIVERS = "each watcher gets each of its events once, in order and unchanged"
-LISTS = "each list has the state of its revision"
+
+class BenchStatement(Statement):
+    """All that a load test, a gate or a sweep can claim."""
+
+    COMPLETES = "the operations complete until the end of the run", "operations"
+    DELIVERS = "each watcher gets each of its events once, in order and unchanged", "events"
+    LISTS = "each list has the state of its revision", "lists"
+    CONDITION_IS_FALSE = "{subject} is false", "runs"
+    STARTS = "each of the {subject} runs starts", "runs"
+    SUSTAINS = "the server sustains a step", "steps"
+    SEARCH_ENDS = "the search ends at a step that fails, or at the highest load", "searches"
+    KEEPS_GUARANTEES = "no step breaks a guarantee of watches", "events and lists"
 
 
 class Run(Protocol):
@@ -52,14 +61,16 @@ def find_claims(run: Run) -> list[Claim]:
 
     wrong_events = watch.violations - watch.wrong_lists
     if wrong_events:
-        claims.append(Claim(DELIVERS, watch.delivered, "events", wrong_events))
+        claims.append(BenchStatement.DELIVERS.claim(right=watch.delivered, wrong=wrong_events))
     elif needs_events:
-        claims.append(Claim(DELIVERS, watch.delivered, "events", gap=_find_gap_in_events(groups, watch)))
+        claims.append(
+            BenchStatement.DELIVERS.claim(right=watch.delivered).with_doubt(_find_gap_in_events(groups, watch))
+        )
     if needs_lists or watch.lists or watch.wrong_lists:
         gap = ""
         if watch.unconfirmed_lists:
             gap = f"{watch.unconfirmed_lists:,} lists have a revision above all writes, and the server's could not be read"
-        claims.append(Claim(LISTS, watch.lists, "lists", watch.wrong_lists, gap))
+        claims.append(BenchStatement.LISTS.claim(right=watch.lists, wrong=watch.wrong_lists).with_doubt(gap))
     return claims
 
 
@@ -68,14 +79,14 @@ def _claim_completion(run: Run) -> Claim:
     completed = run.operations
     if run.watch is not None and run.watch.watchers:  # the operations are the events
         completed += run.watch.puts + run.watch.lists
-    claim = Claim(COMPLETES, completed, "operations")
+    claim = BenchStatement.COMPLETES.claim(right=completed)
 
     if run.interrupted == STOPPED_BY_USER or run.has_lost_worker:
-        return claim._replace(gap=f"the run has ended early: {run.interrupted}")
+        return claim.with_doubt(f"the run has ended early: {run.interrupted}")
     if run.interrupted:
-        return claim._replace(violations=1, detail=run.interrupted)
+        return claim._replace(wrong=1, detail=run.interrupted)
     if run.errors and not run.operations:
-        return claim._replace(violations=run.errors, detail="there were errors, and no operation completed")
+        return claim._replace(wrong=run.errors, detail="there were errors, and no operation completed")
     return claim
 
 
@@ -100,15 +111,31 @@ def _find_gap_in_events(groups: Sequence[Watchers], watch: WatchResult) -> str:
     return ""
 
 
+def claim_starts(planned: int, started: int, error: str, *, is_stopped: bool) -> Claim:
+    """Returns the claim of `--runs`. `error` says why a run has not started, and `is_stopped` whether the user is the cause."""
+    missing = planned - started
+    if is_stopped or not error:
+        return BenchStatement.STARTS.claim(planned, right=started, undecided=missing, gap=error)
+    # The first run has started with the same settings, so the server has died since then.
+    return BenchStatement.STARTS.claim(planned, right=started, wrong=1, undecided=missing - 1, detail=error)
+
+
 def merge_claims(claims: Iterable[Claim]) -> list[Claim]:
     """Returns each statement once, for a report about several runs. A statement has the worst outcome of its claims."""
     merged: dict[str, Claim] = {}
     for claim in claims:
-        earlier = merged.get(claim.statement, claim._replace(checked=0, violations=0))
+        if not claim.checked:  # the units of other runs must not hide a run without evidence
+            claim = claim._replace(undecided=max(claim.undecided, 1), gap=explain_claim(claim))
+        earlier = merged.get(claim.statement)
+        if earlier is None:
+            merged[claim.statement] = claim
+            continue
         merged[claim.statement] = claim._replace(
-            checked=earlier.checked + claim.checked,
-            violations=earlier.violations + claim.violations,
-            gap=earlier.gap or claim.gap or ("" if claim.checked else explain_claim(claim)),
+            right=earlier.right + claim.right,
+            wrong=earlier.wrong + claim.wrong,
+            undecided=earlier.undecided + claim.undecided,
+            untried=earlier.untried + claim.untried,
+            gap=earlier.gap or claim.gap,
             detail=earlier.detail or claim.detail,
         )
     return list(merged.values())

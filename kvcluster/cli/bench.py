@@ -38,7 +38,7 @@ from kvcluster.cli.click_flags import (
 from kvcluster.cli.connection import ConnectionFlags, remove_password_from_argv
 from kvcluster.cli.running import fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
-from kvcluster.support.claims import Claim, Outcome, derive_outcome
+from kvcluster.support.claims import Outcome, derive_outcome
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.terminal import echo
 
@@ -279,6 +279,7 @@ bench.add_command(compare_command)
 
 def run_bench(workload: str, values: dict[str, Any]) -> int:
     """Runs a workload and returns the exit code. `values` holds the fields of Plan and the flags in OUTPUT."""
+    from kvcluster.bench.claims import claim_starts
     from kvcluster.bench.report import parse_condition
 
     output = {name: values.pop(name) for name in OUTPUT}
@@ -304,11 +305,7 @@ def run_bench(workload: str, values: dict[str, Any]) -> int:
         # The claims of the command become part of the results, so that the JSON has the outcome of the command.
         stated = [[condition.claim(result) for condition in conditions] for result in runs]
         if error:
-            starts = Claim(f"each of the {output['runs']} runs starts", len(runs), "runs")
-            # The first run has started with the same settings, so the server has died since then.
-            stated[-1].append(
-                starts._replace(gap=error) if stop.is_set() else starts._replace(violations=1, detail=error)
-            )
+            stated[-1].append(claim_starts(output["runs"], len(runs), error, is_stopped=stop.is_set()))
         unproven = [claim for result in runs for claim in result.claims if claim.outcome is Outcome.INCONCLUSIVE]
         runs = [replace(result, stated_claims=claims) for result, claims in zip(runs, stated, strict=True)]
 

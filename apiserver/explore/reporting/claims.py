@@ -8,10 +8,18 @@ from math import inf
 from apiserver.explore.planning.budget import estimate_sufficient_budget_s
 from apiserver.explore.planning.selection import Selection
 from apiserver.explore.results import FAULT_KINDS, PROPERTIES, Check, Exploration, PlannedFault, Run
-from kvcluster.support.claims import Claim, Outcome, derive_outcome
+from kvcluster.support.claims import Claim, Outcome, Statement, derive_outcome
 
 REFERENCES = "references"
 """The subject of the claim that the operator works without a fault."""
+
+
+class ExploreStatement(Statement):
+    """All that an exploration can claim."""
+
+    WORKS = "the operator works without a fault", "runs"
+    HAS_PROPERTY = "the operator has the property {subject}", "runs"
+    RECOVERS = "the operator recovers from {subject}", "runs"
 
 
 def list_claimed(planned: Sequence[PlannedFault | Check], runs: Sequence[Run], selection: Selection) -> list[str]:
@@ -43,12 +51,12 @@ def list_claims(exploration: Exploration) -> list[Claim]:
     claims = []
     alarms_without_runs = sum(not alarm.runs for alarm in exploration.alarms)
     if REFERENCES in subjects or alarms_without_runs:
-        statement = "the operator works without a fault"
-        claims.append(Claim(statement, len(exploration.references), "runs", alarms_without_runs))
+        right = max(len(exploration.references) - alarms_without_runs, 0)
+        claims.append(ExploreStatement.WORKS.claim(right=right, wrong=alarms_without_runs))
     claims += [_build_claim(subject, exploration) for subject in (*kinds, *run_ids)]
     if exploration.obstacle or not kinds:
         gap = exploration.obstacle or _explain_lack_of_runs(exploration)
-        claims.append(Claim("the operator recovers from faults", 0, "runs", gap=gap.partition("\n")[0]))
+        claims.append(ExploreStatement.RECOVERS.claim("faults", gap=gap.partition("\n")[0]))
     return claims
 
 
@@ -78,7 +86,7 @@ def _build_claim(subject: str, exploration: Exploration) -> Claim:
         return trial is not None and subject in (trial.kind, trial.id)
 
     is_property = subject.partition(":")[0] in PROPERTIES
-    statement = f"the operator has the property {subject}" if is_property else f"the operator recovers from {subject}"
+    statement = ExploreStatement.HAS_PROPERTY if is_property else ExploreStatement.RECOVERS
     runs = [run for run in exploration.runs if is_about(run.trial)]
     checked = sum(run.is_evidence for run in runs)
     violations = sum(is_about(run.trial) for alarm in exploration.alarms for run in alarm.runs)
@@ -99,7 +107,7 @@ def _build_claim(subject: str, exploration: Exploration) -> Claim:
             gap = f"the fault {subject} was not injected: {runs[0].remark or 'no run reached its point'}"
         if ":" not in subject:
             gap += f"; to do without it, skip '{subject}:*'"
-    return Claim(statement, checked, "runs", violations, gap)
+    return statement.claim(subject, right=max(checked - violations, 0), wrong=violations, gap=gap)
 
 
 def _list_kinds_over_budget(exploration: Exploration) -> list[str]:

@@ -25,19 +25,21 @@ def list_claims(result: Result, incidents: int) -> list[Claim]:
         gap = "the selectors of its watches match none of the changed objects, so the server has sent it no change"
     elif checked + unselected != changes:
         gap = f"{changes:,} changes were written"
-    reading = Claim("the client reads each change that is sent to it", checked, "changes", result.errors, gap)
+    reading = Claim(
+        "the client reads each change that is sent to it", "changes", result.operations, result.errors
+    ).with_doubt(gap)
 
     gap = "; ".join(result.stated_doubts)
     if not gap and "idle_ms" not in metrics:
         gap = "the client's first pass was not measured"
-    claims = [reading, Claim("the numbers describe the client at this rate", changes, "changes", gap=gap)]
+    claims = [reading, Claim("the numbers describe the client at this rate", "changes", changes).with_doubt(gap)]
 
     if incidents:
         recovered = int(metrics.get("recoveries", 0))
         gap = ""
         if recovered < incidents:
             gap = f"it has read no later change after {incidents - recovered} of {incidents} incidents"
-        claims.append(Claim("the client catches up after each incident", recovered, "incidents", gap=gap))
+        claims.append(Claim("the client catches up after each incident", "incidents", recovered).with_doubt(gap))
     return claims
 
 
@@ -59,5 +61,7 @@ def judge_condition(condition: FailCondition, result: Result) -> Claim:
         elif has_queue(result):
             reason = "the client keeps events in a queue of its own"
     if reason:
-        return claim._replace(violations=0, detail="", gap=f"{claim.detail or claim.statement}, but {reason}")
+        return claim._replace(
+            right=0, wrong=0, undecided=claim.total, detail="", gap=f"{claim.detail or claim.statement}, but {reason}"
+        )
     return claim

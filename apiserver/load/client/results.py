@@ -216,7 +216,7 @@ def add_slo_claims(result: Result, slo: Sequence[FailCondition]) -> Result:
     """Returns the result with an unproven claim if the SLO limits work that was not measured."""
     for limit in slo:
         if limit.metric == "busy_after_ms" and (reason := explain_unmeasured_work(result, limit)):
-            claim = Claim(f"{limit} is true", 0, "runs", gap=f"{limit} is true, but {reason}")
+            claim = Claim(f"{limit} is true", "runs", undecided=1, gap=f"{limit} is true, but {reason}")
             return replace(result, stated_claims=[*result.stated_claims, claim])
     return result
 

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from kvcluster.bench.backlog import MAX_GROWTH
+from kvcluster.bench.claims import BenchStatement
 from kvcluster.bench.doubts import collect_doubts, find_doubts
 from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Host, ServerMetrics, WatchResult
 from kvcluster.bench.plan import WATCH_WORKLOADS
@@ -40,7 +41,7 @@ _OPERATORS: dict[str, Callable[[float, float], bool]] = {
     "==": operator.eq,
     "!=": operator.ne,
 }
-_CONDITION_SUFFIX = " is false"
+_CONDITION_SUFFIX = BenchStatement.CONDITION_IS_FALSE.sentence.format(subject="")
 _PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.\d*)?(?:[eE][-+]?\d+)?)\s*")
 
 LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
@@ -287,9 +288,11 @@ def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Resul
     doubts = [] if metric in FAULT_COUNTS else collect_doubts(runs)
 
     if failure and (not doubts or has_completed_nothing):
-        return Claim(statement, len(runs), "runs", violations=1, detail=failure)
+        return BenchStatement.CONDITION_IS_FALSE.claim(condition, wrong=len(runs), detail=failure)
     if not is_measured:
-        return Claim(statement, 0, "runs", gap=f"{condition}: a run has no {metric}")
+        return BenchStatement.CONDITION_IS_FALSE.claim(
+            condition, undecided=len(runs), gap=f"{condition}: a run has no {metric}"
+        )
     gap = ""
     if not failure and (has_completed_nothing or any(run.interrupted for run in runs)):
         gap = f"{statement}, but a run was interrupted or completed no operation"
@@ -297,7 +300,7 @@ def judge(condition: str, metric: str, failure: str | None, runs: Sequence[Resul
         gap = f"{statement}, but some operations failed and have no latency"
     elif doubts:
         gap = f"{condition} is {'true' if failure else 'false'}, but {' and '.join(doubts)}"
-    return Claim(statement, len(runs), "runs", gap=gap)
+    return BenchStatement.CONDITION_IS_FALSE.claim(condition, right=len(runs)).with_doubt(gap)
 
 
 def is_about_condition(claim: Claim) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from kvcluster.bench.claims import BenchStatement
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.doubts import collect_doubts
 from kvcluster.bench.measurements import STOPPED_BY_USER
@@ -73,27 +74,27 @@ class Curve:
 
         sustained = [step for step in self.steps if step.verdict == "sustained"]
         proven = [step for step in sustained if step.result.outcome is Outcome.PASSED]
-        sustains = Claim("the server sustains a step", len(proven), "steps")
+        sustains = BenchStatement.SUSTAINS.claim(right=len(proven), undecided=len(sustained) - len(proven))
         if self.knee is None and limit is not None and not has_inconclusive_limit:
-            sustains = sustains._replace(violations=1, detail="no step was sustained")
+            sustains = sustains._replace(wrong=1, detail="no step was sustained")
         elif len(proven) < len(sustained):
             sustains = sustains._replace(gap="the result of a sustained step has not passed")
 
-        ends = Claim("the search ends at a step that fails, or at the highest load", len(self.steps), "steps")
+        ends = BenchStatement.SEARCH_ENDS.claim(right=1 if self.steps else 0)
         if self.interrupted is None:
             if has_inconclusive_limit:
-                ends = ends._replace(gap="the search has ended at an inconclusive step")
+                ends = ends.with_doubt("the search has ended at an inconclusive step")
         elif self.interrupted == STOPPED_BY_USER or len(self.steps) in (0, self.sweep.max_steps):
-            ends = ends._replace(gap=self.interrupted)
+            ends = ends.with_doubt(self.interrupted)
         else:  # a later step could not start: the server has died
-            ends = ends._replace(violations=1, detail=self.interrupted)
+            ends = ends._replace(right=0, wrong=1, detail=self.interrupted)
 
         claims = [sustains, ends]
         watches = [step.result.watch for step in self.steps if step.result.watch is not None]
         violations = sum(watch.violations for watch in watches)
         if violations or any(watch.watchers for watch in watches):
             checked = sum(watch.delivered + watch.lists for watch in watches)
-            claims.append(Claim("no step breaks a guarantee of watches", checked, "events and lists", violations))
+            claims.append(BenchStatement.KEEPS_GUARANTEES.claim(right=checked, wrong=violations))
         return claims
 
     @property

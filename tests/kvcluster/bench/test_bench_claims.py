@@ -146,10 +146,10 @@ def test_a_gate_does_not_pass_a_client_that_has_missed_changes():
         side = Side("new", [Result.from_json(json.loads(encode_json(result)))])
         return derive_outcome(find_gate_claims(compare(side, side), [parse_gate_condition("throughput < -10%")]))
 
-    reading = Claim("the client reads each change that is sent to it", 200, "changes")
+    reading = Claim("the client reads each change that is sent to it", "changes", 200)
     assert find_outcome(reading) is Outcome.PASSED
-    assert find_outcome(reading._replace(violations=1)) is Outcome.FAILED
-    assert find_outcome(reading._replace(checked=0)) is Outcome.INCONCLUSIVE
+    assert find_outcome(reading._replace(wrong=1)) is Outcome.FAILED
+    assert find_outcome(reading._replace(right=0)) is Outcome.INCONCLUSIVE
     earlier_gate = parse_condition("p99_ms > 1").claim(make_result("put"))
     assert find_outcome(reading, earlier_gate) is Outcome.PASSED, "the comparison has conditions of its own"
 

@@ -5,12 +5,13 @@ Upstream: cmd/kube-apiserver/app/options.
 """
 
 import ipaddress
+import math
 import sys
 from collections.abc import Mapping
 from typing import Annotated, Literal, NamedTuple
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, FeatureSet, KubernetesVersion, find_features, parse_gates
-from apiserver.features.delays import Delays
+from apiserver.features.delays import OBSERVER_TIMEOUT_S, Delays
 from kvcluster.support.configuration.go_flags import parse_int
 from kvcluster.support.configuration.settings import DURATION, LIST, Flag, FlagCodec, repr_non_defaults, split_list
 from kvcluster.support.errors import ConfigError
@@ -282,9 +283,22 @@ class ApiServerConfig(NamedTuple):
     delays: Annotated[
         Delays,
         Flag(
-            "With realistic, effects take as long as in Kubernetes, such as 5 s for deleting a namespace. It finds missing waits."
+            "With realistic, effects take as long as in Kubernetes, such as 5 s for deleting a namespace. "
+            "It finds missing waits. With observed, a pod also keeps each state until a client has seen it."
         ),
     ] = "fast"
+    observer_user_agent: Annotated[
+        str, Flag("With --delays observed: User-Agent of the client that must see each state. Default: any client.")
+    ] = ""
+    observer_user: Annotated[str, Flag("With --delays observed: user name of that client. Default: any user.")] = ""
+    observer_timeout_s: Annotated[
+        float,
+        Flag(
+            "With --delays observed: how long a state waits for that client, such as 10s.",
+            DURATION,
+            name="observer-timeout",
+        ),
+    ] = OBSERVER_TIMEOUT_S
     compaction_interval_s: Annotated[
         float,
         Flag(
@@ -393,6 +407,20 @@ class ApiServerConfig(NamedTuple):
 
     def __repr__(self) -> str:
         return repr_non_defaults(self)
+
+
+def check_observer(config: ApiServerConfig, *, has_simulated_nodes: bool) -> None:
+    """Raises ValueError unless the settings of `delays="observed"` can take effect.
+
+    `has_simulated_nodes` says whether such nodes can run in the process of the API server.
+    """
+    if config.delays != "observed":
+        if config.observer_user_agent or config.observer_user or config.observer_timeout_s != OBSERVER_TIMEOUT_S:
+            raise ValueError(f'the settings of the observer need the delays "observed", not "{config.delays}"')
+    elif not has_simulated_nodes:
+        raise ValueError('the delays "observed" need simulated nodes in the process of the API server')
+    elif not 0 < config.observer_timeout_s < math.inf:
+        raise ValueError(f"the timeout of the observer must be positive and finite, not {config.observer_timeout_s}")
 
 
 def features_of(server: ApiServerConfig) -> FeatureSet:

@@ -16,7 +16,6 @@ from apiserver.cli.serve_command import main_serve
 from apiserver.cli.serve_flags import ComponentOptions
 from apiserver.config import KUBERNETES_VERSION, PATIENCE_S
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
-from apiserver.features.delays import DELAY_TABLES
 from kvcluster.cli.click_flags import (
     PASS_ON_UNKNOWN,
     PATH,
@@ -48,7 +47,7 @@ feature_gates_option = list_option(
 )
 delays_option = option(
     "--delays",
-    type=click.Choice(list(DELAY_TABLES)),
+    type=click.Choice(["fast", "realistic"]),  # "observed" needs the API server in the same process
     default="fast",
     help="With realistic, namespaces and simulated pods take as long as in Kubernetes.",
 )

@@ -43,13 +43,15 @@ _API_SERVER = {
 }
 """The flags of ApiServerConfig, which `up` and `serve` share."""
 
+_DELAYS = "delays observer-user-agent observer-user observer-timeout"
+
 UP = {
     "Common options": "nodes apply detach kubernetes-version runtime kubeconfig port log-level help",
     "Nodes, scheduler and controllers": """
         devices runtime-socket extra-mount allow-host-namespaces scheduler-plugin scheduler-config controllers cloud
     """,
     "Data and processes": "data-dir from-snapshot members processes state-dir",
-    "Tests and scripts": "test-api time delays seed json ready-file exit-with-stdin",
+    "Tests and scripts": f"test-api time {_DELAYS} seed json ready-file exit-with-stdin",
     "Addresses": "host store-port",
     **_API_SERVER,
 }
@@ -58,7 +60,7 @@ RUN = {
     **UP,
     "Common options": "nodes apply kubernetes-version runtime assume-success kubeconfig port log-level help",
     "Data and processes": "data-dir from-snapshot members processes",
-    "Tests and scripts": "test-api time delays seed",
+    "Tests and scripts": f"test-api time {_DELAYS} seed",
 }
 
 SERVE = {
@@ -66,7 +68,7 @@ SERVE = {
     "Connection to the store": "etcd-cafile etcd-certfile etcd-keyfile etcd-prefix",
     "Addresses": "host bind-address secure-port",
     "Other components": "controllers nodes node-metrics default-service-accounts control-socket",
-    "Tests": "test-api time delays envtest",
+    "Tests": f"test-api time {_DELAYS} envtest",
     **_API_SERVER,
 }
 

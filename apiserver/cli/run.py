@@ -19,10 +19,11 @@ from apiserver.cli.background import RUN_DIR_VARIABLE
 from apiserver.cli.clients import KNOWN_ERRORS
 from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail
-from apiserver.cli.up import PROCESSES_STOP_S, RunningCluster, run_cluster
+from apiserver.cli.up import OWN_AGENT, PROCESSES_STOP_S, RunningCluster, run_cluster
 from apiserver.client import Client
 from apiserver.cluster.kubeconfig import build_client_variables
 from apiserver.diagnosis.assumptions import describe_assumptions, fetch_assumptions
+from apiserver.testing.aio import LocalBackend
 from kvcluster.cli.wrapped_command import check_command, run_wrapped
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
@@ -54,7 +55,9 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
                 if assumptions := describe_assumptions(await fetch_assumptions(running.client)):
                     echo(f"apiserver: {outcome}. {assumptions}", file=sys.stderr)
             elif code != 128 + signal.SIGINT:
-                await _print_diagnosis(running.client, outcome)
+                await _print_diagnosis(running.client.with_user_agent(OWN_AGENT), outcome)
+                if isinstance(running.cluster, LocalBackend) and (states := running.cluster.describe_seen_states()):
+                    echo(indent(states, "  "), file=sys.stderr)
                 if assumptions := describe_assumptions(await fetch_assumptions(running.client)):
                     echo(indent(assumptions, "  "), file=sys.stderr)
         return code

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import kvcluster
 from apiserver.cli.running import import_aiohttp, run_command, usage_errors
 from apiserver.cli.serve_flags import DEFAULT_PREFIX, ComponentOptions, ServeOptions
-from apiserver.config import features_of
+from apiserver.config import check_observer, features_of
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
 from apiserver.server.http import Extension
@@ -102,6 +102,7 @@ def _serving(
 ) -> AbstractAsyncContextManager[ApiServer]:
     """Returns a context in which the API server runs. Raises ValueError for an invalid setting."""
     if options.components == ComponentOptions():
+        check_observer(options.config, has_simulated_nodes=False)
         return _serving_alone(options, kv)
     from apiserver.cli.serving_cluster import serve_cluster
 

@@ -33,7 +33,7 @@ from apiserver.cluster.processes import ProcessFailed, SupervisedCluster
 from apiserver.cluster.readiness import STALL_S, wait_devices, wait_nodes
 from apiserver.cluster.runtimes import access_control_for
 from apiserver.cluster.system_pods import keep_system_pods
-from apiserver.config import ApiServerConfig
+from apiserver.config import ApiServerConfig, check_observer
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.nodes.simulated import DeviceSource
 from apiserver.objects.kinds.builtin import catalog_of
@@ -57,6 +57,8 @@ from kvcluster.support.timing.virtual_clock import VirtualClock
 API_PORT = 6443
 KUBELET_AGENT = "kubelet/kvcluster"
 """The user agent that creates the control plane's mirror pods. In Kubernetes, kubelets create them."""
+OWN_AGENT = "apiserver/kvcluster"
+"""The user agent with which this command reads pods, so that it does not count as the client under test."""
 MAX_NAMES = 20
 """The maximum number of unreadable snapshot objects to list per failure reason."""
 PROCESSES_STOP_S = 30.0
@@ -138,6 +140,7 @@ def _build_cluster(
         if not options.assume_success:
             fail_unknown_outcomes(cluster)
         return cluster
+    check_observer(server, has_simulated_nodes=False)
     return SupervisedCluster(
         nodes=options.node_count,
         devices=options.devices,
@@ -205,7 +208,7 @@ async def _start_dashboard(client: Client, stack: AsyncExitStack) -> str:
         create_dashboard: CreateDashboard = load_hook("dashboard")
     except MissingApplicationError:
         return ""
-    dashboard = create_dashboard(client)
+    dashboard = create_dashboard(client.with_user_agent("dashboard/kvcluster"))
     await dashboard.start()
     stack.push_async_callback(dashboard.stop)
     return dashboard.url
@@ -245,7 +248,7 @@ async def _bring_up(
         if options.node_count and applied:
             from apiserver.testing.waiting import wait_workloads  # noqa: PLC0415 - the diagnosis is slow to load
 
-            unready = await wait_workloads(client, applied)
+            unready = await wait_workloads(client.with_user_agent(OWN_AGENT), applied)
             for problem in unready:
                 echo(f"{name_of(problem.object, problem.kind)} is not ready: {problem.obstacle}", file=sys.stderr)
         async with _maybe_serve_test_api(cluster, options) as test_url:
@@ -276,7 +279,7 @@ async def _serve(running: RunningCluster, options: UpOptions) -> int:
         else:
             from apiserver.cli.overview import show_overview  # noqa: PLC0415 - rich is slow to load
 
-            await show_overview(running.client, addresses)
+            await show_overview(running.client.with_user_agent(OWN_AGENT), addresses)
             echo("Ctrl-C stops the cluster.", flush=True)
         raise await running.wait_failed()
 
@@ -320,6 +323,8 @@ def run_cluster(
     if options.has_processes and (options.time != "real" or options.seed is not None or options.test_api):
         flag = "--data-dir" if options.data_dir else "--processes"
         return fail(f"--time, --seed and --test-api need a single-process cluster; omit {flag}", 2)
+    if options.has_processes and options.server.delays == "observed":
+        return fail("--delays observed needs a single-process cluster; omit --processes and --data-dir", 2)
     if options.test_api and not is_loopback(options.server.host):
         return fail(
             f"--test-api cannot be used with --host {options.server.host}: any remote client could control the cluster",

@@ -44,6 +44,7 @@ from apiserver.server.fault_injection.matching import RequestMatcher
 
 if TYPE_CHECKING:
     from apiserver.cluster.hooks import CreateRealNodes, RealNodes
+    from apiserver.cluster.observed.gate import ObserverGate
     from apiserver.controllers import ControllerManager
     from apiserver.nodes.simulated import Fleet
     from apiserver.scheduler import Scheduler
@@ -134,6 +135,8 @@ class BuiltinComponents:
     real_nodes: RealNodes | None = field(default=None, init=False)
     assumptions: AssumptionRecord = field(default_factory=AssumptionRecord, init=False)
     """What the simulated nodes have assumed. It is kept here, so that it outlives a restart of the nodes."""
+    gate: ObserverGate | None = field(default=None, init=False)
+    """With `delays="observed"`, it makes the components wait for the client under test."""
     _manager: ControllerManager | None = field(default=None, init=False)
     _state: ComponentState = field(default=ComponentState(), init=False)
     _prepared_s: float = field(default=0.0, init=False)
@@ -196,6 +199,11 @@ class BuiltinComponents:
     def start(self) -> None:
         """Builds and runs the components that are not dormant."""
         settings, state = self.settings, self._state
+        if self.server.config.delays == "observed":
+            from apiserver.cluster.observed.gate import ObserverGate
+
+            self.gate = ObserverGate(self.server, self.clock)
+            self.intercept_requests().requests.on_response = self.gate.on_response
         dormancy = self.supervisor.dormancy = Dormancy(state.dormant, self._wake, self.server.registry, self.clock)
         for name, uid in state.initial_nodes.items() if NODES in state.dormant else ():
             dormancy.ownership.add_owner(uid, "v1", "Node", name)
@@ -313,6 +321,7 @@ class BuiltinComponents:
             version=features.version,
             feature_gates=features.overrides,
             delays=self.server.config.delays,
+            gate=self.gate,
         )
         return self._manager
 
@@ -328,7 +337,9 @@ class BuiltinComponents:
         if self.settings.seed is not None:
             config = config._replace(seed=self.settings.seed)
         client, features = self._connect(SCHEDULER, SCHEDULER_AGENT), self.server.registry.features
-        return Scheduler(client, config, clock=self.clock, version=features.version, feature_gates=features.overrides)
+        return Scheduler(
+            client, config, clock=self.clock, version=features.version, feature_gates=features.overrides, gate=self.gate
+        )
 
     def _build_fleet(self) -> Fleet:
         from apiserver.nodes.simulated import Fleet
@@ -351,6 +362,7 @@ class BuiltinComponents:
             version=features.version,
             feature_gates=features.overrides,
             delays=self.server.config.delays,
+            gate=self.gate,
             assume_success=self.settings.assume_success,
             assumptions=self.assumptions,
         )

@@ -127,6 +127,8 @@ class ControlPlane:
 
     async def stop_server(self) -> None:
         """The second part of a stop. Idempotent."""
+        if self.builtin.gate is not None:
+            await self.builtin.gate.close()
         await self.server.stop()
         await self.kv.close()
 

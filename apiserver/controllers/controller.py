@@ -26,7 +26,7 @@ from apiserver.client import (
     key_of,
 )
 from apiserver.errors import ignoring
-from apiserver.features.delays import Delays
+from apiserver.features.delays import Delays, StateGate
 from apiserver.objects.meta import build_conditions_patch, format_time
 from kvcluster.support.predicates import check_callback
 
@@ -61,6 +61,8 @@ class ControllerContext(NamedTuple):
     resumption: Resumption | None = None
     # Whether the controllers wait where those of Kubernetes do.
     delays: Delays = "fast"
+    # Set if a new Job waits until the client under test has seen it.
+    gate: StateGate | None = None
 
     def with_user_agent(self, user_agent: str) -> ControllerContext:
         """Returns a context whose requests carry this user agent."""

@@ -32,7 +32,7 @@ from apiserver.controllers.catalog import Factory, choose_controllers
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
-from apiserver.features.delays import Delays
+from apiserver.features.delays import Delays, StateGate
 from kvcluster.support.configuration.argument_types import check_choice, checked
 from kvcluster.support.predicates import check_callback
 
@@ -56,6 +56,7 @@ class ControllerManager:
         version: The Kubernetes version to behave like, which should be that of the API server.
         feature_gates: The feature gates that differ from the defaults of that version.
         delays: With "realistic", a deleted namespace stays for five seconds, as in Kubernetes.
+        gate: Makes new Jobs wait for the client under test. A fake cluster sets it for `delays="observed"`.
 
     Raises:
         ValueError: A controller name is unknown.
@@ -85,10 +86,12 @@ class ControllerManager:
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
         delays: Delays = "fast",
+        gate: StateGate | None = None,
     ) -> None:
         check_choice("delays", delays, Delays)
         check_callback("signing", signing, [], is_optional=True)
         check_callback("sign_account_token", sign_account_token, ["account", "secret_name"], is_optional=True)
+        check_callback("gate", gate, ["kind", "obj", "resume"], is_optional=True)
         for name, build in others.items():
             check_callback(f"others[{name!r}]", build, ["context"])
         clock = clock if clock is not None else LoopClock()
@@ -98,8 +101,9 @@ class ControllerManager:
         self._features = find_features(version, feature_gates)
         self.recorders: list[EventRecorder] = []
         self._context = ControllerContext(
-            client, self._informers, clock, self._recorder, root_ca, signing, sign_account_token, delays=delays
-        )
+            client, self._informers, clock, self._recorder, root_ca, signing, sign_account_token, delays=delays,
+            gate=gate,
+        )  # fmt: skip
         self._added: asyncio.Queue[tuple[str, list[Informer]]] = asyncio.Queue()
         chosen = {**choose_controllers(names), **others}
         self.controllers = {name: self._build(name, build, None) for name, build in chosen.items()}

@@ -8,10 +8,26 @@ busy machine. Where they vary, we take the slow end, so that a missing wait fail
 name the exceptions.
 """
 
-from typing import Literal, NamedTuple
+from collections.abc import Callable
+from typing import Any, Literal, NamedTuple
 
-Delays = Literal["fast", "realistic"]
-"""Whether effects follow a request at once ("fast"), or after as long as in Kubernetes ("realistic")."""
+Delays = Literal["fast", "realistic", "observed"]
+"""Whether effects follow a request at once ("fast"), or after as long as in Kubernetes ("realistic").
+
+"observed" is like "realistic", but a pod keeps each state until the client under test has seen it.
+"""
+OBSERVER_TIMEOUT_S = 2.0
+"""The default time for which a state waits for that client.
+
+It suits a client that polls once a second. A Job that nobody reads still completes within the 30 s of `kube.wait`.
+"""
+
+StateGate = Callable[[str, dict[str, Any], Callable[[], object]], bool]
+"""What a component asks before it moves an object to its next state. A cluster with `delays="observed"` has one.
+
+`gate(kind, obj, resume)` returns whether a "pod" or a "job" must keep its state. If so, it calls `resume` when it is time
+to ask again.
+"""
 
 
 class DelayTable(NamedTuple):
@@ -65,4 +81,7 @@ FAST = DelayTable(
     crd_deletion_s=0.05,
 )
 
-DELAY_TABLES: dict[Delays, DelayTable] = {"fast": FAST, "realistic": REALISTIC}
+# The client sets the pace of pods. Their delays only separate the states, and are so short that a manual clock skips them.
+OBSERVED = REALISTIC._replace(pod_start_s=0.01, pod_state_s=0.01, pod_stop_s=0.01)
+
+DELAY_TABLES: dict[Delays, DelayTable] = {"fast": FAST, "realistic": REALISTIC, "observed": OBSERVED}

@@ -25,6 +25,7 @@ from typing import Any
 
 from apiserver.client import Client, InformerFactory, LoopClock, TimerClock
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, is_enabled, using_features
+from apiserver.features.delays import StateGate
 from apiserver.scheduler.cache import Cache
 from apiserver.scheduler.config import SchedulerConfig
 from apiserver.scheduler.cycle import ScheduleResult, SchedulingCycle
@@ -41,12 +42,15 @@ from apiserver.scheduler.profile_builder import build_profiles
 from apiserver.scheduler.queue import ANY_EVENT, QueuedPod, SchedulingQueue
 from apiserver.scheduler.reports import FailureReport, Reporter, scheduler_recorder
 from apiserver.scheduler.watchdog import Watchdog
+from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
 from kvcluster.support.process.tasks import Tasks, cancel_tasks, run_in_task
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
+HOLD_ENDED = "Hold/End"
+"""The event that requeues the pods which a StateGate has held."""
 SLOW_BINDING_S = 1.0
 """The seconds after which a binding stops counting towards `max_bindings`, as when it waits for a volume.
 
@@ -71,6 +75,7 @@ class Scheduler:
         clock: The clock for backoffs and timeouts. Defaults to the system clock.
         version: The Kubernetes version to behave like, which should be that of the API server.
         feature_gates: The feature gates that differ from the defaults of that version.
+        gate: Makes pending pods wait for the client under test. A fake cluster sets it for `delays="observed"`.
 
     Raises:
         PluginError: A plugin cannot be created, or the profiles have different QueueSort plugins.
@@ -92,8 +97,11 @@ class Scheduler:
         clock: TimerClock | None = None,
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
+        gate: StateGate | None = None,
     ) -> None:
+        check_callback("gate", gate, ["kind", "obj", "resume"], is_optional=True)
         self._client = client
+        self._gate = gate
         self._config = config = config or SchedulerConfig()
         self._clock: TimerClock = clock or LoopClock()
         self._features = find_features(version, feature_gates)
@@ -146,11 +154,16 @@ class Scheduler:
 
     def _pre_enqueue(self, info: PodInfo) -> Collection[str] | None:
         """Runs PreEnqueue. If a plugin fails, the pod is admitted: its scheduling cycle reports the error and retries."""
+        if self._gate is not None and self._gate("pod", info.pod, self._on_hold_ended):
+            return (HOLD_ENDED,)
         try:
             status: Status = self._call(info, self._profile(info).run_pre_enqueue, info)
         except PluginFailure:
             return None
         return None if status.ok else status.queueing_hints
+
+    def _on_hold_ended(self) -> None:
+        self._handlers.on_event(HOLD_ENDED)
 
     def _sort_key(self, info: PodInfo, added_s: float) -> tuple[Any, ...]:
         """Runs QueueSort. If the plugin fails, the pod comes first."""

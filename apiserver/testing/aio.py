@@ -51,12 +51,13 @@ from apiserver.config import (
     Runtime,
     Switches,
     add_features,
+    check_observer,
     features_of,
 )
 from apiserver.controllers import Controller, choose_controllers
 from apiserver.errors import not_found
 from apiserver.features import KubernetesVersion
-from apiserver.features.delays import Delays
+from apiserver.features.delays import OBSERVER_TIMEOUT_S, Delays
 from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.nodes.simulated.assumptions import Assumptions
 from apiserver.protocols.kubelet_socket import KubeletSocket
@@ -107,6 +108,7 @@ SETTLE_S = 2.0
 
 They need milliseconds. The limit is for objects that never settle, such as a pod that keeps crashing.
 """
+OBSERVED_HINT = 'with delays="observed", each state of a pod waits for your client, for up to `observer_timeout_s`'
 MANUAL_TIME_HINT = 'with time="manual", no timer of the cluster fires until you call `advance`'
 
 
@@ -148,6 +150,9 @@ class LocalBackend:
         runtime_config: Switches = "",
         time: Time = "real",
         delays: Delays = "fast",
+        observer_user_agent: str = "",
+        observer_user: str = "",
+        observer_timeout_s: float = OBSERVER_TIMEOUT_S,
         seed: int | None = None,
         devices: Devices = (),
         runtime: Runtime = "simulated",
@@ -186,7 +191,11 @@ class LocalBackend:
             time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
                 waiting times. `AsyncLocalCluster` has only the real time of its caller's event loop.
             delays: With "realistic", effects take as long as in Kubernetes, such as 5 s for deleting a namespace, so that a
-                missing wait fails (docs/limits.md). A shorthand for `server`.
+                missing wait fails (docs/limits.md). With "observed", a pod also keeps each state until the client under
+                test, the observer, has seen it (docs/testing-reference.md). A shorthand for `server`.
+            observer_user_agent: The observer's User-Agent, as `user_agent` of a fault. By default, every client counts.
+            observer_user: The observer's user name, as `user` of a fault.
+            observer_timeout_s: How long a state waits for the observer, in seconds of real time.
             seed: A random seed that gives the same UIDs, names, addresses and placements in every run. None means
                 random.
             devices: The DRA devices of every simulated node: a preset such as "h100", a file, objects, or several of
@@ -250,6 +259,11 @@ class LocalBackend:
         server = add_features(server, version, feature_gates, runtime_config)
         if delays != "fast":
             server = server._replace(delays=delays)
+        server = server._replace(
+            observer_user_agent=_choose_setting("observer_user_agent", observer_user_agent, server),
+            observer_user=_choose_setting("observer_user", observer_user, server),
+            observer_timeout_s=_choose_setting("observer_timeout_s", observer_timeout_s, server),
+        )
         features = features_of(server)
         check_choices(server._replace(version=features.version))
         check_choices(access)
@@ -257,6 +271,7 @@ class LocalBackend:
         # All arguments are validated now, so that a mistake is reported at the line that has made it.
         if nodes < 0:
             raise ValueError(f"nodes must be at least 0, not {nodes}")
+        check_observer(server, has_simulated_nodes=runtime == "simulated" and nodes > 0)
         self._applied = load_applied(apply)
         reject_bundles(install)
         self._installed = load_applied(render_charts(install, "default", f"v{features.version}.0"))
@@ -785,6 +800,11 @@ class LocalBackend:
         """Returns what the simulated nodes have assumed about containers, including those of deleted pods."""
         return self._started_plane.builtin.assumptions.read()
 
+    def describe_seen_states(self) -> str:
+        """Returns the lines of a report that say which states of pods the client has seen; "" without such a record."""
+        gate = self._started_plane.builtin.gate
+        return "" if gate is None else gate.describe()
+
     def take_new_assumptions(self) -> Assumptions:
         """Returns what was assumed since the last call, even if a restore has removed it from the record since."""
         if self._plane is None:
@@ -854,6 +874,8 @@ class LocalBackend:
             timeout_hint = ""
             if self._virtual_clock is not None and self._virtual_clock.mode == "manual":
                 timeout_hint = MANUAL_TIME_HINT
+            if self._server_config.delays == "observed":
+                timeout_hint = "; ".join(filter(None, (OBSERVED_HINT, timeout_hint)))
             client = self.client(user_agent="test/kvcluster")
             self._commands[plane] = InstallingCommands(
                 client,

@@ -144,6 +144,8 @@ def _describe(kube: LocalCluster, context: str) -> str:
     has_requests = "\n" in requests  # a table with rows has several lines
     if has_requests:
         report += f"Last requests:\n{requests}\n"
+    if states := thread_of(kube).run(backend_of(kube).describe_seen_states):
+        report += f"{states}\n"
     report += _describe_unready(kube, context)
     record = thread_of(kube).run(backend_of(kube).read_assumptions)
     if assumptions := describe_assumptions(record.without_plain_servers()):

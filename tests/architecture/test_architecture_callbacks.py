@@ -73,6 +73,8 @@ def list_registrations(kube: apiserver.AsyncLocalCluster) -> dict[tuple[str, str
         ("run", "lead"): lambda: client.LeaderElector.run(unused, wrong),
         ("run", "handle"): lambda: queue.run(1, wrong, print),
         ("run", "report"): lambda: queue.run(1, mock.AsyncMock(), wrong),
+        ("Scheduler", "gate"): lambda: scheduler.Scheduler(api, gate=wrong),
+        ("ControllerManager", "gate"): lambda: controllers.ControllerManager(api, gate=wrong),
         ("ControllerManager", "signing"): lambda: controllers.ControllerManager(api, signing=wrong),
         ("ControllerManager", "sign_account_token"): lambda: controllers.ControllerManager(api, sign_account_token=wrong),
         ("ControllerManager", "others"): lambda: controllers.ControllerManager(api, others={"mine": wrong}),

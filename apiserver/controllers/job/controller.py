@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import copy
 from collections.abc import Callable
+from functools import partial
 
 from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
 from apiserver.controllers.controller import ControllerContext
@@ -56,6 +57,7 @@ class JobController(PodOwnerController):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, base_delay_s=1.0, max_delay_s=60.0)
+        self._gate = context.gate
         self._released: set[str] = set()  # UIDs of pods whose finalizer removal is not in the cache yet
         self._backoffs: dict[str, JobBackoff] = {}  # by Job UID
         self._replaced: dict[str, set[str]] = {}  # by Job UID: the resourceVersions that status writes have replaced
@@ -124,6 +126,8 @@ class JobController(PodOwnerController):
             for pod in self._pods.owned_by(cached["metadata"]["uid"]):
                 if _is_tracked(pod):
                     await self._remove_finalizer(pod)
+            return
+        if self._gate is not None and self._gate("job", cached, partial(self.queue.add, key)):
             return
         job = copy.deepcopy(cached)
         pods = await claim(self._client, PODS, job, self._pods, self.matcher(job))

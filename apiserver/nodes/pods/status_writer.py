@@ -51,7 +51,7 @@ class StatusWriter:
         self.status: Object = pod.get("status") or {}
         self._written = self.status
         self._stored: Object | None = self.status  # None means unknown, after a failed write.
-        self._accepted = self.status  # The response to the last write, with the server's defaults.
+        self.accepted = self.status  # The response to the last write, with the server's defaults.
         self._writing: asyncio.Task[None] | None = None
         self._backoff: asyncio.Event | None = None  # Setting it interrupts the current backoff.
         self._is_deleted = False
@@ -63,7 +63,7 @@ class StatusWriter:
     @property
     def is_overwritten(self) -> bool:
         """Whether another client has changed the status since it was written."""
-        return _version(self._pod) > self.version and is_overwritten(self._pod, self._accepted)
+        return _version(self._pod) > self.version and is_overwritten(self._pod, self.accepted)
 
     def observe(self, pod: Object) -> None:
         """Records an update of the pod in the API. Call `update` afterwards."""
@@ -115,7 +115,7 @@ class StatusWriter:
                 response = await self._send(self._patch)
                 if response is None:
                     return
-                self.version, self._accepted = _version(response), response["status"]
+                self.version, self.accepted = _version(response), response["status"]
         finally:
             self._writing = None
 

@@ -31,7 +31,7 @@ from apiserver.client import (
 )
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
-from apiserver.features.delays import DELAY_TABLES, Delays
+from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
 from apiserver.nodes.pods import ActionFailure, Sources
 from apiserver.nodes.registration import NODES
 from apiserver.nodes.reports.admit import find_forbidden_sysctl, find_rejection
@@ -91,6 +91,7 @@ class Fleet:
         version: The Kubernetes version to behave like, which should be that of the API server.
         feature_gates: The feature gates that differ from the defaults of that version.
         delays: With "realistic", pods take a moment to start and to stop.
+        gate: Makes pods wait for the client under test. A fake cluster sets it for `delays="observed"`.
         assume_success: Whether a pod that runs to completion, such as that of a Job, succeeds if its outcome is
             unknown. Otherwise it fails.
         assumptions: The record to which the nodes add what they assume. The default is a new one.
@@ -118,6 +119,7 @@ class Fleet:
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
         delays: Delays = "fast",
+        gate: StateGate | None = None,
         assume_success: bool = True,
         assumptions: AssumptionRecord | None = None,
     ) -> None:
@@ -153,7 +155,7 @@ class Fleet:
         context = RunContext(
             client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
-            nodes, self._inputs,
+            nodes, self._inputs, gate,
         )  # fmt: skip
         self._runs = PodRuns(context, Random(seed).random, self._find_behaviors, self._pods.owned_by)
         self._pods.store.add_index(

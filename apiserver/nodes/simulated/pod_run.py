@@ -30,7 +30,7 @@ from apiserver.client import (
 )
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
-from apiserver.features.delays import DelayTable
+from apiserver.features.delays import DelayTable, StateGate
 from apiserver.nodes.pods import (
     IMAGE,
     PROBE_ERROR,
@@ -109,6 +109,7 @@ class RunContext(NamedTuple):
     assumptions: AssumptionRecord
     nodes: Informer
     inputs: ContainerInputs
+    gate: StateGate | None = None
 
 
 RELEVANT_METADATA = ("generation", "deletionTimestamp", "deletionGracePeriodSeconds")
@@ -160,6 +161,8 @@ class PodRun:
         self._tasks: set[asyncio.Task[None]] = set()
         self._timers: list[TimerHandle] = []
         self._is_closed = False
+        self._is_held = False  # whether the next step waits for the StateGate
+        self._next_step_s = now_s
         self._status = StatusWriter(context.client, context.clock, pod, context.requests)
         if self.state_machine.is_over:
             return
@@ -201,7 +204,7 @@ class PodRun:
             if "allocatedResourcesStatus" in container_status
         }
         self.state_machine.has_volumes = True
-        self._report_containers(self._context.clock.now_s())
+        self._report_containers(self._now_s)
 
     # ------------------------------------------------------------------------------------------------ for PodRuns
 
@@ -214,20 +217,25 @@ class PodRun:
         self.state_machine.update(pod)
         self._status.observe(pod)
         has_new_status = self._status.is_overwritten or pod["spec"].get("readinessGates")
-        if is_same and behaviors == self._behaviors and not has_new_status:
+        if is_same and behaviors == self._behaviors and not has_new_status and not self._is_held:
             return
         if behaviors != self._behaviors:
             self._behaviors = behaviors
             self._update_post_start_hooks()
             self.state_machine.retry()
-            self._report_containers(self._context.clock.now_s())
+            self._report_containers(self._now_s)
         self.settle()
 
     def settle(self) -> None:
         """Runs all steps that are due, writes the status, and sets timers for the next steps."""
         if self._is_closed:
             return
-        now_s, machine = self._context.clock.now_s(), self.state_machine
+        gate = self._context.gate
+        if gate is not None:
+            self._is_held = not self._is_status_stored or gate("pod", self.state_machine.pod, self.settle)
+            if self._is_held:
+                return
+        now_s, machine = self._now_s, self.state_machine
         size = machine.size
         size.rejection = self._context.find_resize_rejection(machine.pod) if size.has_pending_resize else None
         self._pace.is_waiting = False
@@ -252,10 +260,14 @@ class PodRun:
     @property
     def is_idle(self) -> bool:
         """Whether no work is pending, and the last observed pod contains the written status."""
-        return (
-            not (self._timers or self.is_sending or self._pace.is_waiting)
-            and int(self.state_machine.pod["metadata"]["resourceVersion"]) >= self._status.version
-        )
+        return not (self._timers or self._tasks or self._pace.is_waiting or self._is_held) and self._is_status_stored
+
+    @property
+    def _is_status_stored(self) -> bool:
+        """Whether the last observed pod contains the latest status."""
+        if self._status.is_writing:
+            return False
+        return int(self.state_machine.pod["metadata"]["resourceVersion"]) >= self._status.version
 
     def stop(self) -> None:
         """Stops the simulation and leaves the pod as it is. Call `close` afterwards if requests are in flight."""
@@ -279,12 +291,21 @@ class PodRun:
         )
 
     def _on_write_done(self, _: asyncio.Task[None]) -> None:
-        if self._pace.is_waiting:
+        if self._pace.is_waiting or self._is_held:
             self.settle()
         if not self._is_closed:
             self._on_written(self)
 
     # ------------------------------------------------------------------------------------------------ time
+
+    @property
+    def _now_s(self) -> float:
+        """The time of the pod. After a StateGate has held the pod, it catches up with the clock one step at a time.
+
+        Otherwise all overdue steps would share one status. For example, a backoff would be over before it was reported.
+        """
+        now_s = self._context.clock.now_s()
+        return now_s if self._context.gate is None else min(now_s, self._next_step_s)
 
     @property
     def _start_delay_s(self) -> float:
@@ -343,6 +364,12 @@ class PodRun:
             timer.cancel()
         self._timers = []
         due = list(self._due(now_s))
+        if self._context.gate is not None:
+            next_s = min((deadline.at_s for deadline in due), default=now_s if self._pace.is_waiting else inf)
+            self._next_step_s = max(next_s, now_s)
+            now_s = self._context.clock.now_s()
+            if due and next_s <= now_s:
+                due = [Due(now_s)]  # an overdue step is not routine
         for is_routine, clock in ((False, self._context.clock), (True, self._context.clock.routine)):
             first_s = min((deadline.at_s for deadline in due if deadline.is_routine == is_routine), default=inf)
             if first_s < inf:
@@ -523,7 +550,7 @@ class PodRun:
             case "remove_container":
                 del self._containers[action.id]
             case "remove_pod":
-                self._spawn(action, self._status.remove())
+                self._spawn(action, self._remove())
                 return
         if action.verb not in ("pull", "probe", "stop", "resize"):
             self._report_containers(now_s)
@@ -533,6 +560,19 @@ class PodRun:
         """Returns the latest runs of the containers with these roles, if they have got SIGTERM."""
         runs = [tracker.current for tracker in self.state_machine.of_role(*roles)]
         return [run for run in runs if run is not None and run.id in self._stops]
+
+    async def _remove(self) -> None:
+        """Removes the terminated pod from the API, once the StateGate has released its last status."""
+        if self._context.gate is not None:
+            await self._status.finish()
+            # The informer may not have the last status yet.
+            pod = self.state_machine.pod
+            metadata = {**pod["metadata"], "resourceVersion": str(self._status.version)}
+            pod = {**pod, "metadata": metadata, "status": self._status.accepted}
+            released = asyncio.Event()
+            if self._context.gate("pod", pod, released.set):
+                await released.wait()
+        await self._status.remove()
 
     def retry(self) -> None:
         """Retries the failed actions, after an object that the pod needs has changed."""
@@ -683,7 +723,7 @@ class PodRun:
             self._tasks.discard(task)
             if action.verb == "remove_pod":
                 return
-            now_s = self._context.clock.now_s()
+            now_s = self._now_s
             if action.verb == "start" and failure is None:
                 self._start(action, now_s)
                 self._report_containers(now_s)
@@ -710,7 +750,7 @@ class PodRun:
         written = self._status.status
         if self.state_machine.has_final_status:
             return written
-        status = build_status(self.state_machine, HostInfo(self._node.address, RUNTIME), self._context.clock.now_s())
+        status = build_status(self.state_machine, HostInfo(self._node.address, RUNTIME), self._now_s)
         if self._devices and "containerStatuses" in status and is_enabled("ResourceHealthStatus"):
             statuses = [
                 {**container_status, "allocatedResourcesStatus": self._devices[container_status["name"]]}

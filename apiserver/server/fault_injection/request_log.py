@@ -204,11 +204,13 @@ class RequestLog:
 
     Attributes:
         listeners: The functions that are called with each new entry.
+        on_response: Gets each request with its response, and returns the response to send; or None.
         buffer: The entries.
     """
 
     def __init__(self, registry: Registry, clock: Clock, size: int = MAX_REQUESTS) -> None:
         self.listeners: list[Callable[[LoggedRequest], object]] = []
+        self.on_response: Callable[[Request, Response], Response] | None = None
         self._registry = registry
         self._clock = clock
         self._in_flight: dict[int, tuple[float, Request]] = {}  # by number, with the arrival time
@@ -225,6 +227,8 @@ class RequestLog:
         response = None
         try:
             response = await serve(request)
+            if self.on_response is not None:
+                return self.on_response(request, response)
             return response
         finally:
             del self._in_flight[number]

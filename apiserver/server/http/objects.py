@@ -50,7 +50,7 @@ from apiserver.server.registry import (
     delete_warnings,
     parse_delete_options,
 )
-from apiserver.server.storage import BY_NAME, MAX_REVISION, PageRequest
+from apiserver.server.storage import BY_NAME, MAX_REVISION, Page, PageRequest
 
 Handler = Callable[[Registry, Request, RequestTarget], Awaitable[Response]]
 Handlers = Mapping[str, Mapping[str, Handler]]
@@ -76,6 +76,7 @@ async def get(registry: Registry, request: Request, target: RequestTarget) -> Re
     responder = Responder(registry, request, target.resource)
     revision = requested_revision(request.query) if request.query.get("resourceVersion") else None
     stored = await registry.get(target.resource, target.namespace, target.name, revision)
+    request.served = Page([stored], stored.revision)
     if responder.format.media == YAML:
         return await offload(responder.encoding_cost((stored,)), responder.object, stored)
     return responder.object(stored)
@@ -90,6 +91,7 @@ async def list_objects(registry: Registry, request: Request, target: RequestTarg
         target.resource, target.namespace, _page_request(target, selection, query),
         accepts=selection.namespace_filter, accepts_view=selection.accepts_view, terms=selection.terms,
     )  # fmt: skip
+    request.served = page
     return await responder.page(page)
 
 

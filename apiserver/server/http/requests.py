@@ -20,6 +20,7 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import parse_duration
 from apiserver.server.auth import ANONYMOUS_USER, AuthChain, User
 from apiserver.server.http.query import parse_bool
+from apiserver.server.storage import Page
 
 REQUEST_TIMEOUT_S = 60.0
 """The default of kube-apiserver's --request-timeout, after which the status is 504. A client may request less."""
@@ -132,12 +133,13 @@ class Request:
         transport: The client's connection; None for an in-process caller.
         http2_connection: That connection, if it uses HTTP/2; otherwise None.
         shares_objects: Whether a watch may yield the server's own objects instead of lines to an in-process caller.
+        served: The objects that a get or a list has read for its response; otherwise None.
     """
 
     __slots__ = (
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
         "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "process",
-        "transport", "http2_connection", "_url",
+        "transport", "http2_connection", "served", "_url",
     )  # fmt: skip
 
     def __init__(
@@ -170,6 +172,7 @@ class Request:
         self.warnings: list[str] = []
         self.annotations: dict[str, str] = {}
         self.address = ""
+        self.served: Page | None = None
         self.transport: asyncio.Transport | None = None
         self.http2_connection: SharedConnection | None = None
         self.shares_objects = False

@@ -209,6 +209,11 @@ class VirtualClock(_Timers):
         super().__init__(self)
         self.routine_timers = _Timers(self)
         self.mode = mode
+        self.real_waits: dict[object, Callable[[], object]] = {}
+        """The work that waits in real time for a client, each with the function by which `advance` ends its wait.
+
+        Meanwhile, "auto" mode skips only short waits. Otherwise a deadline would pass before the client could act.
+        """
         self._loop: _Loop | None = None
         self._follows_real_time = mode != "manual"
         self._max_skip_s = {"real": 0.0, "manual": SHORT_S, "auto": float("inf")}[mode]
@@ -329,9 +334,16 @@ class VirtualClock(_Timers):
         self._target_s = self.monotonic_s() + seconds
         self._advancing = self.loop.create_future()
         try:
+            for end_wait in list(self.real_waits.values()):
+                end_wait()
             await self._advancing
         finally:
             self._advancing = self._target_s = None
+
+    @property
+    def is_advancing(self) -> bool:
+        """Whether a call of `advance` is running."""
+        return self._advancing is not None
 
     def stop_advancing(self, message: str) -> None:
         """Makes a running `advance` raise RuntimeError with this message. Does nothing if none is running."""
@@ -382,6 +394,8 @@ class VirtualClock(_Timers):
                 self._skip_ahead(self._target_s - now_s)
                 self._advancing.set_result(None)
             return True
+        if self.real_waits and self.mode == "auto" and work_s is not None and work_s - now_s > SHORT_S:
+            work_s = None  # neither a skip nor `settle` is concerned with it yet
         if work_s is not None and work_s - now_s <= self._max_skip_s:
             if work_s - now_s <= SHORT_S or self._quiet_io_count == self.loop.io_count:
                 due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))

@@ -19,7 +19,8 @@ from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.result import WorkerResult
 from kvcluster.bench.usage import read_waited_s
-from kvcluster.bench.workloads import BenchWorkload, WorkerContext, clock_of, count_processes, import_workload
+from kvcluster.bench.workload import BenchWorkload, WorkerContext, clock_of
+from kvcluster.bench.workloads import count_processes, import_workload
 
 TICK_S = 1.0
 LAG_SAMPLE_S = 0.02

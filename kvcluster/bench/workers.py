@@ -34,7 +34,8 @@ from kvcluster.bench.result import Result, WorkerResult, build_result
 from kvcluster.bench.server_metrics import MetricsScraper
 from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
-from kvcluster.bench.workloads import clock_of, count_processes
+from kvcluster.bench.workload import clock_of
+from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import KvClusterError
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.event_loop import new_fastest_loop

@@ -16,7 +16,7 @@ from kvcluster.bench.engine.lists import ListLog
 from kvcluster.bench.engine.phases import PhaseRunner
 from kvcluster.bench.model import Readers, Writers
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workloads import WorkerContext
+from kvcluster.bench.workload import WorkerContext
 
 MAX_CONFLICTS = 5
 """A write is retried after this many conflicts, and then fails. One conflict is usual for a key that an earlier run has left."""

@@ -19,7 +19,7 @@ from kvcluster.bench.engine.history import History, Rules, WriteLog
 from kvcluster.bench.engine.results import GroupReport
 from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, Violation
 from kvcluster.bench.model import Model, Watchers
-from kvcluster.bench.workloads import WorkerContext
+from kvcluster.bench.workload import WorkerContext
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 
 LINGER_POLLS = 5

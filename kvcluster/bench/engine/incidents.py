@@ -16,7 +16,7 @@ from kvcluster.bench.engine.clients import Writer
 from kvcluster.bench.engine.peers import Peers
 from kvcluster.bench.measurements import ScenarioStep
 from kvcluster.bench.model import Incident, Model
-from kvcluster.bench.workloads import WorkerContext
+from kvcluster.bench.workload import WorkerContext
 
 INCIDENT = "incident"
 """The topic of [the incident's index, or None after a failover; the revision up to which the watchers must catch up]."""

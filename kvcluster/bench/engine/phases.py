@@ -14,7 +14,7 @@ from kvcluster.bench.arrivals import NO_RESPONSE, NOT_SENT
 from kvcluster.bench.backlog import open_loop_duration_s
 from kvcluster.bench.pacer import Pacer
 from kvcluster.bench.recorder import LATENCY_MASKS, Recorder
-from kvcluster.bench.workloads import WorkerContext
+from kvcluster.bench.workload import WorkerContext
 
 MAX_IN_FLIGHT = 10_000
 """The open loop's limit on requests in flight. At the limit, due requests are not sent and count as failed.

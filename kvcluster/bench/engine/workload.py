@@ -31,7 +31,7 @@ from kvcluster.bench.measurements import READS, WRITES
 from kvcluster.bench.model import Writers
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workloads import BenchWorkload, WorkerContext
+from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import wait_any
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 

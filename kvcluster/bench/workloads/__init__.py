@@ -16,86 +16,10 @@ Upstream: etcd's tools/benchmark/cmd.
 
 from __future__ import annotations
 
-import asyncio
 import importlib
-import math
-import time
-from abc import ABC, abstractmethod
-from collections.abc import Callable
 from types import ModuleType
-from typing import Any
 
 from kvcluster.bench.plan import CLIENT_WORKLOAD, Plan, PlanError
-from kvcluster.bench.recorder import Recorder
-
-
-def clock_of(plan: Plan) -> Callable[[], float]:
-    """Returns the clock that all processes of a run share, in seconds."""
-    return time.perf_counter if plan.clock == "perf_counter" else time.time
-
-
-class WorkerContext:
-    """A workload's environment in one worker.
-
-    `broadcast(data)` sends plain values to all other workers of the run. Their broadcasts arrive in `inbox`.
-    """
-
-    def __init__(
-        self, plan: Plan, index: int, processes: int, recorder: Recorder, broadcast: Callable[[Any], object]
-    ) -> None:
-        self.plan = plan
-        self.index = index
-        self.processes = processes
-        self.recorder = recorder
-        self.broadcast = broadcast
-        self.inbox: asyncio.Queue[Any] = asyncio.Queue()
-        self.stop = asyncio.Event()
-        self.interrupted: str | None = None
-        self.begin_measurement: Callable[[], object] = recorder.begin
-        """Discards what was measured so far. A workload that times its own warm-up calls it at the end of that."""
-        self.now = clock_of(plan)
-        self.now_ns: Callable[[], int] = time.perf_counter_ns if plan.clock == "perf_counter" else time.time_ns
-
-    def interrupt(self, reason: str) -> None:
-        """Stops the run early; the result contains what was measured until now."""
-        if self.interrupted is None:
-            self.interrupted = reason
-        self.stop.set()
-
-
-class BenchWorkload(ABC):
-    """Base class of all workloads."""
-
-    unit = "events"
-    """Name of the operations, in the plural: "puts"."""
-    is_timed = False
-    """Whether the plan's warm-up and duration apply. If not, the workload stops by itself (engine/workload.py)."""
-
-    @abstractmethod
-    async def prepare(self) -> None:
-        """Connects and writes the initial data. Raises LoadError."""
-
-    @abstractmethod
-    async def run(self) -> None: ...
-
-    def begin(self) -> None:
-        """Starts the measurement. Called at the end of the warm-up, after the recorder was reset."""
-        return
-
-    def finish(self) -> None:
-        """Ends the measurement of a timed workload. `run` returns when the responses that belong to it have arrived."""
-        return
-
-    def last_operation_s(self) -> float:
-        """Returns the time of the last measured operation, if `run` does other work after it."""
-        return math.inf
-
-    def extra(self) -> Any:
-        """Returns what the module's `merge` needs from this worker. It must be picklable."""
-        return {}
-
-    @abstractmethod
-    async def close(self) -> None: ...
 
 
 def import_workload(workload: str) -> ModuleType:

@@ -18,7 +18,7 @@ from kvcluster import pb
 from kvcluster.bench.arrivals import UnaryConnection
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.tokens import is_token_error
-from kvcluster.bench.workloads import BenchWorkload, WorkerContext
+from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import FILL_AHEAD, Unary, fill
 from kvcluster.client import UNAVAILABLE
 from kvcluster.wire import ClientConnection, ClientStream, Outcome

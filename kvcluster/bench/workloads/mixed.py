@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from random import Random
 
-from kvcluster.bench.workloads import BenchWorkload, WorkerContext
+from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.range import build_range_request, fill_requests
 from kvcluster.bench.workloads.unary import PUT, RANGE, Unary, draw_keys, put_template
 

@@ -5,7 +5,7 @@ Upstream: etcd's tools/benchmark/cmd/put.go.
 
 from __future__ import annotations
 
-from kvcluster.bench.workloads import BenchWorkload, WorkerContext
+from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import PUT, Unary, draw_keys, put_template
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from kvcluster import pb
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.workloads import BenchWorkload, WorkerContext
+from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import RANGE, Unary, draw_keys, make_key, put_template
 
 

@@ -12,7 +12,7 @@ from itertools import count
 
 from kvcluster import pb
 from kvcluster.bench.ownership import NOT_OURS, is_marked
-from kvcluster.bench.workloads import BenchWorkload, WorkerContext
+from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import TXN, Template, Unary, draw_keys, make_key, make_value
 
 CREATE_REVISION, MOD_REVISION = pb.Compare.CREATE, pb.Compare.MOD

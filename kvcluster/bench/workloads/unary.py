@@ -18,7 +18,7 @@ from kvcluster.bench.arrivals import Arrivals, Check, ClosedLoop, OpenLoop, Sour
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
 from kvcluster.bench.ownership import MARK, check_overwrites
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.workloads import BenchWorkload, WorkerContext
+from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.wire import Outcome
 
 PUT = "/etcdserverpb.KV/Put"

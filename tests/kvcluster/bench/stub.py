@@ -183,7 +183,7 @@ def in_virtual_time(stub: Stub, main: Awaitable[T]) -> T:
     """Runs a coroutine that uses `run_workers`. Computing takes no time, so the figures do not depend on the host."""
     loop = _VirtualLoop(stub)
     clock = SimpleNamespace(perf_counter=loop.time, perf_counter_ns=lambda: round(loop.time() * 1e9))
-    with mock.patch("kvcluster.bench.workloads.time", clock), asyncio.Runner(loop_factory=lambda: loop) as runner:
+    with mock.patch("kvcluster.bench.workload.time", clock), asyncio.Runner(loop_factory=lambda: loop) as runner:
         return runner.run(main)  # type: ignore[arg-type]
 
 

@@ -15,7 +15,7 @@ from kvcluster.bench import Model, Plan, Readers, Result, Watchers, Writers
 from kvcluster.bench.engine.phases import PhaseRunner
 from kvcluster.bench.pacer import MAX_PER_TURN
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workloads import WorkerContext
+from kvcluster.bench.workload import WorkerContext
 from kvcluster.wire import codes
 from tests.kvcluster.bench.stub import LocalChannel, Queue, Stub, in_virtual_time, run_workers
 

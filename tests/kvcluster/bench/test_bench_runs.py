@@ -23,7 +23,8 @@ from kvcluster.bench.connections import open_channels
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workers import BenchRun, Worker
-from kvcluster.bench.workloads import WorkerContext, import_workload
+from kvcluster.bench.workload import WorkerContext
+from kvcluster.bench.workloads import import_workload
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration

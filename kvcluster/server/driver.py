@@ -28,6 +28,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -200,6 +201,12 @@ class Driver:
         self.start()
         for message in held:
             self.deliver(message)
+
+    async def wait_resumed(self) -> None:
+        """Waits while the member is paused and not stopped. Output that no turn flushes, as of HTTP/1.1, waits here."""
+        if self.is_paused:
+            with suppress(StoppedError):
+                await self.until(lambda: not self.is_paused)
 
     def wake(self) -> None:
         """Schedules a turn, because the member has input."""

@@ -267,6 +267,7 @@ class Gateway:
             finally:
                 self._abandon(call, None)
                 count.add_completed(call.code, perf_counter() - started_s, call.is_read_only)
+        await self._driver.wait_resumed()
         if chunks is None:
             return _error(*call.status)
         size_bytes = call.buffered_bytes
@@ -356,6 +357,8 @@ class Gateway:
             if not response.prepared:
                 await response.prepare(request)
             await response.write_eof()
+        except ConnectionError:
+            pass  # the connection was closed while responses were queued
         finally:
             for task in pending:
                 task.cancel()
@@ -371,6 +374,7 @@ class Gateway:
     ) -> None:
         """Writes responses, one per line, until the call completes. `write` gets a large line in several pieces."""
         while (chunks := await call.responses.get()) is not None:
+            await self._driver.wait_resumed()
             size_bytes = sum(map(len, chunks))
             if size_bytes <= LARGE_BYTES:
                 await write(f'{{"result":{encode_response(route.response_class, chunks)}}}\n')
@@ -382,6 +386,7 @@ class Gateway:
             if call.record_written(size_bytes) and call.is_active:
                 handler.on_drain()
                 self._driver.wake()
+        await self._driver.wait_resumed()  # the caller writes the end of the stream
 
     async def _feed(
         self,
@@ -446,6 +451,7 @@ class Gateway:
         """Serves a stream over a websocket, for browsers: one document per message, in both directions."""
         # Without compression, an unfinished document takes no more memory than the meter has counted.
         socket = web.WebSocketResponse(max_msg_size=MAX_STREAM_DOCUMENT_BYTES, compress=False)
+        await self._driver.wait_resumed()
         await socket.prepare(request)
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
         reading = asyncio.ensure_future(self._feed_socket(socket, meter, route, handler, call))

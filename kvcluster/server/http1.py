@@ -21,11 +21,9 @@ import asyncio
 import json
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from importlib import import_module
 from typing import Any, cast
 
-from kvcluster.errors import StoppedError
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
 from kvcluster.server.metering import RequestMeter
@@ -172,9 +170,10 @@ class Http1:
             raise asyncio.CancelledError
         try:
             # A paused member stands for a frozen process, which does not even report its status.
-            with suppress(StoppedError):
-                await self._driver.until(lambda: not self._driver.is_paused)
-            return await self._route(request, meter)
+            await self._driver.wait_resumed()
+            response = await self._route(request, meter)
+            await self._driver.wait_resumed()  # the pause may have begun meanwhile
+            return response
         finally:
             meter.finish_request()
 

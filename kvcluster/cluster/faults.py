@@ -45,7 +45,7 @@ class ClusterFaults(ABC, Generic[Id]):
 
     @abstractmethod
     async def kill(self, member: MemberRef) -> None:
-        """Crashes a member, without a leadership transfer. A process gets SIGKILL, and any other member is stopped."""
+        """Crashes a member, without a leadership transfer. Its connections break without a response. A process gets SIGKILL."""
 
     @abstractmethod
     async def pause(self, member: MemberRef) -> None:
@@ -63,11 +63,17 @@ class ClusterFaults(ABC, Generic[Id]):
         if len(self._names()) < 3:
             raise ValueError("a cluster needs three members to elect another leader")
         old_leader = await self._cluster.wait_leader()
-        await self.partition(old_leader)
+        (name,) = await self._resolve(old_leader)
+        async with self._edit_links() as links:
+            earlier_sides = links.groups
+            sides = dict.fromkeys(self._names(), 0) | earlier_sides
+            sides[name] = max(sides.values()) + 1
+            links.groups = sides
         try:
             return await self._cluster.wait_leader(other_than=old_leader)
         finally:
-            await self.heal()
+            async with self._edit_links() as links:
+                links.groups = earlier_sides
 
     # -- the links between members ------------------------------------------------------------------------------------
 

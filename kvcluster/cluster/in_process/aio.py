@@ -323,7 +323,11 @@ class AsyncCluster(ClusterMethods[int]):
             state = "paused; `resume` continues it" if local_member.driver.is_paused else "running"
             raise ValueError(f"member {member} is {state}")
         self._members.start(local_member)
-        await local_member.reopen_ports()
+        try:
+            await local_member.reopen_ports()
+        except ConfigError:
+            await self._stop(local_member)  # etcd exits too, so the member must not count towards a quorum
+            raise
         for client in list(self._clients):
             client.resume_watches()
 

@@ -264,14 +264,23 @@ class LocalMembers:
 
     def followed_leader(self) -> int | None:
         """Returns the number of the leader if a quorum follows it. Raises StoppedError if no member is running."""
-        running = [member.driver.member for member in self if member.driver is not None]
-        if not running:
+        if all(member.driver is None for member in self):
             raise StoppedError("no member is running")
         number = self.leader()
         if number is None:
             return None
-        id = self[number].config.id
-        return number if sum(member.leader == id for member in running) > len(self) // 2 else None
+        leader = self[number]
+        learner_ids = {record.id for record in leader.running.member.members() if record.is_learner}
+        voters = [member for member in self if member.config.id not in learner_ids]
+        following = sum(self._follows(voter, leader) for voter in voters)
+        return number if following > len(voters) // 2 else None
+
+    def _follows(self, member: LocalMember, leader: LocalMember) -> bool:
+        driver = member.driver
+        # A member that is paused or has just been cut off still names its leader, but acknowledges nothing.
+        if driver is None or driver.is_paused or self.network.links.is_cut(member.name, leader.name):
+            return False
+        return driver.member.leader == leader.config.id
 
     @contextmanager
     def explaining_timeouts(self) -> Iterator[None]:
@@ -368,6 +377,8 @@ class LocalMembers:
             self._clock.remove_follower(member.lease_ticker)
             member.lease_ticker = None
         self.network.unregister(member.config.id)
+        if driver.is_paused:  # otherwise the stop would send the responses that the pause has held back
+            member.ports.abort_connections()
         driver.stop()
         await cancel_tasks(member.tasks)
         await member.ports.close()

@@ -92,6 +92,9 @@ class Logged(Protocol):
     @property
     def ranges(self) -> Sequence[KeyRange]: ...
 
+    @property
+    def message(self) -> Any: ...
+
 
 class RequestMatcher:
     """A compiled `Match`. Raises ValueError for an unknown method or member."""
@@ -107,11 +110,13 @@ class RequestMatcher:
         self._method = method
         self._methods = _find_methods(method)
         self._prefix = to_bytes(prefix)
+        self._only_writes = False
 
     def restrict_to_writes(self) -> None:
         """Stops matching other requests than writes. Raises ValueError if no method would be left."""
         if self._methods.isdisjoint(WRITE_METHODS):
             raise ValueError(f"method {self._method!r}: it must select one of {', '.join(WRITE_METHODS)}")
+        self._only_writes = True
         if not self._methods.issubset(WRITE_METHODS):
             self._methods = self._methods.intersection(WRITE_METHODS)
             self._method = " or ".join(sorted(self._methods))
@@ -125,16 +130,31 @@ class RequestMatcher:
     def covers_entry(self, entry: Logged) -> bool:
         if entry.method not in self._methods or not self.covers_member(entry.member):
             return False
+        if self._only_writes and _is_read_only_txn(entry):
+            return False
         return not self._prefix or self.covers_keys(entry.ranges)
 
     def find_differences(self, entry: Logged) -> list[str]:
         differences = [] if entry.method in self._methods else [describe_difference(self._method, entry.method)]
+        if self._only_writes and _is_read_only_txn(entry):
+            differences.append(describe_difference("a write", "a read-only Txn"))
         if not self.covers_keys(entry.ranges):
             sent = describe_keys(entry.ranges) or "no key"
             differences.append(describe_difference(f"the prefix {to_string(self._prefix)}", sent))
         if not self.covers_member(entry.member):
             differences.append(describe_difference(f"the member {self._member}", f"it to {entry.member}"))
         return differences
+
+
+def _is_read_only_txn(entry: Logged) -> bool:
+    if entry.method != "Txn":
+        return False
+    try:
+        txn = entry.message
+    except LookupError:  # the log has dropped the body of an old request
+        return False
+    # As in etcd, a nested transaction counts as a write.
+    return all(operation.HasField("request_range") for operation in (*txn.success, *txn.failure))
 
 
 def _find_methods(pattern: str) -> frozenset[str]:

@@ -9,6 +9,7 @@ from typing import Any
 from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError
 from kvcluster.server.assembly import common_fields, request_timeout_ms
+from kvcluster.support.configuration.argument_types import check_fields
 
 DEFAULTS = ServerConfig()
 FAST_HEARTBEAT_MS = 20
@@ -25,7 +26,8 @@ HONOURED = (
 
 
 def check_server(server: ServerConfig) -> None:
-    """Raises ConfigError for a setting that is invalid, or that would have no effect."""
+    """Raises ConfigError for a setting that is invalid, or that would have no effect, and TypeError for a wrong type."""
+    check_fields(server)
     for field in fields(server):
         if field.name not in HONOURED and getattr(server, field.name) != field.default:
             raise ConfigError(

@@ -195,7 +195,7 @@ class Cluster:
 
         Raises:
             ValueError: The member is running or paused, or the cluster was stopped.
-            ConfigError: Another process has taken its port.
+            ConfigError: Another process has taken its port, or its certificate is invalid. The member stays stopped.
         """
         self._caller.call(self.aio.start_member, member)
 
@@ -257,6 +257,8 @@ class Cluster:
     @checked
     def lose_leader(self) -> int:
         """Forces a failover: isolates the leader until the other members have elected a new one.
+
+        Other faults of the network stay in effect.
 
         Returns:
             The new leader.
@@ -482,11 +484,12 @@ class Cluster:
 
         Use it to test that a client does not take a timeout for a failure. The error comes at once. The end of the rule
         waits until the writes are applied; with `times` or `nth`, too, it ends only when you end it. A write is lost if
-        its member stops before that.
+        its member stops before that. It is served like a new request, so it is also lost if its token has expired by
+        then, or if its member cannot reach a leader.
 
         Args:
             **requests: The `FaultMatch` fields, which select among Put, DeleteRange, Txn, Compact, LeaseGrant and
-                LeaseRevoke.
+                LeaseRevoke. A read-only Txn never matches.
 
         Returns:
             The active rule. Use it as a context manager, or call its `end`.

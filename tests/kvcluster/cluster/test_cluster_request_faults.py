@@ -349,6 +349,10 @@ async def test_a_late_write_is_lost_with_its_member(etcd: Cluster, client: Remot
 async def test_only_writes_are_applied_late(etcd: Cluster, client: RemoteClient):
     with pytest.raises(UnusedFaultError, match="the client sent Range"), etcd.apply_late():
         await client.get(b"a")
+    with pytest.raises(UnusedFaultError, match="the client sent a read-only Txn"), etcd.apply_late():
+        post(etcd, "kv/txn", {"success": [{"request_range": key("a")}]}).close()
+    with etcd.apply_late(), pytest.raises(errors.RequestTimeoutError):
+        await client.txn([], [PutOp(b"a", bytes(100_000))])
     with pytest.raises(ValueError, match="it must select one of Put"):
         etcd.apply_late(method="Watch")
 

@@ -63,6 +63,13 @@ def test_a_setting_that_cannot_be_honoured_is_rejected(server: ServerConfig, mes
         Cluster(server=server).start()
 
 
+@pytest.mark.parametrize("field", ["enable_grpc_gateway", "cors", "client_tls"])
+def test_a_setting_of_the_wrong_type_is_rejected(field: str):
+    settings: dict[str, Any] = {field: "false"}
+    with pytest.raises(TypeError, match=f"{field} 'false': expected"):
+        Cluster(server=ServerConfig(**settings))
+
+
 @pytest.mark.etcd(server=ServerConfig(max_txn_ops=1, max_request_bytes=1000, enable_grpc_gateway=False))
 def test_settings_apply_after_a_reset_and_to_a_new_member(etcd: Cluster):
     etcd.reset()
@@ -111,6 +118,20 @@ def test_the_next_connection_gets_a_replaced_certificate(tmp_path: Path):
         renewed = pki.make_self_signed(["127.0.0.1"])
         write_pair(tmp_path, "server", renewed)
         assert ssl.get_server_certificate((etcd.host, etcd.port)) == renewed.certificate.decode()
+
+
+def test_a_member_with_an_invalid_certificate_stays_stopped(tmp_path: Path):
+    pair = pki.make_self_signed(["127.0.0.1"])
+    with Cluster(server=ServerConfig(client_tls=TlsFiles(*write_pair(tmp_path, "server", pair)))) as etcd:
+        etcd.put("a", "1")
+        (tmp_path / "server.key").write_text("broken")
+        with pytest.raises(errors.ConfigError):
+            etcd.restart_member(0)
+        assert etcd.status()[0].state == "exited"
+        write_pair(tmp_path, "server", pair)
+        etcd.start_member(0)
+        assert ssl.get_server_certificate((etcd.host, etcd.port)) == pair.certificate.decode()
+        assert etcd.get("a") == "1"
 
 
 def test_a_client_certificate_names_the_user(tmp_path: Path):

@@ -169,10 +169,10 @@ class Http1:
         if meter is None:  # the client has disconnected
             raise asyncio.CancelledError
         try:
-            # A paused member stands for a frozen process, which does not even report its status.
-            await self._driver.wait_resumed()
             response = await self._route(request, meter)
-            await self._driver.wait_resumed()  # the pause may have begun meanwhile
+            # A paused member stands for a frozen process, which does not even report its status. Only the response
+            # waits, because etcd can apply a write whose client has given up during the freeze.
+            await self._driver.wait_resumed()
             return response
         finally:
             meter.finish_request()

@@ -9,6 +9,7 @@ import aiohttp
 import pytest
 
 from kvcluster import Cluster, connect, errors
+from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.etcd(members=3, time="manual")
 
@@ -51,6 +52,18 @@ async def test_a_paused_member_sends_nothing_over_http(etcd: Cluster, http: aioh
     etcd.resume(1)
     assert all(await asyncio.gather(*responses))
     watch.close()
+
+
+@pytest.mark.etcd(members=1)
+async def test_a_write_that_was_given_up_during_a_pause_is_applied(etcd: Cluster):
+    etcd.pause(0)
+    async with aiohttp.ClientSession(etcd.url) as http:
+        put = asyncio.create_task(read(http.post("/v3/kv/put", json=KEY)))
+        await etcd.aio.requests.wait(method="Put", timeout_s=WAIT_S)
+        put.cancel()
+    etcd.resume(0)
+    etcd.put("b", "later")
+    assert etcd.keys() == ["a", "b"]
 
 
 @pytest.mark.parametrize("is_paused", [False, True], ids=["killed", "stopped while paused"])

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 from random import Random
 
 from kvcluster.member import PeerMessage, decode_peer_message, encode_peer_message
@@ -115,7 +115,12 @@ class Network:
         self._cut.clear()
         self._bytes_per_step.clear()
 
-    def heal_all(self) -> None:
+    def heal_all(self, now: int) -> None:
         """Heals all faults and sets every delay to one step, for the recovery phase of a run."""
         self.heal()
         self._is_healed = True
+        # The queue of a slow link was timed with its low bandwidth, which could keep the link slow for the rest of the run.
+        latest = now + self._options.snapshot_steps + self._options.max_straggle_steps
+        self._in_flight = [(min(due, latest), order, to, data) for due, order, to, data in self._in_flight]
+        heapify(self._in_flight)
+        self._busy_until = {link: min(end, latest) for link, end in self._busy_until.items()}

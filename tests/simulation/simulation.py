@@ -287,7 +287,7 @@ class Simulation:
     def _heal(self) -> None:
         """Heals all faults for the rest of the run."""
         self._is_healed = True
-        self.network.heal_all()
+        self.network.heal_all(self.now)
         repair(self)
         for host in self.hosts.values():
             host.paused_until = 0

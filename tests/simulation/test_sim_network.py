@@ -82,9 +82,18 @@ def test_messages_queue_on_a_slow_link():
     assert [[message.commit for message in deliver(network, now)] for now in (1, 2, 3)] == [[3], [1], [2]]
 
 
+def test_the_queue_of_a_slow_link_does_not_outlast_the_faults():
+    network = build_network(max_straggle_steps=5)
+    network.throttle(1, 2, 1)
+    network.send(0, [heartbeat(1), heartbeat(2)])
+    network.heal_all(0)
+    network.send(0, [heartbeat(3)])
+    assert [message.commit for message in deliver(network, 6)] == [1, 2, 3]
+
+
 def test_a_slow_snapshot_delays_the_messages_behind_it_even_without_faults():
     network = build_network(snapshot_steps=10)
-    network.heal_all()
+    network.heal_all(0)
     network.send(0, [Message(MessageType.SNAP, 2, 1, 1, snapshot=Snapshot(5, 1, ConfState((1, 2)))), heartbeat(1)])
     assert deliver(network, 10) == []
     assert [message.type for message in deliver(network, 11)] == [MessageType.SNAP, MessageType.HEARTBEAT]
@@ -99,7 +108,7 @@ def test_the_number_of_messages_in_flight_is_limited():
 def test_after_heal_all_all_messages_arrive_in_order():
     network = build_network(drop=0.9, duplicate=0.9, straggle=0.9)
     network.cut(1, 2)
-    network.heal_all()
+    network.heal_all(0)
     network.send(0, [heartbeat(number) for number in range(20)])
     assert [message.commit for message in deliver(network, 1)] == list(range(20))
 

@@ -50,7 +50,7 @@ from kvcluster.support.timing import unpatched
 log = logging.getLogger(__name__)
 
 HOLD_ENDED = "Hold/End"
-"""The event that requeues the pods which a StateGate has held."""
+"""The event that requeues a pod which a StateGate has held. It names the pod, so that the other pods are not checked."""
 SLOW_BINDING_S = 1.0
 """The seconds after which a binding stops counting towards `max_bindings`, as when it waits for a volume.
 
@@ -154,16 +154,15 @@ class Scheduler:
 
     def _pre_enqueue(self, info: PodInfo) -> Collection[str] | None:
         """Runs PreEnqueue. If a plugin fails, the pod is admitted: its scheduling cycle reports the error and retries."""
-        if self._gate is not None and self._gate("pod", info.pod, self._on_hold_ended):
-            return (HOLD_ENDED,)
+        if self._gate is not None:
+            hold_ended = f"{HOLD_ENDED} {info.key.uid}"
+            if self._gate("pod", info.pod, partial(self._handlers.on_event, hold_ended)):
+                return (hold_ended,)
         try:
             status: Status = self._call(info, self._profile(info).run_pre_enqueue, info)
         except PluginFailure:
             return None
         return None if status.ok else status.queueing_hints
-
-    def _on_hold_ended(self) -> None:
-        self._handlers.on_event(HOLD_ENDED)
 
     def _sort_key(self, info: PodInfo, added_s: float) -> tuple[Any, ...]:
         """Runs QueueSort. If the plugin fails, the pod comes first."""

@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from http.client import HTTPException, HTTPResponse
 from typing import Any
+from unittest import mock
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -15,6 +16,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.cluster.observed import states
+from apiserver.cluster.observed.gate import ObserverGate
 from apiserver.cluster.observed.states import AFTER_EVENT_S, AFTER_POLL_S, NO_POD, POLLS, Hold
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.fixture import _describe
@@ -116,6 +118,14 @@ def test_a_slow_poller_meets_every_recorded_state():
             # Without a grace period, one request both marks the pod and removes it. Only a watch gets the state in between.
             expected = [state for state in expected if "deleting" not in state]
         assert kind.to_sequence(seen[name]) == expected, name
+
+
+def test_the_release_of_one_pod_does_not_check_the_others(kube: LocalCluster):
+    kube.apply([pod("other"), pod()])
+    kube.settle(timeout_s=WAIT_S)
+    with mock.patch.object(ObserverGate, "__call__", autospec=True, side_effect=ObserverGate.__call__) as gate:
+        poll(kube, f"{PODS}/p")
+    assert {call.args[2]["metadata"]["name"] for call in gate.call_args_list} == {"p"}
 
 
 def test_a_list_in_chunks_counts(kube: LocalCluster):

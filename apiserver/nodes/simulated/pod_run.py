@@ -308,6 +308,21 @@ class PodRun:
         return now_s if self._context.gate is None else min(now_s, self._next_step_s)
 
     @property
+    def _is_before_first_run(self) -> bool:
+        """Whether the pod is on its way to starting its main containers, and nothing has failed so far.
+
+        Such a pod has no backoff to report, so it catches up with the clock at once. Otherwise its containers would start
+        in the past, and the time for which the pod was held would be missing from their run.
+        """
+        machine = self.state_machine
+        if machine.is_terminating or any(tracker.current is not None for tracker in machine.of_role("main")):
+            return False
+        for tracker in machine.trackers.values():
+            if tracker.waiting is not None or (tracker.has_exited and tracker.may_start):
+                return False
+        return True
+
+    @property
     def _start_delay_s(self) -> float:
         """How long the pod waits before its containers are created; inf while a rule holds them."""
         return max(self._context.delays.pod_start_s, *(behavior.start_s for behavior in self._behaviors.values()))
@@ -366,7 +381,7 @@ class PodRun:
         due = list(self._due(now_s))
         if self._context.gate is not None:
             next_s = min((deadline.at_s for deadline in due), default=now_s if self._pace.is_waiting else inf)
-            self._next_step_s = max(next_s, now_s)
+            self._next_step_s = inf if self._is_before_first_run else max(next_s, now_s)
             now_s = self._context.clock.now_s()
             if due and next_s <= now_s:
                 due = [Due(now_s)]  # an overdue step is not routine

@@ -128,6 +128,19 @@ def test_the_release_of_one_pod_does_not_check_the_others(kube: LocalCluster):
     assert {call.args[2]["metadata"]["name"] for call in gate.call_args_list} == {"p"}
 
 
+@pytest.mark.parametrize("name", ["job-succeeds", "job-with-init", "job-with-sidecar"])
+def test_the_wait_before_a_container_starts_does_not_shorten_its_run(kube: LocalCluster, name: str):
+    kube.pods().finish(seconds=60)
+    kube.apply(KINDS[name].build_pod("p"))
+    while kube.get("pod/p")["status"]["phase"] == "Pending":
+        thread_of(kube).run(backend_of(kube).clock._skip_ahead, 100)
+        poll(kube, PODS)
+    kube.advance(55)
+    assert "running" in kube.get("pod/p")["status"]["containerStatuses"][0]["state"]
+    kube.advance(10)
+    assert kube.get("pod/p")["status"]["phase"] == "Succeeded"
+
+
 def test_a_list_in_chunks_counts(kube: LocalCluster):
     kube.apply([pod(name, metadata={"annotations": {"a": "x" * 250_000}}) for name in "abcdp"])
     poll(kube, PODS)

@@ -244,6 +244,8 @@ class PodRun:
         for event in machine.events:
             self._record(event.type, event.reason, event.message, event.container)
         machine.events.clear()
+        if self._shows_every_state and self._is_loading_inputs:
+            return  # A kubelet reports containers that start together in one status. The task settles the pod again.
         if self._shows_every_state and not self._pace.is_waiting and self._is_within_sync():
             self._set_timers(now_s)
             return
@@ -749,6 +751,14 @@ class PodRun:
         self._tasks.add(task)
 
     # ------------------------------------------------------------------------------------------------ reporting
+
+    @property
+    def _is_loading_inputs(self) -> bool:
+        """Whether the start of a container waits for a task that reads its ConfigMaps, Secrets or Services."""
+        machine = self.state_machine
+        if not self._tasks or machine.is_terminating:
+            return False
+        return any(tracker.is_busy for tracker in machine.trackers.values())
 
     def _is_within_sync(self) -> bool:
         """Returns whether a kubelet would report nothing now, because it is starting or stopping the pod's containers."""

@@ -171,6 +171,17 @@ def test_a_rule_for_an_init_container_removes_no_state(name: str, rule: str, bec
     assert sequences[name] == RECORDED[becomes]
 
 
+def test_a_container_that_reads_a_config_map_starts_together_with_the_others():
+    probed = container("probed", readinessProbe={"tcpSocket": {"port": 80}})
+    configured = container(command=["sleep", "3600"], envFrom=[{"configMapRef": {"name": "kube-root-ca.crt"}}])
+    kinds = {
+        "plain": Kind({"containers": [container(), probed]}),
+        "configured": Kind({"containers": [configured, probed]}),
+    }
+    sequences = simulate(kinds, Change(), "realistic")
+    assert sequences["configured"] == sequences["plain"]
+
+
 @pytest.mark.parametrize("change", ["nothing", "finish", "simulate-fail", "crash_loop", annotations.COMPLETE_AFTER])
 def test_by_default_each_run_of_a_container_is_reported_as_running(change: str):
     hooked = container("main", "busybox", command=["true"], lifecycle={"postStart": {"exec": {"command": ["true"]}}})

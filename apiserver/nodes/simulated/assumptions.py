@@ -156,12 +156,3 @@ def _read_command(container: Object) -> str:
 def name_program(assumption: Assumption) -> str:
     """Returns what the container runs, for a message: "`./migrate --all`" or "the entrypoint of busybox"."""
     return f"`{assumption.command}`" if assumption.command else f"the entrypoint of {assumption.image}"
-
-
-def explain_unknown_outcome(assumption: Assumption) -> str:
-    """Returns the message in the status and the log of a pod that has failed because its outcome is unknown."""
-    return (
-        f"kvcluster simulates this pod, so the exit code of {name_program(assumption)} is unknown. "
-        "To assume that it succeeds, pass --assume-success. To run real images, pass --runtime cri. "
-        "Both are flags of `apiserver run`; the stand-in for kind reads them from KVCLUSTER_KIND_OPTIONS."
-    )

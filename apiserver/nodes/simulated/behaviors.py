@@ -34,10 +34,11 @@ from apiserver.nodes.simulated.annotations import (
     is_exit_code,
     seconds_of,
 )
-from apiserver.nodes.simulated.assumptions import Outcome
+from apiserver.nodes.simulated.assumptions import Assumption, Outcome, name_program
 from apiserver.nodes.simulated.command_outcomes import (
     COMMAND,
     ENDLESS,
+    START_ERROR,
     Exit,
     Inputs,
     Predictions,
@@ -167,6 +168,7 @@ def find_behaviors(
     annotations = pod["metadata"].get("annotations")
     if annotations and any(name.startswith(PREFIX) for name in annotations):
         behaviors |= {name: _apply_annotations(pod, behaviors[name], is_server=unknown is ENDLESS) for name in main}
+        behaviors = {name: _apply_own_exit_code(pod, name, behavior) for name, behavior in behaviors.items()}
         rules = (*_annotation_overrides(pod), *rules)
     knows_inputs = set(inputs)
     for rule in rules:
@@ -220,6 +222,16 @@ def _decide_completion(behavior: Behavior, *, assume_success: bool) -> Behavior:
     if unknown_after_s == inf:
         return behavior
     return behavior._replace(end=Exit(unknown_after_s, 1, OUTCOME_UNKNOWN), assumed=Outcome.UNKNOWN)
+
+
+def explain_unknown_outcome(assumption: Assumption) -> str:
+    """Returns the message in the status and the log of a pod that has failed because its outcome is unknown."""
+    return (
+        f"kvcluster simulates this pod, so the exit code of {name_program(assumption)} is unknown. "
+        "To assume that it succeeds, pass --assume-success. To run real images, pass --runtime cri. "
+        "Both are flags of `apiserver run`; the stand-in for kind reads them from KVCLUSTER_KIND_OPTIONS. "
+        f"To state this one exit code, give the pod the annotation {EXIT_CODE}.{assumption.container}."
+    )
 
 
 def _name_outcome(end: Exit) -> Outcome:
@@ -279,6 +291,16 @@ def _apply_annotations(pod: Object, behavior: Behavior, *, is_server: bool) -> B
     return behavior._replace(end=end, on_term=on_term, start_s=seconds_of(pod, START_AFTER) or 0.0)
 
 
+def _apply_own_exit_code(pod: Object, name: str, behavior: Behavior) -> Behavior:
+    """Applies the annotation with the exit code of one container. The time of its exit still follows from its command."""
+    value = annotation_of(pod, f"{EXIT_CODE}.{name}")
+    if not is_exit_code(value) or behavior.end == START_ERROR:
+        return behavior
+    if behavior.end.after_s == inf:  # An exit code says nothing about a container that is assumed to keep running.
+        return behavior
+    return behavior._replace(end=behavior.end._replace(exit_code=int(value)), assumptions=(), assumed=None)
+
+
 def _annotation_overrides(pod: Object) -> Iterator[ScopedOverride]:
     name = annotation_of(pod, SIMULATE)
     if name in SIMULATIONS:
@@ -300,6 +322,11 @@ def validate_annotations(pod: Object) -> Iterator[str]:
         yield f"{SIMULATE}: {name!r} is unknown; valid values: {', '.join(SIMULATIONS)}"
     if seconds and seconds_of(pod, START_AFTER) is None:
         yield f"{START_AFTER}: {seconds!r} is not a number of seconds"
-    for annotation in (EXIT_CODE, TERMINATION_CODE):
+    own_exit_codes = [key for key in pod["metadata"].get("annotations") or () if key.startswith(f"{EXIT_CODE}.")]
+    for annotation in own_exit_codes:
+        containers = (*pod["spec"]["containers"], *(pod["spec"].get("initContainers") or ()))
+        if not any(annotation == f"{EXIT_CODE}.{container['name']}" for container in containers):
+            yield f"{annotation}: the pod has no such container"
+    for annotation in (EXIT_CODE, TERMINATION_CODE, *own_exit_codes):
         if (value := annotation_of(pod, annotation)) and not is_exit_code(value):
             yield f"{annotation}: {value!r} is not an exit code"

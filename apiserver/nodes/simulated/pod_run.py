@@ -55,9 +55,8 @@ from apiserver.nodes.simulated.assumptions import (
     AssumptionRecord,
     Outcome,
     build_assumption,
-    explain_unknown_outcome,
 )
-from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, validate_annotations
+from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, explain_unknown_outcome, validate_annotations
 from apiserver.nodes.simulated.command_outcomes import (
     START_ERROR,
     Exit,

@@ -162,6 +162,38 @@ def test_an_init_container_with_an_unknown_exit_code_fails_its_job(strict: Local
     assert list_outcomes(strict) == {("Job/work", "check", Outcome.UNKNOWN)}
 
 
+@pytest.mark.parametrize(
+    ("command", "suffix", "value", "outcome"),
+    [
+        ("./migrate", ".prepare", "0", "Succeeded"),
+        ("./migrate", ".prepare", "3", "Failed"),
+        ("until pg_isready; do sleep 1; done", ".prepare", "0", "Succeeded"),
+        ("until nc -z db 5432; do sleep 1; done", ".prepare", "0", "Pending"),
+        ("./migrate", "", "0", "OutcomeUnknown"),
+        ("./migrate", ".c", "0", "OutcomeUnknown"),
+    ],
+)
+def test_an_annotation_states_the_exit_code_of_an_init_container(
+    strict: LocalCluster, command: str, suffix: str, value: str, outcome: str
+):
+    manifest = pod(restartPolicy="Never", initContainers=[script(command, "prepare")], containers=[script("true")])
+    manifest["metadata"]["annotations"] = {f"nodes.kvcluster/exit-code{suffix}": value}
+    run(strict, manifest)
+    status = strict.get("pod/p")["status"]
+    assert status.get("reason", status["phase"]) == outcome
+    if outcome == "OutcomeUnknown":
+        assert "nodes.kvcluster/exit-code.prepare" in status["message"]
+
+
+def test_an_invalid_exit_code_of_one_container_is_reported(strict: LocalCluster):
+    annotations = {"nodes.kvcluster/exit-code.c": "ok", "nodes.kvcluster/exit-code.absent": "0"}
+    run(strict, pod(metadata={"annotations": annotations}))
+    assert {event["message"] for event in strict.list("events") if event["reason"] == "InvalidAnnotation"} == {
+        "nodes.kvcluster/exit-code.c: 'ok' is not an exit code",
+        "nodes.kvcluster/exit-code.absent: the pod has no such container",
+    }
+
+
 def test_the_init_container_of_a_server_is_assumed_to_succeed(strict: LocalCluster):
     run(strict, pod(initContainers=[script("./prepare", "prepare")]))
     assert strict.get("pod/p")["status"]["phase"] == "Running"

@@ -21,6 +21,8 @@ log = logging.getLogger(__name__)
 
 RETRY_S = 1.0
 """The delay before an unreachable server is asked again. A server needs about that long to start."""
+OWN_AGENT = "apiserver/kvcluster"
+"""The user agent of commands such as `apiserver why`, so that they do not count as the client under test."""
 KNOWN_ERRORS = (KvClusterError, StatusError, ServerUnreachableError, KubeconfigError, OSError, TimeoutError)
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from apiserver.cli.addresses import Addresses, parse_addresses
 from apiserver.cli.background import find_run_dir, open_dir
-from apiserver.cli.clients import KNOWN_ERRORS, connect
+from apiserver.cli.clients import KNOWN_ERRORS, OWN_AGENT, connect
 from apiserver.cli.paused_server import find_paused_server
 from apiserver.client import Client, load_kubeconfig
 from apiserver.diagnosis.health import GRACE_S, Health, check_health, confirm_health
@@ -78,7 +78,7 @@ def run_on_cluster(
 
     async def run() -> int:
         path = find_kubeconfig(kubeconfig)
-        async with connect(path) as client:
+        async with connect(path, OWN_AGENT) as client:
             health = await wait_for_health(client, load_kubeconfig(path).server, needs_store=needs_store)
             if health.outage and (needs_store or not health.has_responded):
                 raise ClusterError(health.outage)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from apiserver.cli.addresses import parse_addresses
 from apiserver.cli.background import LOG_NAME, STOP_S, abandon_process, detach_process, open_dir, start_process
-from apiserver.cli.clients import KNOWN_ERRORS, connect
+from apiserver.cli.clients import KNOWN_ERRORS, OWN_AGENT, connect
 from apiserver.cli.clusters import find_addresses, wait_for_health
 from apiserver.client import is_ready
 from kvcluster.cli.running import run_command
@@ -57,7 +57,7 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
             from apiserver.cli.overview import show_overview  # noqa: PLC0415 - rich is slow to load
 
             addresses = parse_addresses(line)
-            async with connect(addresses.kubeconfig) as client:
+            async with connect(addresses.kubeconfig, OWN_AGENT) as client:
                 await show_overview(client, addresses)
             state_dir_flag = "" if state_dir is None else f" --state-dir {state_dir}"
             data_warning = "" if data_dir else "; the data is in memory only"
@@ -75,7 +75,7 @@ def run_status(state_dir: Path | None, *, as_json: bool) -> int:
 
     async def command() -> int:
         addresses = find_addresses(state_dir)
-        async with connect(addresses.kubeconfig) as client:
+        async with connect(addresses.kubeconfig, OWN_AGENT) as client:
             health = await wait_for_health(client, addresses.url)
             is_up = not health.problems and all(map(is_ready, (await client.list_all("nodes"))[0]))
             if as_json:

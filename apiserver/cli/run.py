@@ -16,10 +16,10 @@ from pathlib import Path
 from textwrap import indent
 
 from apiserver.cli.background import RUN_DIR_VARIABLE
-from apiserver.cli.clients import KNOWN_ERRORS
+from apiserver.cli.clients import KNOWN_ERRORS, OWN_AGENT
 from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail
-from apiserver.cli.up import OWN_AGENT, PROCESSES_STOP_S, RunningCluster, run_cluster
+from apiserver.cli.up import PROCESSES_STOP_S, RunningCluster, run_cluster
 from apiserver.client import Client
 from apiserver.cluster.kubeconfig import build_client_variables
 from apiserver.diagnosis.assumptions import describe_assumptions, fetch_assumptions

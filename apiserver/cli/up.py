@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import kvcluster
 from apiserver.applications import MissingApplicationError, load_hook
 from apiserver.cli.addresses import Addresses, parse_addresses
-from apiserver.cli.clients import KNOWN_ERRORS
+from apiserver.cli.clients import KNOWN_ERRORS, OWN_AGENT
 from apiserver.cli.clusters import KUBECONFIG
 from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail, lock_names, run_command, usage_errors
@@ -57,8 +57,6 @@ from kvcluster.support.timing.virtual_clock import VirtualClock
 API_PORT = 6443
 KUBELET_AGENT = "kubelet/kvcluster"
 """The user agent that creates the control plane's mirror pods. In Kubernetes, kubelets create them."""
-OWN_AGENT = "apiserver/kvcluster"
-"""The user agent with which this command reads pods, so that it does not count as the client under test."""
 MAX_NAMES = 20
 """The maximum number of unreadable snapshot objects to list per failure reason."""
 PROCESSES_STOP_S = 30.0

@@ -313,6 +313,14 @@ def test_settings_without_effect_are_rejected(arguments: dict[str, Any], message
         LocalCluster(**arguments)
 
 
+@pytest.mark.integration
+def test_a_command_that_inspects_the_cluster_does_not_count(kube: LocalCluster):
+    kube.apply(pod())
+    command = [sys.executable, "-m", "apiserver", "why", f"--kubeconfig={kube.kubeconfig_path}"]
+    assert "pod/p" in subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S).stdout
+    assert report(kube).endswith("[not scheduled]")
+
+
 FAILING_CLIENT = f"""
 from kubernetes import client, config
 api = client.CoreV1Api(config.new_client_from_config())

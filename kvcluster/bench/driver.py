@@ -44,7 +44,7 @@ Put = Callable[[range, Sequence[int], Sequence[int]], object]
 PutsDone = Callable[[Sequence[int], Sequence[int]], object]
 """Completes puts that have succeeded: (tickets, revisions)."""
 Read = Callable[[int, int], object]
-"""Starts a read: (ticket, key). A list ignores the key, and is complete after its last page."""
+"""Starts a read: (ticket, key). A list has all keys of that key's kind, and is complete after its last page."""
 ReadDone = Callable[[int, str | None, Listed | None], object]
 """Completes a read, exactly once: (ticket, error message or None, the response to a list or None)."""
 
@@ -91,11 +91,13 @@ class Driver(Protocol):
 
     Attributes:
         keeps_stamps: Whether a change by another client may keep our stamp, as a controller's update of a status does.
-        transport: What the report says about the connections, such as "HTTP/1.1". It may be empty.
     """
 
     keeps_stamps: bool
-    transport: str
+
+    @property
+    def transport(self) -> str:
+        """What the report says about the connections, such as "HTTP/1.1". It may be empty."""
 
     async def set_up(self) -> None:
         """Checks that the test is possible and harmless, and prepares the server. It runs in the coordinator, first."""
@@ -140,8 +142,28 @@ class Driver(Protocol):
         """Closes all connections."""
 
 
+class Grant(NamedTuple):
+    """A new lease. The server may have raised its TTL to a minimum."""
+
+    lease_id: int
+    ttl_s: int
+
+
+class LeaseClient(Protocol):
+    """The requests of a writer whose keys expire."""
+
+    async def grant(self, ttl_s: int) -> Grant | Failure:
+        """Creates a lease."""
+
+    async def put(self, key: int, stamp: int, lease_id: int) -> int | Failure:
+        """Puts a key with a lease, and returns the revision."""
+
+
 class PuttingDriver(Driver, Protocol):
     """The driver of a protocol that also has puts, which do not depend on the state of their key."""
 
     async def open_putter(self, writers: Writers, done: PutsDone, failed: Callable[[int, Failure], object]) -> Put:
         """Connects, like `open_writer`. `failed` gets the ticket of a put that has failed."""
+
+    async def open_lease_client(self, writers: Writers) -> LeaseClient:
+        """Connects, like `open_writer`."""

@@ -272,6 +272,8 @@ class WatchResult(Record):
         terminated: Watches that the server ended.
         relists: Lists that watchers had to repeat.
         sync_ms: The time that the watchers needed for their initial lists.
+        expiries: The events of expired keys that healthy watchers have received.
+        expiry_ms: The time from the expiry of a lease to these events.
         delivering_s: The time from the first write to the last delivery.
         skew_ms: The time between the first and the last delivery of a revision.
         lag_revisions: How many revisions a watcher was behind the most advanced one.
@@ -303,6 +305,8 @@ class WatchResult(Record):
     terminated: int = 0
     relists: int = 0
     sync_ms: Percentiles | None = None
+    expiries: int = 0
+    expiry_ms: Percentiles | None = None
     fan_out: float = 0.0
     events_per_response: float = 0.0
     delivering_s: float = 0.0

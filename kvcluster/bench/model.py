@@ -18,7 +18,7 @@ from kvcluster.errors import ConfigError
 from kvcluster.support.configuration.argument_types import check_choices
 
 ProtocolName = Literal["etcd", "kubernetes"]
-Watched = Literal["prefix", "key", "overlapping", "label", "field"]
+Watched = Literal["prefix", "key", "overlapping", "label", "field", "namespace"]
 Action = Literal["disconnect", "slow", "catch-up", "drop", "relist", "compaction", "leader-change", "restart"]
 Sync = Literal["list", "watch-list"]
 Encoding = Literal["json", "protobuf"]
@@ -31,6 +31,7 @@ _VALUES_OF_ONE_PROTOCOL = {
     ("watched", "overlapping"): "etcd",
     ("watched", "label"): "kubernetes",
     ("watched", "field"): "kubernetes",
+    ("watched", "namespace"): "kubernetes",
     ("action", "leader-change"): "etcd",
     ("action", "relist"): "kubernetes",
 }
@@ -48,9 +49,12 @@ class DataSet:
         keys: The number of different keys.
         preloaded: How many of the keys, from key 0, are written before the test.
         history: The number of further updates of the preloaded keys before the test.
-        shards: The number of values of the label and of the field that selectors use. Key k has the value k % shards.
+        shards: The number of values of the label and of the field that selectors use. The objects of a kind take
+            the values in turn.
+        namespaces: The number of namespaces, which the objects of a kind also take in turn.
         resource: The kind of the objects, such as "configmaps", if there is no manifest.
         manifest: The object from which all objects are made. In a file, it may also be the path of a YAML file.
+        kinds: Several kinds, each a `resource` or a `manifest`, instead of these two fields. The keys take them in turn.
         field_path: The field that `watched: field` selects by.
     """
 
@@ -58,16 +62,39 @@ class DataSet:
     preloaded: int = 0
     history: int = 0
     shards: int = field(default=1, metadata=KUBERNETES_ONLY)
+    namespaces: int = field(default=1, metadata=KUBERNETES_ONLY)
     resource: str = field(default="configmaps", metadata=KUBERNETES_ONLY)
     manifest: dict[str, Any] | None = field(default=None, repr=False, metadata=KUBERNETES_ONLY)
+    kinds: tuple[str | dict[str, Any], ...] = field(default=(), repr=False, metadata=KUBERNETES_ONLY)
     field_path: str = field(default="spec.nodeName", metadata=KUBERNETES_ONLY)
 
     def __post_init__(self) -> None:
-        _require_positive(self, "keys", "shards")
+        _require_positive(self, "keys", "shards", "namespaces")
+        if isinstance(self.kinds, str | dict):
+            raise PlanError("kinds must be a tuple of resources and manifests")
+        if self.kinds and (self.manifest is not None or self.resource != DataSet.resource):
+            raise PlanError("kinds replaces resource and manifest; list all kinds in it")
+        if self.keys < self.kind_count * self.namespaces:
+            needed = self.kind_count * self.namespaces
+            raise PlanError(f"each kind needs an object in each namespace: that is {needed} objects, not {self.keys}")
         if self.preloaded > self.keys:
             raise PlanError(f"preloaded must be at most keys ({self.keys}), not {self.preloaded}")
         if self.history and not self.preloaded:
             raise PlanError("history needs preloaded keys, because it consists of their updates")
+
+    @property
+    def kind_count(self) -> int:
+        """The number of kinds. Key k has the kind k % kind_count."""
+        return len(self.kinds) or 1
+
+    def select(self, number: int, parts: int = 1) -> range:
+        """Returns the keys of one kind in one of `parts` shards or namespaces. Successive numbers take them in turn."""
+        step = self.kind_count * parts
+        return range(number % step, self.keys, step)
+
+    def find_part(self, key: int, parts: int) -> int:
+        """Returns in which of `parts` shards or namespaces a key is."""
+        return key // self.kind_count % parts
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -82,6 +109,8 @@ class Writers:
         transactions: Whether to send the transactions of a Kubernetes API server instead of puts.
         delete_after: A key is deleted after this many updates, and created again by its next write. None: never.
             For example, 2 gives a mix of 25 % creates, 50 % updates and 25 % deletes.
+        lease_ttl_s: Each put attaches its key to a lease with this TTL, which is never renewed. 0: no leases.
+        keys_per_lease: The number of successive puts that share a lease. A lease takes puts for half of its TTL at most.
     """
 
     rate: float = 0.0
@@ -91,9 +120,17 @@ class Writers:
     keys: int = 0
     transactions: bool = field(default=False, metadata=ETCD_ONLY)
     delete_after: int | None = None
+    lease_ttl_s: int = field(default=0, metadata=ETCD_ONLY)
+    keys_per_lease: int = field(default=1, metadata=ETCD_ONLY)
 
     def __post_init__(self) -> None:
-        _require_positive(self, "clients")
+        _require_positive(self, "clients", "keys_per_lease")
+        if self.lease_ttl_s < 0:
+            raise PlanError(f"lease_ttl_s must not be negative: {self.lease_ttl_s}")
+        if self.keys_per_lease > 1 and not self.lease_ttl_s:
+            raise PlanError("keys_per_lease needs lease_ttl_s")
+        if self.lease_ttl_s and self.transactions:
+            raise PlanError("lease_ttl_s needs puts; use a separate entry in writers for the transactions")
 
     def key_range(self, data: DataSet) -> range:
         """Returns the keys that these writers write."""
@@ -135,12 +172,14 @@ class Watchers:
     Attributes:
         name: The name of the group in incidents and in the report.
         watched: What watcher i selects: all keys ("prefix"), key i % keys ("key"), half of the keys from that key
-            ("overlapping"), or the objects of shard i % shards, with a "label" selector or a "field" selector.
+            ("overlapping"), one shard, with a "label" selector or a "field" selector, or one "namespace". A watcher of
+            Kubernetes has one kind. The watchers take the kinds in turn, and then the shards or the namespaces.
         connected: False: the watchers connect only at the incident "catch-up".
         since: The first event that the watchers ask for: the next one when they connect ("now"), the first one of the
             measurement ("start"), or the first one of the preloaded data ("history").
         read_rate: The events per second that each watcher reads during the whole test. 0: none. None: no limit.
         per_stream: The number of watchers on each gRPC stream.
+        per_connection: The number of watchers that share an HTTP/2 connection, as the informers of one process do.
         progress_notify: Whether the watchers ask for progress notifications. Kubernetes watchers always ask for bookmarks.
         progress_request_s: Each stream requests a progress notification at this interval. 0: never.
         sync: How a watcher reads the initial state: with a "list" in pages of `page_size` (0: one page), or "watch-list".
@@ -157,13 +196,14 @@ class Watchers:
     prev_kv: bool = field(default=False, metadata=ETCD_ONLY)
     progress_notify: bool = field(default=False, metadata=ETCD_ONLY)
     progress_request_s: float = field(default=0.0, metadata=ETCD_ONLY)
+    per_connection: int = field(default=1, metadata=KUBERNETES_ONLY)
     sync: Sync = field(default="list", metadata=KUBERNETES_ONLY)
     page_size: int = field(default=500, metadata=KUBERNETES_ONLY)
     encoding: Encoding = field(default="json", metadata=KUBERNETES_ONLY)
 
     def __post_init__(self) -> None:
         check_choices(self, PlanError)
-        _require_positive(self, "count", "per_stream", "conns")
+        _require_positive(self, "count", "per_stream", "per_connection", "conns")
         if self.count % self.per_stream:
             raise PlanError(f"count ({self.count}) must be a multiple of per_stream ({self.per_stream})")
         if self.since == "start" and self.connected:
@@ -178,12 +218,14 @@ class Watchers:
         """Returns the keys that the watcher with this number selects."""
         first = watcher % data.keys
         if self.watched == "prefix":
-            return range(data.keys)
+            return data.select(watcher)
+        if self.watched == "namespace":
+            return data.select(watcher, data.namespaces)
         if self.watched == "key":
             return range(first, first + 1)
         if self.watched == "overlapping":
             return range(first, min(first + max(data.keys // 2, 1), data.keys))
-        return range(watcher % data.shards, data.keys, data.shards)
+        return data.select(watcher, data.shards)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -16,7 +16,7 @@ from kvcluster.bench.model import Model, PlanError
 from kvcluster.bench.plan import DEFAULT_DURATION_S, Plan
 from kvcluster.support.process.user_files import read_file
 
-PLAN_FIELDS = ("duration_s", "put_total", "warm_up_s", "val_size", "key_size", "prefix", "namespace")
+PLAN_FIELDS = ("duration_s", "put_total", "warm_up_s", "val_size", "key_size", "prefix", "namespace", "http1")
 _DESCRIPTIONS = {int: "a whole number", float: "a number", bool: "true or false", str: "a string", type(None): "null"}
 
 
@@ -61,6 +61,10 @@ def read_model_file(path: str | Path) -> dict[str, Any]:
         data = content.get("data")
         if isinstance(data, dict) and isinstance(data.get("manifest"), str):
             data["manifest"] = read_manifest(path.parent / data["manifest"])
+        if isinstance(data, dict) and isinstance(data.get("kinds"), list):
+            for index, kind in enumerate(data["kinds"]):
+                if isinstance(kind, str) and kind.endswith((".yaml", ".yml", ".json")):
+                    data["kinds"][index] = read_manifest(path.parent / kind)
         hints = get_type_hints(Plan)
         settings = {name: _convert(content.pop(name), hints[name], name) for name in PLAN_FIELDS if name in content}
         model: Model = _convert(content, Model, "")

@@ -23,7 +23,7 @@ MAX_OUTAGE = 0.5
 """Outages end in the middle of a run."""
 
 WorkloadName = Literal["put", "range", "txn", "mixed", "watch", "watch-latency", "lease", "kube-watch"]
-Selector = Literal["none", "label", "field"]
+Selector = Literal["none", "label", "field", "namespace"]
 CLIENT_WORKLOAD: Final = "client"
 """The workload in the results of `apiserver load`. It has no workers, so `run_plan` cannot run it."""
 AnyWorkloadName = Literal[WorkloadName, "client"]
@@ -121,6 +121,9 @@ class Plan:
     prev_kv: bool = False
     progress_notify: bool = False
     leases: int = 100
+    # For the workload "watch": the TTL of the leases with which the keys expire (0: none), and the puts that share one.
+    lease_ttl_s: int = 0
+    keys_per_lease: int = 1
 
     # For the workload "watch": what happens during the run. At most one of "old-revision", "reconnect" and "slow".
     scenarios: list[Scenario] = field(default_factory=list)
@@ -131,20 +134,24 @@ class Plan:
     # Events per second that each watcher reads during "slow". 0: none.
     read_rate: float = 10.0
 
-    # For the workload "kube-watch": the objects to write, and the number of informers.
+    # For the workload "kube-watch": the objects to write, and the number of informers. Commas separate several resources.
     resource: str = "configmaps"
     namespace: str = "bench"
+    namespaces: int = 1
     objects: int = 100
     informers: int = 10
     # The object from which all objects are made, instead of `resource`; and whether all exist before the informers start.
     manifest: dict[str, Any] | None = field(default=None, repr=False)
     preload: bool = False
-    # Whether each informer selects its own share of the objects, by a "label" or by the "field" spec.nodeName.
+    # Whether each informer selects its own share of the objects, by a "label", the "field" spec.nodeName or a "namespace".
     selector: Selector = "none"
     # How an informer reads the initial state, and in which encoding it receives all objects.
     sync: Sync = "list"
     encoding: Encoding = "json"
-    # The most connections for writes. 0: the driver's default.
+    # The informers that share an HTTP/2 connection; and whether to use HTTP/1.1 even if the server offers HTTP/2.
+    watches_per_conn: int = 1
+    http1: bool = False
+    # The most writes in flight, each of which needs a connection in HTTP/1.1. 0: the driver's default.
     max_conns: int = 0
     # Files with the API server's address and credentials.
     kubeconfig: str = ""
@@ -165,7 +172,7 @@ class Plan:
     def __post_init__(self) -> None:
         check_choices(self, PlanError)
         for name in ("conns", "clients", "workers", "key_size", "key_space_size", "streams", "watch_per_stream",
-                     "watched_keys", "put_total", "leases", "objects", "informers", "txn_ops"):  # fmt: skip
+                     "watched_keys", "put_total", "leases", "objects", "informers", "txn_ops", "watches_per_conn"):  # fmt: skip
             if getattr(self, name) < 1:
                 raise PlanError(f"{name} must be at least 1, not {getattr(self, name)}")
         for name in ("total", "duration_s", "rate", "warm_up_s", "val_size", "range_keys", "range_limit", "max_conns"):
@@ -192,6 +199,8 @@ class Plan:
         self._check_scenarios()
         if self.model is not None:
             self._check_model(self.model)
+        elif self.workload in WATCH_WORKLOADS:
+            self.build_model()  # the model checks its own settings
 
     def _check_requests(self) -> None:
         if self.workload == "txn" and self.mode == "cas" and self.rate:
@@ -206,6 +215,8 @@ class Plan:
             raise PlanError("range_end needs a range_key")
         if self.range_key and self.workload != "range":
             raise PlanError(f"range_key needs the workload range, not {self.workload}")
+        if self.http1 and self.workload != "kube-watch":
+            raise PlanError("http1 needs an API server: gRPC always uses HTTP/2")
         if self.target_leader and self.workload == "kube-watch":
             raise PlanError("target_leader needs an etcd: API servers have no leader")
 
@@ -254,25 +265,37 @@ class Plan:
             prev_kv=self.prev_kv,
             progress_notify=self.progress_notify,
         )
+        writers = Writers(
+            rate=self.rate,
+            clients=self.clients,
+            conns=0 if self.rate else self.conns,
+            lease_ttl_s=self.lease_ttl_s,
+            keys_per_lease=self.keys_per_lease,
+        )
         return Model(
             data=DataSet(keys=1 if is_one_key else self.watched_keys),
-            writers=(Writers(rate=self.rate, clients=self.clients, conns=0 if self.rate else self.conns),),
+            writers=(writers,),
             watchers=self._divide_for_scenarios(watchers) if self.scenarios else (watchers,),
             incidents=self._list_incidents(),
         )
 
     def _build_kubernetes_model(self) -> Model:
+        resources = tuple(name.strip() for name in self.resource.split(","))
+        has_several = len(resources) > 1
         data = DataSet(
             keys=self.objects,
             preloaded=self.objects if self.preload else 0,
-            shards=1 if self.selector == "none" else self.informers,
-            resource=self.resource,
+            shards=math.ceil(self.informers / len(resources)) if self.selector in ("label", "field") else 1,
+            namespaces=self.namespaces,
+            resource=DataSet.resource if has_several else self.resource,
+            kinds=resources if has_several else (),
             manifest=self.manifest,
         )
         writers = Writers(rate=self.rate, clients=self.clients, conns=self.max_conns, delete_after=2)
         watchers = Watchers(
             count=self.informers,
             watched="prefix" if self.selector == "none" else self.selector,
+            per_connection=self.watches_per_conn,
             sync=self.sync,
             encoding=self.encoding,
         )
@@ -338,6 +361,9 @@ class Plan:
         content["manifest"] = _summarize_manifest(self.manifest)
         if self.model is not None:
             content["model"]["data"]["manifest"] = _summarize_manifest(self.model.data.manifest)
+            content["model"]["data"]["kinds"] = [
+                kind if isinstance(kind, str) else _summarize_manifest(kind) for kind in self.model.data.kinds
+            ]
         return content
 
     def count_key_digits(self, key_count: int) -> int:

@@ -67,6 +67,7 @@ FLAG_NAMES = {
     "duration_s": "--duration",
     "warm_up_s": "--warm-up",
     "timeout_s": "--timeout",
+    "lease_ttl_s": "--lease-ttl",
     "scenarios": "--scenario",
     "maximum": "--max",
     "groups": "--endpoints",
@@ -137,6 +138,8 @@ WATCHES: dict[str, Flag] = {
     "watched": (str, "prefix", "What each watcher watches: prefix, key or overlapping (ranges)."),
     "watched_keys": (int, 1000, "Number of different keys that are written."),
     "progress_notify": (bool, False, "Request progress notifications."),
+    "lease_ttl_s": (int, 0, "Seconds after which each key expires with its lease. 0: no leases."),
+    "keys_per_lease": (int, 1, "Number of successive puts that share a lease."),
 }
 SCENARIOS: dict[str, Flag] = {
     "scenarios": (
@@ -150,16 +153,23 @@ SCENARIOS: dict[str, Flag] = {
     "read_rate": (float, 10.0, "Events per second that a slow watcher reads. 0: none."),
 }
 KUBE: dict[str, Flag] = {
-    "resource": (str, "configmaps", "Kind of object to list, watch and write: configmaps, secrets, leases or pods."),
+    "resource": (str, "configmaps", "Kinds of the objects, separated by commas: configmaps, secrets, leases or pods."),
     "manifest": (Path | None, None, "YAML file with one object of any kind, from which all objects are made."),
     "namespace": (str, "bench", "Namespace of the objects. It is created if it does not exist."),
+    "namespaces": (int, 1, "Number of namespaces. Several are named after --namespace: bench-0, bench-1 and so on."),
     "objects": (int, 100, "Number of objects that are written."),
     "informers": (int, 10, "Number of informers. Each lists the objects and then watches them."),
     "preload": (bool, False, "Create all objects before the informers start."),
-    "selector": (str, "none", "Give each informer a share of the objects: none, label, or field (spec.nodeName)."),
+    "selector": (
+        str,
+        "none",
+        "Give each informer a share of the objects: none, label, field (spec.nodeName) or namespace.",
+    ),
     "sync": (str, "list", "How an informer reads the existing objects: list (in pages) or watch-list."),
     "encoding": (str, "json", "Encoding of lists and watches: json or protobuf."),
-    "max_conns": (int, 0, "Maximum number of connections for writes. 0: --clients, or 64 with --rate."),
+    "watches_per_conn": (int, 1, "Number of informers that share an HTTP/2 connection."),
+    "http1": (bool, False, "Use HTTP/1.1 even if TLS could negotiate HTTP/2."),
+    "max_conns": (int, 0, "Maximum number of writes in flight. 0: --clients, or 64 with --rate."),
     "val_size": (int, 256, "Size of the data in each object in bytes."),
     "endpoints": (str, "", "URLs of the API servers, separated by commas. Default: the server of --kubeconfig."),
     "kubeconfig": (str, "", "File with the address and the credentials, as for kubectl."),
@@ -208,6 +218,8 @@ REPLACED_BY_FILE = (
     "sync",
     "encoding",
     "max_conns",
+    "namespaces",
+    "watches_per_conn",
 )
 """The flags that describe a model. With --file, the file does that."""
 CLEANUP_S = 600.0
@@ -380,7 +392,7 @@ def _divide_watchers(watchers: int, values: Mapping[str, Any], given: Collection
 
 def _describe_overridden_flags(plan: Any, given: Collection[str]) -> Iterator[str]:
     """Yields a note for each flag of a bench.Plan that has another effect than in etcd's `benchmark`."""
-    from kvcluster.bench.etcd.codec import MIN_VALUE_BYTES
+    from kvcluster.bench.etcd.codec import LEASE_BYTES, MIN_VALUE_BYTES
     from kvcluster.bench.ownership import MARK
 
     is_watch = plan.workload in ("watch", "watch-latency")
@@ -398,8 +410,9 @@ def _describe_overridden_flags(plan: Any, given: Collection[str]) -> Iterator[st
     yield from (f"{_flag_name(name)} has no effect in this test" for name in _find_unused_flags(plan) if name in given)
     if "key_size" in given and has_numbered_keys and key_bytes > plan.key_size:
         yield f"keys have {key_bytes} bytes, to hold --prefix and their number"
-    if "val_size" in given and is_watch and plan.val_size < MIN_VALUE_BYTES:
-        yield f"values have {MIN_VALUE_BYTES} bytes, to hold the time of their write and the mark of a load test"
+    min_bytes = MIN_VALUE_BYTES + LEASE_BYTES if plan.lease_ttl_s else MIN_VALUE_BYTES
+    if "val_size" in given and is_watch and plan.val_size < min_bytes:
+        yield f"values have {min_bytes} bytes, to hold the time of their write and the mark of a load test"
     elif "val_size" in given and plan.workload not in ("lease", "kube-watch") and plan.val_size < len(MARK):
         yield f"values have {len(MARK)} bytes, to hold the mark of a load test"
 
@@ -410,6 +423,8 @@ def _find_unused_flags(plan: Any) -> Iterator[str]:
         yield from ("key_size", "val_size")
     if plan.workload == "txn" and plan.mode == "create":
         yield from ("key_size", "key_space_size", "sequential_keys")
+    if plan.http1:
+        yield "watches_per_conn"
     if "slow" not in plan.scenarios:
         yield "read_rate"
     if plan.watcher_scenario not in ("reconnect", "slow"):

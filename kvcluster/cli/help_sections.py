@@ -39,13 +39,13 @@ BENCH = {
     "Sweep": "slo vary start max precision max-steps",
     "Workload": """
         mode txn-ops read-ratio consistency range-keys range-limit count-only keys-only leases
-        watchers streams watch-per-stream watched watched-keys prev-kv progress-notify
+        watchers streams watch-per-stream watched watched-keys prev-kv progress-notify lease-ttl keys-per-lease
     """,
-    "Objects and informers": "resource manifest namespace objects preload informers selector sync encoding",
+    "Objects and informers": "resource manifest namespace namespaces objects preload informers selector sync encoding",
     "Scenarios": "scenario affected-streams outage read-rate",
     "Test data": "prefix key-size val-size key-space-size sequential-keys seed delete yes",
     "Results": "json csv html png runs fail-if server-pid no-server-metrics no-progress",
-    "Load generator": "workers dask max-conns target-leader timeout",
+    "Load generator": "workers dask max-conns watches-per-conn http1 target-leader timeout",
     "TLS and authentication": "cacert cert key insecure-skip-tls-verify user password ca-file token-file",
 }
 """All workloads of `bench` and of `bench sweep` share this table. Each has only some of the flags."""

@@ -5,7 +5,7 @@ server         ServerConnection: receives requests, calls handlers, sends respon
 client         ClientConnection: sends requests, receives responses
 pipeline       cheap unary calls, for a load generator
 http2          parses received frames, for clients and servers (RFC 9113)
-plain_requests the streams of an HTTP/2 server without gRPC
+plain_requests the streams of an HTTP/2 server or client without gRPC
 outbox         sends frames, with flow control
 backlog        backpressure for unary calls
 intake         the limits on unfinished requests, for all protocols

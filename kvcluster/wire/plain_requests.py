@@ -1,7 +1,7 @@
-"""The server side of HTTP/2 without gRPC: passes the events of each stream on to an object of the caller.
+"""HTTP/2 without gRPC: passes the events of each stream on to an object of the caller.
 
-The API server uses it. That server cannot subclass Http2Handler and Http2Stream itself, because it is interpreted even where
-this package is compiled (docs/fast.md), and an interpreted class cannot inherit from a compiled one.
+The API server and its load tester use it. They cannot subclass Http2Handler and Http2Stream, because they are interpreted even
+where this package is compiled (docs/fast.md), and an interpreted class cannot inherit from a compiled one.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ class RequestStream(Http2Stream):
     """The stream of one request.
 
     Attributes:
-        receiver: It has the methods `on_data(data)`, `on_trailers(end_stream)`, `on_reset()` and `on_drain()`. It becomes
-            None when the caller needs no more events, which breaks the reference cycle.
+        receiver: On a server, it has the methods `on_data(data)`, `on_trailers(end_stream)`, `on_reset()` and `on_drain()`.
+            It becomes None when the caller needs no more events, which breaks the reference cycle.
     """
 
     __slots__ = ("receiver",)
@@ -29,7 +29,7 @@ class RequestStream(Http2Stream):
 
 
 class RequestHandler(Http2Handler):
-    """The handler of a connection whose streams are RequestStreams.
+    """The handler of a server's connection whose streams are RequestStreams.
 
     Args:
         parse_headers: As the method of Http2Handler.
@@ -72,3 +72,31 @@ class RequestHandler(Http2Handler):
     def on_drain(self, stream: RequestStream) -> None:
         if stream.receiver is not None:
             stream.receiver.on_drain()
+
+
+class ResponseHandler(Http2Handler):
+    """The handler of a client's connection whose streams are RequestStreams.
+
+    The receiver of an open stream has `on_headers(headers, end_stream)`, `on_data(data, end_stream)` and `on_reset(code)`.
+
+    Args:
+        on_goaway: Gets the id of the last stream that the server may have processed.
+    """
+
+    def __init__(self, on_goaway: Callable[[int], object]) -> None:
+        self._on_goaway = on_goaway
+
+    def parse_headers(self, header_list: list[tuple[bytes, bytes]]) -> Any:
+        return dict(header_list)
+
+    def on_headers(self, stream: RequestStream, headers: Any, end_stream: bool) -> None:
+        stream.receiver.on_headers(headers, end_stream)
+
+    def on_data(self, stream: RequestStream, data: bytes, end_stream: bool) -> None:
+        stream.receiver.on_data(data, end_stream)
+
+    def on_reset(self, stream: RequestStream, code: int) -> None:
+        stream.receiver.on_reset(code)
+
+    def on_goaway(self, last_stream_id: int, code: int, details: str) -> None:
+        self._on_goaway(last_stream_id)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import cast
+from typing import NamedTuple, cast
 
 import httptools
 
@@ -22,6 +22,21 @@ _OK = HTTPStatus.OK.value
 
 class StreamError(Exception):
     """The server has not followed HTTP, or has exceeded one of our limits."""
+
+
+class Request(NamedTuple):
+    """A request in either version of HTTP. `target` is the path with the query."""
+
+    method: str
+    host: str
+    target: str
+    headers: dict[str, str]
+    body: bytes
+
+    def encode(self) -> bytes:
+        """Returns the request in HTTP/1.1."""
+        headers = "".join(f"{name}: {value}\r\n" for name, value in self.headers.items())
+        return f"{self.method} {self.target} HTTP/1.1\r\nHost: {self.host}\r\n{headers}\r\n".encode() + self.body
 
 
 class Response:
@@ -44,6 +59,14 @@ class Response:
         self.pieces: list[bytes] = []
         self.begun: asyncio.Future[None] = loop.create_future()
         self.ended: asyncio.Future[str] = loop.create_future()
+
+    def end(self, reason: str) -> None:
+        """Resolves both futures. Only the first reason counts."""
+        # A future is already done if the task that has waited for it was cancelled.
+        if not self.begun.done():
+            self.begun.set_result(None)
+        if not self.ended.done():
+            self.ended.set_result(reason)
 
 
 class Connection(asyncio.Protocol):
@@ -170,10 +193,5 @@ class Connection(asyncio.Protocol):
 
     def _end(self, reason: str) -> None:
         response, self._response = self._response, None
-        if response is None:
-            return
-        # A future is already done if the task that has waited for it was cancelled.
-        if not response.begun.done():
-            response.begun.set_result(None)
-        if not response.ended.done():
-            response.ended.set_result(reason)
+        if response is not None:
+            response.end(reason)

@@ -42,7 +42,7 @@ MAX_CACHED_FRAMES = 1024
 
 
 class EventParser:
-    """Parses the frames and the lists of one group of clients.
+    """Parses the frames and the lists of one kind, for one group of clients.
 
     The engine calls `parse` once for all watchers that get the same bytes.
 
@@ -115,11 +115,14 @@ class EventParser:
     def _check(self, obj: Object, key: int) -> int:
         """Returns the stamp of one of our objects, DAMAGED, or FOREIGN if another client has removed the stamp."""
         metadata = obj["metadata"]
+        is_namespaced = bool(self._admitted["metadata"].get("namespace"))
+        if (metadata.get("namespace") or "") != (self._objects.namespace(key) if is_namespaced else ""):
+            return DAMAGED
         written = (metadata.get("annotations") or {}).get(STAMP_ANNOTATION, "")
         stamp = int(written) if written.isascii() and written.isdigit() and len(written) < 20 else None
         if _find_owned_fields(obj) != self._owned_fields:
             return FOREIGN if stamp is None else stamp
-        if stamp is None or metadata.get("namespace") != self._admitted["metadata"].get("namespace"):
+        if stamp is None:
             return DAMAGED
         if not _matches(obj, self._objects.build(key, stamp), self._kept) or _list_entries(obj) != self._entries:
             return DAMAGED

@@ -16,7 +16,14 @@ from apiserver.load.driver.isolation import RUN_LABEL, check_isolation
 from apiserver.load.driver.objects import RunObjects
 from apiserver.load.driver.pods import find_way_to_node, may_create_pods
 from apiserver.load.driver.reflector import Reflectors
-from apiserver.load.driver.requests import DELETE_AT_ONCE, DELETE_POLL_S, Collection, ObjectReader, ObjectWriter
+from apiserver.load.driver.requests import (
+    DELETE_AT_ONCE,
+    DELETE_POLL_S,
+    Collection,
+    ObjectReader,
+    ObjectWriter,
+    collection_of,
+)
 from apiserver.load.driver.servers import MAX_RETRIES, RequestError, Servers
 from kvcluster.bench import LoadError, Readers, Watchers, Writers
 from kvcluster.bench.driver import Deliveries, DriverContext, Read, ReadDone, Watcher, Write, WriteDone
@@ -35,39 +42,55 @@ class KubernetesDriver:
     """The engine's `Driver` for API servers. Raises LoadError if the manifest or the credentials cannot be used."""
 
     keeps_stamps = True
-    transport = "HTTP/1.1, with a connection for each watch (client-go multiplexes its watches over HTTP/2)"
 
     def __init__(self, context: DriverContext) -> None:
         self._context = context
-        self._objects = RunObjects(context.model, context.run_id, context.plan.val_size)
-        self._servers = Servers(context.plan)
-        self._resource: ResourceName | None = None
-        self._namespace: str | None = None
+        model, plan = context.model, context.plan
+        self._kinds = [
+            RunObjects(model, context.run_id, plan.val_size, kind, plan.namespace)
+            for kind in range(model.data.kind_count)
+        ]
+        self._run_selector = self._kinds[0].run_selector
+        self._servers = Servers(plan)
+        self._collections: list[Collection] = []
         self._may_have_written = False
         self._uids: dict[int, str] = {}
         self._lineages: list[tuple[int, int, int]] = []
         self._tasks = Tasks()
         self._groups: list[Reflectors] = []
 
-    async def _find_collection(self) -> Collection:
-        """Asks the server, once, for the resource of the manifest's kind."""
-        if self._resource is None:
-            api_version, kind = self._objects.template["apiVersion"], self._objects.template["kind"]
-            group, _, version = api_version.rpartition("/")
-            try:
-                document = await self._get(f"/apis/{api_version}" if group else f"/api/{version}")
-            except RequestError as error:
-                if error.status != HTTPStatus.NOT_FOUND:
-                    raise
-                document = {}
-            for entry in document.get("resources") or ():
-                if entry["kind"] == kind and "/" not in entry["name"]:
-                    self._resource = ResourceName(group, version, entry["name"])
-                    self._namespace = self._context.plan.namespace if entry["namespaced"] else None
-                    break
-            else:
-                raise LoadError(f"{self._servers.urls[0]} does not serve the kind {kind} of {api_version}")
-        return Collection(self._servers, path_of(self._resource, self._namespace), self._objects)
+    @property
+    def transport(self) -> str:
+        protocols = " and ".join(sorted(self._servers.protocols))
+        sizes = [min(group.per_connection, group.count) for group in self._context.model.watchers]
+        if not protocols or not sizes:
+            return protocols
+        if "HTTP/2" in self._servers.protocols and max(sizes) > 1:
+            return f"{protocols}, with up to {max(sizes):,} watches on a connection"
+        return f"{protocols}, with a connection for each watch"
+
+    async def _find_collections(self) -> list[Collection]:
+        """Asks the server, once, for the resource of each kind."""
+        if not self._collections:
+            self._collections = [await self._discover(objects) for objects in self._kinds]
+        return self._collections
+
+    async def _discover(self, objects: RunObjects) -> Collection:
+        api_version, kind = objects.template["apiVersion"], objects.template["kind"]
+        group, _, version = api_version.rpartition("/")
+        try:
+            document = await self._get(f"/apis/{api_version}" if group else f"/api/{version}")
+        except RequestError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            document = {}
+        for entry in document.get("resources") or ():
+            if entry["kind"] == kind and "/" not in entry["name"]:
+                resource = ResourceName(group, version, entry["name"])
+                collection = Collection(self._servers, resource, entry["namespaced"], None, objects)
+                # A request covers either one namespace or all of the cluster's.
+                return collection.narrow_to(0) if len(objects.namespaces) == 1 else collection
+        raise LoadError(f"{self._servers.urls[0]} does not serve the kind {kind} of {api_version}")
 
     async def _get(self, path: str) -> Object:
         body = await self._servers.request("GET", path)
@@ -83,26 +106,45 @@ class KubernetesDriver:
             raise LoadError(
                 "an API server has no request for a compaction; the incident relist has the effect of a 410"
             )
-        collection = await self._find_collection()
-        await self._require_consent()
-        place = f" in the namespace {self._namespace}" if self._namespace else ""
+        collections = await self._find_collections()
+        self._check_kinds(collections)
+        for objects in self._kinds:
+            await self._require_consent(objects)
+
+        namespaces = self._namespaces
+        place = ""
+        if len(namespaces) == 1:
+            place = f" in the namespace {namespaces[0]}"
+        elif namespaces:
+            place = f" in the namespaces {namespaces[0]} to {namespaces[-1]}"
         servers = ", ".join(self._servers.urls)
-        echo(
-            f"Writing {self._plural}{place} of {servers}, with the label {self._objects.run_selector}", file=sys.stderr
-        )
-        if self._namespace:
-            await self._ensure("namespaces", None, self._namespace)
-        if self._namespace and self._objects.template["kind"] == "Pod":
-            # A controller would create the account only later, if the cluster has one.
-            await self._ensure("serviceaccounts", self._namespace, "default")
-        await self._check_manifest(collection)
+        echo(f"Writing {self._plural}{place} of {servers}, with the label {self._run_selector}", file=sys.stderr)
+        for namespace in namespaces:
+            await self._ensure("namespaces", None, namespace)
+            if any(objects.template["kind"] == "Pod" for objects in self._kinds):
+                # A controller would create the account only later, if the cluster has one.
+                await self._ensure("serviceaccounts", namespace, "default")
+        for collection in collections:
+            for part in collection.split():  # admission may differ between the namespaces
+                await self._check_manifest(part)
         self._may_have_written = True
 
-    async def _require_consent(self) -> None:
-        template = self._objects.template
+    def _check_kinds(self, collections: Sequence[Collection]) -> None:
+        """Rejects a test in which a correct server would send a watcher more than the model expects."""
+        # The two groups that have Events serve the same objects.
+        plurals = [collection.plural.removesuffix(".events.k8s.io") for collection in collections]
+        has_namespace_watchers = any(group.watched == "namespace" for group in self._context.model.watchers)
+        for plural, collection in zip(plurals, collections, strict=True):
+            if plurals.count(plural) > 1:
+                raise LoadError(f"the kinds of a test must differ, but it has {plural} twice")
+            if has_namespace_watchers and not collection.is_namespaced:
+                raise LoadError(f"{plural} have no namespace, so a watcher cannot select them by one")
+
+    async def _require_consent(self, objects: RunObjects) -> None:
+        template = objects.template
         if self._context.plan.yes or not may_create_pods(template):
             return
-        if self._context.model.data.manifest is None:
+        if objects.is_built_in:
             # The pods of --resource are our own, and a cluster of ours is a test cluster.
             version = await self._get("/version")
             if str(version.get("gitVersion")).endswith("+kvcluster"):
@@ -125,18 +167,18 @@ class KubernetesDriver:
     async def _check_manifest(self, collection: Collection) -> None:
         """Finds out with dry runs whether the server accepts our objects, and what it makes of them."""
         model = self._context.model
-        kind = self._objects.template["kind"]
+        kind = collection.objects.template["kind"]
         try:
             admitted = await collection.try_create(JSON)
         except (RequestError, DecodeError) as error:
             raise LoadError(f"the server rejects the {kind} of this test: {error}") from error
         # A default or a webhook may have added a selector.
-        check_isolation({**self._objects.template, **admitted})
+        check_isolation({**collection.objects.template, **admitted})
         if (way := find_way_to_node(admitted)) is not None:
             raise LoadError(f"a pod of this test could run on a real node: after admission, {way}")
-        if self._objects.field_path:
+        if collection.objects.field_path:
             field = admitted
-            for name in self._objects.field_path:
+            for name in collection.objects.field_path:
                 field = field.get(name) or {}
             if not field:
                 raise LoadError(f"a {kind} has no field {model.data.field_path}: set field_path")
@@ -152,10 +194,10 @@ class KubernetesDriver:
     # -- the run -------------------------------------------------------------------------------------------------------
 
     async def open_writer(self, writers: Writers, done: WriteDone, *, is_preload: bool = False) -> Write:
-        collection = await self._find_collection()
+        collections = await self._find_collections()
         retries = MAX_RETRIES if is_preload else 0
         return ObjectWriter(
-            self._context, collection, writers, done, self._tasks, self._uids, self._lineages, retries
+            self._context, collections, writers, done, self._tasks, self._uids, self._lineages, retries
         ).write
 
     def take_lineages(self) -> list[tuple[int, int, int]]:
@@ -164,33 +206,34 @@ class KubernetesDriver:
         return lineages
 
     async def open_reader(self, readers: Readers, done: ReadDone) -> Read:
-        collection = await self._find_collection()
-        parser = None
+        collections = await self._find_collections()
+        parsers = []
         if readers.request == "list":
-            parser = await collection.make_parser(ENCODINGS[readers.encoding])
-        return ObjectReader(self._context, collection, readers, done, self._tasks, parser).read
+            parsers = [await collection.make_parser(ENCODINGS[readers.encoding]) for collection in collections]
+        return ObjectReader(self._context, collections, readers, done, self._tasks, parsers).read
 
     def open_watchers(self, group: Watchers, watchers: Sequence[Watcher], deliveries: Deliveries) -> Reflectors:
-        self._groups.append(Reflectors(self._context, group, watchers, deliveries, self._find_collection))
+        self._groups.append(Reflectors(self._context, group, watchers, deliveries, self._find_collections))
         return self._groups[-1]
 
     async def revision(self) -> int:
-        """Returns the revision of a consistent list, which selects no object that exists."""
-        collection = await self._find_collection()
+        """Returns the highest revision of a consistent list of each kind, which selects no object that exists."""
+        revisions = []
         try:
-            return JSON.decode_page(
-                await self._servers.request("GET", collection.path, self._select_nothing())
-            ).revision
+            for collection in await self._find_collections():
+                body = await self._servers.request("GET", collection.narrow_to(0).path, self._select_nothing())
+                revisions.append(JSON.decode_page(body).revision)
         except DecodeError as error:
             raise LoadError(str(error)) from error
+        return max(revisions)
 
     def _select_nothing(self) -> dict[str, str]:
-        return {"fieldSelector": f"metadata.name={self._objects.name(0)}-none"}
+        return {"fieldSelector": f"metadata.name={self._kinds[0].name(0)}-none"}
 
     async def has_key(self, key: int) -> bool:
-        collection = await self._find_collection()
+        collection = collection_of(await self._find_collections(), key)
         try:
-            await self._servers.request("GET", f"{collection.path}/{self._objects.name(key)}")
+            await self._servers.request("GET", collection.object_path(key))
         except RequestError as error:
             if error.status != HTTPStatus.NOT_FOUND:
                 raise
@@ -198,7 +241,7 @@ class KubernetesDriver:
         return True
 
     async def describe_flow_control(self) -> str:
-        collection = await self._find_collection()
+        collection = (await self._find_collections())[0].narrow_to(0)
         headers = await self._servers.read_headers(collection.path, self._select_nothing())
         if PRIORITY_LEVEL_HEADER not in headers:
             return "the server's responses name no priority level, so it does not limit this test"
@@ -236,18 +279,26 @@ class KubernetesDriver:
             f"Deleting the {self._plural} of this run. If that is aborted, this command removes the rest:\n  {command}"
         )
         timer = asyncio.get_running_loop().call_later(SLOW_CLEANUP_S, lambda: echo(notice, file=sys.stderr))
+        errors = []
         try:
-            await self._delete_all(await self._find_collection())
-        except LoadError as error:
-            echo(
-                f"Some {self._plural} of this run are left ({error}). This removes them:\n  {command}", file=sys.stderr
-            )
+            for collection in self._collections:
+                # After a failure, only the other kinds are tried. Each further namespace might take a whole timeout.
+                try:
+                    for part in collection.split():
+                        await self._delete_all(part)
+                except LoadError as error:
+                    errors.append(error)
         finally:
             timer.cancel()
+        if errors:
+            echo(
+                f"Some {self._plural} of this run are left ({errors[0]}). This removes them:\n  {command}",
+                file=sys.stderr,
+            )
 
     async def _delete_all(self, collection: Collection) -> None:
         """Repeats the deletion as long as it makes progress: a server gives up on a large collection after a minute."""
-        selector = {"labelSelector": self._objects.run_selector}
+        selector = {"labelSelector": self._run_selector}
         fewest = None
         progressed_s = time.monotonic()
         while True:
@@ -271,7 +322,7 @@ class KubernetesDriver:
             await asyncio.sleep(DELETE_POLL_S)
 
     async def _list_names(self, collection: Collection) -> list[str]:
-        query = {"labelSelector": self._objects.run_selector}
+        query = {"labelSelector": self._run_selector}
         try:
             return JSON.decode_page(
                 await self._servers.request("GET", collection.path, query, accept=METADATA_ONLY)
@@ -288,9 +339,15 @@ class KubernetesDriver:
 
     @property
     def _plural(self) -> str:
-        """The resource as kubectl names it, such as "deployments.apps"."""
-        assert self._resource is not None
-        return f"{self._resource.plural}.{self._resource.group}".rstrip(".")
+        """The resources as kubectl takes them, such as "secrets,deployments.apps"."""
+        return ",".join(collection.plural for collection in self._collections)
+
+    @property
+    def _namespaces(self) -> list[str]:
+        """The namespaces in which the run has objects."""
+        if any(collection.is_namespaced for collection in self._collections):
+            return self._kinds[0].namespaces
+        return []
 
     def _build_delete_command(self) -> str:
         """Returns a kubectl command for the server of this run, whatever the user's current context is."""
@@ -301,9 +358,11 @@ class KubernetesDriver:
         if plan.ca_file:
             words += ["--certificate-authority", plan.ca_file]
         words += ["delete", self._plural]
-        if self._namespace:
-            words += ["--namespace", self._namespace]
-        words += ["--selector", self._objects.run_selector]
+        if len(self._namespaces) == 1:
+            words += ["--namespace", self._namespaces[0]]
+        elif self._namespaces:
+            words.append("--all-namespaces")
+        words += ["--selector", self._run_selector]
         command = shlex.join(words)
         if plan.token_file:
             command += f' --token "$(cat {shlex.quote(plan.token_file)})"'

@@ -1,4 +1,4 @@
-"""The objects of a run. All are made from one manifest, and key k of the model is the object `bench-<run>-<k>`.
+"""The objects of a run. Those of a kind are made from one manifest, and key k of the model is the object `bench-<run>-<k>`.
 
 The id of the run is in each name, so that runs do not collide. It is also in a label, which shows that an object is ours,
 and by which the objects are deleted. An annotation holds the stamp of the last write. An update is a merge patch of that
@@ -27,19 +27,32 @@ BUILT_IN_MANIFESTS: dict[str, Object] = {
 
 
 class RunObjects:
-    """Builds the objects of one run, and the selectors for them. Raises LoadError if the data set is invalid.
+    """Builds the objects of one kind, and the selectors for them. Raises LoadError if the data set is invalid.
+
+    Args:
+        kind: The number of the kind in the data set.
+        namespace: The namespace of the plan.
 
     Attributes:
+        is_built_in: Whether the manifest is ours, and not the user's.
+        namespaces: The names of the run's namespaces.
         template: What all objects have in common.
         field_path: The field that has the shard of an object, or [] if no watcher selects by a field.
     """
 
-    def __init__(self, model: Model, run_id: str, padding_bytes: int) -> None:
+    def __init__(self, model: Model, run_id: str, padding_bytes: int, kind: int = 0, namespace: str = "bench") -> None:
         data = model.data
-        if data.manifest is None and data.resource not in BUILT_IN_MANIFESTS:
-            names = ", ".join(BUILT_IN_MANIFESTS)
-            raise LoadError(f"resource must be one of {names}, not {data.resource!r}; any other kind needs a manifest")
-        self.template = _build_template(data.manifest or BUILT_IN_MANIFESTS[data.resource], run_id, padding_bytes)
+        manifest = data.kinds[kind] if data.kinds else data.manifest or data.resource
+        self.is_built_in = isinstance(manifest, str)
+        if isinstance(manifest, str):
+            if manifest not in BUILT_IN_MANIFESTS:
+                names = ", ".join(BUILT_IN_MANIFESTS)
+                raise LoadError(f"resource must be one of {names}, not {manifest!r}; any other kind needs a manifest")
+            manifest = BUILT_IN_MANIFESTS[manifest]
+        self.template = _build_template(manifest, run_id, padding_bytes)
+        self.namespaces = [namespace]
+        if data.namespaces > 1:
+            self.namespaces = [f"{namespace}-{number}" for number in range(data.namespaces)]
         self._run_id = run_id
         self.run_selector = f"{RUN_LABEL}={run_id}"
         self.field_path: list[str] = []
@@ -54,6 +67,9 @@ class RunObjects:
 
     def name(self, key: int) -> str:
         return f"{self._prefix}{key}"
+
+    def namespace(self, key: int) -> str:
+        return self.namespaces[self._data.find_part(key, len(self.namespaces))]
 
     def find_key(self, name: str) -> int | None:
         """Returns the key of an object of this run, and None for any other name."""
@@ -70,7 +86,7 @@ class RunObjects:
 
     def build(self, key: int, stamp: int) -> Object:
         """Returns the object to create. It shares its unchanged parts with the template."""
-        shard = key % self._data.shards
+        shard = self._data.find_part(key, self._data.shards)
         obj = _with_field(self.template, ["metadata", "name"], self.name(key))
         obj = _with_field(obj, ["metadata", "labels", SHARD_LABEL], str(shard))
         obj = _with_field(obj, ["metadata", "annotations", STAMP_ANNOTATION], str(stamp))
@@ -90,10 +106,11 @@ class RunObjects:
         """Returns the query parameters that select the keys of a watcher."""
         if watched == "key":
             return {"fieldSelector": f"metadata.name={self.name(keys.start)}"}
+        shard = self._data.find_part(keys.start, self._data.shards)
         if watched == "label":
-            return {"labelSelector": f"{SHARD_LABEL}={keys.start}"}
+            return {"labelSelector": f"{SHARD_LABEL}={shard}"}
         if watched == "field":
-            return {"fieldSelector": f"{self._data.field_path}={_field_value(keys.start)}"}
+            return {"fieldSelector": f"{self._data.field_path}={_field_value(shard)}"}
         return {}
 
 

@@ -23,11 +23,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from http import HTTPStatus
 
 from apiserver.client import INITIAL_EVENTS_END, SHORT_WATCH_S, WATCH_TIMEOUT_S, LoopClock, ReflectorBackoff
-from apiserver.load.driver.connection import Connection, StreamError
+from apiserver.load.driver.connection import StreamError
 from apiserver.load.driver.contents import VERBS, EventParser
 from apiserver.load.driver.encodings import ENCODINGS, DecodeError, revision_of
 from apiserver.load.driver.requests import Collection
-from apiserver.load.driver.servers import RequestError
+from apiserver.load.driver.servers import Exchange, RequestError, Servers
 from kvcluster.bench import LoadError, Watchers
 from kvcluster.bench.driver import Batch, Deliveries, DriverContext, Listed, Watcher
 from kvcluster.support.process.tasks import Tasks
@@ -48,16 +48,13 @@ THROTTLE_TICK_S = 0.05
 class Reflectors:
     """The watchers of one group in one worker: the engine's `WatchGroup`."""
 
-    collection: Collection
-    parser: EventParser
-
     def __init__(
         self,
         context: DriverContext,
         group: Watchers,
         watchers: Sequence[Watcher],
         deliveries: Deliveries,
-        find_collection: Callable[[], Awaitable[Collection]],
+        find_collections: Callable[[], Awaitable[Sequence[Collection]]],
     ) -> None:
         self.context = context
         self.group = group
@@ -72,16 +69,16 @@ class Reflectors:
         To compare bytes is many times faster than to split them into frames and to hash those.
         """
         self._watchers = watchers
-        self._find_collection = find_collection
+        self._find_collections = find_collections
         self._reflectors: list[Reflector] = []
+        self._clients: dict[int, Servers] = {}
+        """The connections of each `per_connection` watchers."""
         self._must_relist = False
         self._throttle_timer: asyncio.TimerHandle | None = None
 
     async def connect(self) -> None:
         if not self._reflectors:
-            self.collection = await self._find_collection()
-            self.parser = await self.collection.make_parser(self.encoding)
-            self._reflectors = [Reflector(self, watcher) for watcher in self._watchers]
+            await self._create_reflectors()
         slots = asyncio.Semaphore(MAX_STARTING if self.is_before_test else len(self._reflectors))
 
         async def start(reflector: Reflector) -> None:
@@ -92,12 +89,27 @@ class Reflectors:
         self.is_before_test = False
         self._must_relist = False
 
+    async def _create_reflectors(self) -> None:
+        collections = await self._find_collections()
+        parsers = [await collection.make_parser(self.encoding) for collection in collections]
+        for watcher in self._watchers:
+            kind = watcher.keys.start % len(collections)
+            client = watcher.number // self.group.per_connection
+            if client not in self._clients:
+                self._clients[client] = collections[kind].servers.new_client()
+            collection = collections[kind]._replace(servers=self._clients[client])
+            if self.group.watched in ("namespace", "key"):
+                collection = collection.narrow_to(watcher.keys.start)
+            self._reflectors.append(Reflector(self, watcher, collection, parsers[kind], server=client))
+
     def disconnect(self, *, relist: bool = False) -> None:
         self._must_relist = self._must_relist or relist
         for task in self.tasks:
             task.cancel()
         for reflector in self._reflectors:
             reflector.stop()
+        for client in self._clients.values():
+            client.close()
 
     def throttle(self, read_rate: float | None) -> None:
         self.read_rate = read_rate
@@ -128,19 +140,24 @@ class Reflectors:
 class Reflector:
     """One watcher. Its task opens and closes the watches, and the event loop passes their bytes to `_on_body`."""
 
-    def __init__(self, shared: Reflectors, watcher: Watcher) -> None:
+    def __init__(
+        self, shared: Reflectors, watcher: Watcher, collection: Collection, parser: EventParser, server: int
+    ) -> None:
+        self._collection = collection
+        self._parser = parser
+        self._server = server
         self._shared = shared
         self._watcher = watcher
-        self._selector = shared.collection.objects.selector(shared.group.watched, watcher.keys)
+        self._selector = self._collection.objects.selector(shared.group.watched, watcher.keys)
         self._backoff = ReflectorBackoff(LoopClock(), random.random)
         self._established: asyncio.Future[None]
-        self._connection: Connection | None = None
+        self._connection: Exchange | None = None
         self._must_sync = False
         self._sync_began_s = 0.0
         self._list_began_ns = 0
         """When the current list or watch-list was requested. It must have all writes that were acknowledged until then."""
         self._backlog: deque[bytes] = deque()
-        """The frames that a slow watcher has received but not read. The socket is not read until they are gone."""
+        """The frames that a slow watcher has received but not read. The watch is paused until they are gone."""
         self._backlog_read = asyncio.Event()
 
         # The state of the current watch.
@@ -185,7 +202,7 @@ class Reflector:
                 is_announced = status in (HTTPStatus.GONE, HTTPStatus.TOO_MANY_REQUESTS)
                 is_overdue = time.monotonic() - began_s > shared.context.plan.timeout_s
                 if shared.is_before_test and not self._established.done() and (is_overdue or not is_announced):
-                    raise LoadError(f"cannot watch {shared.collection.path}: {error}") from error
+                    raise LoadError(f"cannot watch {self._collection.path}: {error}") from error
                 if not is_announced:
                     shared.context.fail(f"a watcher failed: {error}")
                 if status not in (0, HTTPStatus.TOO_MANY_REQUESTS):
@@ -210,11 +227,11 @@ class Reflector:
 
     async def _list(self, page_size: int) -> None:
         shared = self._shared
-        page = await shared.collection.read_list(
-            self._selector, shared.encoding, page_size=page_size, server=self._watcher.number
+        page = await self._collection.read_list(
+            self._selector, shared.encoding, page_size=page_size, server=self._server
         )
-        items = shared.collection.select_ours(zip(page.names, page.items, strict=True))
-        self._finish_sync(Listed(page.revision, items, shared.parser.parse_item))
+        items = self._collection.select_ours(zip(page.names, page.items, strict=True))
+        self._finish_sync(Listed(page.revision, items, self._parser.parse_item))
 
     def _finish_sync(self, listed: Listed) -> None:
         shared, watcher = self._shared, self._watcher
@@ -244,8 +261,8 @@ class Reflector:
         opened_s = time.monotonic()
         opened_revision = watcher.revision
 
-        connection, response = await shared.collection.servers.open_watch(
-            shared.collection.path, query, self._on_body, accept=shared.encoding.media_type, server=watcher.number
+        connection, response = await self._collection.servers.open_watch(
+            self._collection.path, query, self._on_body, accept=shared.encoding.media_type, server=self._server
         )
         self._connection = connection
         if not with_initial_events:
@@ -278,7 +295,7 @@ class Reflector:
             self._established.set_result(None)
 
     def _on_body(self, data: bytes) -> None:
-        """Handles the bytes of one read of the socket. It runs for every delivery."""
+        """Handles the bytes of one read of the socket, or of one HTTP/2 frame. It runs for every delivery."""
         shared = self._shared
         deliveries = shared.deliveries
         is_first_of_turn = not deliveries.touched
@@ -317,7 +334,7 @@ class Reflector:
         batches = []
         has_other_effect = False
         for frame in frames:
-            batch = shared.deliveries.find(frame, shared.parser.parse)
+            batch = shared.deliveries.find(frame, self._parser.parse)
             if batch is not None:
                 self._watcher.deliver(batch)
                 batches.append(batch)
@@ -337,7 +354,7 @@ class Reflector:
 
     def _read_initial(self, frames: list[bytes], initial: list[tuple[str, bytes]]) -> list[bytes]:
         """Reads initial events of a watch-list. Returns the frames that follow the bookmark at their end."""
-        parser = self._shared.parser
+        parser = self._parser
         for index, frame in enumerate(frames):
             try:
                 name = parser.decode_added_name(frame)
@@ -347,7 +364,7 @@ class Reflector:
                 event_type, obj = parser.decode_frame(frame)
                 metadata = obj["metadata"]
                 if event_type == "BOOKMARK" and INITIAL_EVENTS_END in (metadata.get("annotations") or {}):
-                    items = self._shared.collection.select_ours(initial)
+                    items = self._collection.select_ours(initial)
                     self._finish_sync(Listed(revision_of(metadata), items, parser.parse_initial_event))
                     self._initial_events = None
                     self._confirm()
@@ -368,7 +385,7 @@ class Reflector:
         if not frame.strip():
             return False
         try:
-            event_type, obj = self._shared.parser.decode_frame(frame)
+            event_type, obj = self._parser.decode_frame(frame)
             if event_type == "ERROR":
                 code = obj.get("code")
                 status = code if isinstance(code, int) and code else HTTPStatus.INTERNAL_SERVER_ERROR.value

@@ -1,4 +1,4 @@
-"""The writes and the reads of a load test. Each group of clients has a bounded pool of connections.
+"""The writes and the reads of a load test. Each group of clients has a bounded pool of requests in flight.
 
 HTTP/1.1 has one request in flight on each connection. Without a bound, a server that lags would get a new connection, with a
 TLS handshake, for each further request, and would lag even more. A request that waits for the pool is still timed from the
@@ -8,12 +8,12 @@ moment when it was due.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import NamedTuple
 
-from apiserver.client import Object
+from apiserver.client import Object, ResourceName, path_of
 from apiserver.load.driver.contents import EventParser, find_lineage
 from apiserver.load.driver.encodings import ENCODINGS, JSON, DecodeError, Encoding, Page, revision_of
 from apiserver.load.driver.objects import RunObjects
@@ -34,11 +34,35 @@ DELETE_POLL_S = 0.1
 
 
 class Collection(NamedTuple):
-    """The resource of a run in its namespace, and how to reach it."""
+    """The objects of one kind, and how to reach them. `namespace` is None for all namespaces, or if the kind has none."""
 
     servers: Servers
-    path: str
+    resource: ResourceName
+    is_namespaced: bool
+    namespace: str | None
     objects: RunObjects
+
+    @property
+    def path(self) -> str:
+        return path_of(self.resource, self.namespace)
+
+    @property
+    def plural(self) -> str:
+        """The resource as kubectl names it, such as "deployments.apps"."""
+        return f"{self.resource.plural}.{self.resource.group}".rstrip(".")
+
+    def narrow_to(self, key: int) -> Collection:
+        """Returns the part of the collection that is in the namespace of a key."""
+        return self._replace(namespace=self.objects.namespace(key)) if self.is_namespaced else self
+
+    def split(self) -> list[Collection]:
+        """Returns a collection for each namespace of the run."""
+        if not self.is_namespaced:
+            return [self]
+        return [self._replace(namespace=namespace) for namespace in self.objects.namespaces]
+
+    def object_path(self, key: int) -> str:
+        return f"{self.narrow_to(key).path}/{self.objects.name(key)}"
 
     async def read_list(
         self, query: Query, encoding: Encoding, *, page_size: int, server: int, retries: int = MAX_RETRIES
@@ -68,7 +92,7 @@ class Collection(NamedTuple):
     async def make_parser(self, encoding: Encoding) -> EventParser:
         """Returns a parser that knows what the server makes of our objects. Raises LoadError."""
         try:
-            return EventParser(self.objects, encoding, await self.try_create(encoding))
+            return EventParser(self.objects, encoding, await self.narrow_to(0).try_create(encoding))
         except DecodeError as error:
             raise LoadError(str(error)) from error
 
@@ -80,8 +104,13 @@ class Collection(NamedTuple):
         return encoding.decode_object(body)
 
 
+def collection_of(collections: Sequence[Collection], key: int) -> Collection:
+    """Returns the collection with the kind of a key."""
+    return collections[key % len(collections)]
+
+
 def _new_pool(settings: Writers | Readers) -> asyncio.Semaphore:
-    """Returns the limit on the requests in flight, which is also the limit on their connections."""
+    """Returns the limit on the requests in flight, which is also the limit on their HTTP/1.1 connections."""
     default = OPEN_LOOP_CONNECTIONS if settings.rate else settings.clients
     return asyncio.Semaphore(settings.conns or default)
 
@@ -100,7 +129,7 @@ class ObjectWriter:
     def __init__(
         self,
         context: DriverContext,
-        collection: Collection,
+        collections: Sequence[Collection],
         settings: Writers,
         done: WriteDone,
         tasks: Tasks,
@@ -112,7 +141,7 @@ class ObjectWriter:
         self._retries = retries
         self._uids = uids
         self._context = context
-        self._collection = collection
+        self._collections = collections
         self._pool = _new_pool(settings)
         self._done = done
         self._tasks = tasks
@@ -135,22 +164,23 @@ class ObjectWriter:
 
     async def _send(self, verb: int, key: int, stamp: int, last_revision: int, server: int) -> int:
         """Returns the revision of the write, or 0 for a deletion, whose response does not reliably have it."""
-        servers, collection_path, objects = self._collection
-        path = f"{collection_path}/{objects.name(key)}"
+        collection = collection_of(self._collections, key)
+        servers, objects = collection.servers, collection.objects
+        path = collection.object_path(key)
         # The UID is unknown only if another worker has preloaded the object. The resourceVersion 0 would match any.
         preconditions = (
             {"uid": self._uids[key]} if key in self._uids else {"resourceVersion": str(max(last_revision, 1))}
         )
         send = partial(servers.request, server=server, retries=self._retries)
         if verb == CREATE:
-            body = await send("POST", collection_path, body=objects.build(key, stamp))
+            body = await send("POST", collection.narrow_to(key).path, body=objects.build(key, stamp))
         elif verb == UPDATE:
             body = await send("PATCH", path, body=objects.build_patch(stamp, preconditions))
         else:
             options = {**DELETE_AT_ONCE, "preconditions": preconditions}
             body = await send("DELETE", path, body=options)
             if JSON.decode_object(body)["metadata"].get("finalizers"):
-                await self._wait_until_gone(path, server)
+                await self._wait_until_gone(servers, path, server)
             return 0
         metadata = JSON.decode_object(body)["metadata"]
         self._uids[key] = str(metadata.get("uid"))
@@ -158,12 +188,12 @@ class ObjectWriter:
         self._lineages.append((revision, *find_lineage(metadata)))
         return revision
 
-    async def _wait_until_gone(self, path: str, server: int) -> None:
+    async def _wait_until_gone(self, servers: Servers, path: str, server: int) -> None:
         """A deletion has its event only when the object's controllers have removed their finalizers."""
         try:
             async with asyncio.timeout(self._context.plan.timeout_s / 2):  # the engine gives up after the whole timeout
                 while True:
-                    await self._collection.servers.request("GET", path, server=server)
+                    await servers.request("GET", path, server=server)
                     await asyncio.sleep(DELETE_POLL_S)
         except TimeoutError:
             raise RequestError("the object's finalizers were not removed") from None
@@ -173,7 +203,7 @@ class ObjectWriter:
 
     async def _explain(self, error: RequestError, verb: int, key: int, server: int) -> Failure:
         # Without the object's name, equal errors are counted together.
-        message = str(error).replace(self._collection.objects.name(key), "…")
+        message = str(error).replace(collection_of(self._collections, key).objects.name(key), "…")
         # A patch with another UID is invalid, because it would change that field.
         has_other_uid = error.status == HTTPStatus.UNPROCESSABLE_ENTITY and "metadata.uid" in message
         if error.status == HTTPStatus.CONFLICT or has_other_uid:
@@ -185,10 +215,11 @@ class ObjectWriter:
 
     async def _resolve_conflict(self, message: str, key: int, server: int) -> Failure:
         """Reads the object that is in the way. The engine retries the write only if the failure has a revision."""
-        servers, collection_path, objects = self._collection
+        collection = collection_of(self._collections, key)
+        servers, objects = collection.servers, collection.objects
         try:
             async with self._pool:
-                body = await servers.request("GET", f"{collection_path}/{objects.name(key)}", server=server)
+                body = await servers.request("GET", collection.object_path(key), server=server)
             obj = JSON.decode_object(body)
         except (RequestError, DecodeError) as error:
             is_gone = isinstance(error, RequestError) and error.status == HTTPStatus.NOT_FOUND
@@ -200,20 +231,20 @@ class ObjectWriter:
 
 
 class ObjectReader:
-    """Gets or lists the objects. `read` is the engine's `Read`. A reader of lists needs a `parser`."""
+    """Gets or lists the objects. `read` is the engine's `Read`. A reader of lists needs a parser for each kind."""
 
     def __init__(
         self,
         context: DriverContext,
-        collection: Collection,
+        collections: Sequence[Collection],
         settings: Readers,
         done: ReadDone,
         tasks: Tasks,
-        parser: EventParser | None,
+        parsers: Sequence[EventParser],
     ) -> None:
-        self._parser = parser
+        self._parsers = parsers
         self._context = context
-        self._collection = collection
+        self._collections = collections
         self._settings = settings
         self._pool = _new_pool(settings)
         self._done = done
@@ -239,14 +270,14 @@ class ObjectReader:
 
     async def _send(self, key: int, server: int) -> Listed | None:
         settings = self._settings
-        servers, path, objects = self._collection
+        collection = collection_of(self._collections, key)
         encoding = ENCODINGS[settings.encoding]
         query = {} if settings.consistent else {"resourceVersion": "0"}
         if settings.request == "get":
-            path = f"{path}/{objects.name(key)}"
-            await servers.request("GET", path, query, accept=encoding.media_type, server=server, retries=0)
+            path = collection.object_path(key)
+            await collection.servers.request("GET", path, query, accept=encoding.media_type, server=server, retries=0)
             return None
-        assert self._parser is not None
-        page = await self._collection.read_list(query, encoding, page_size=settings.page_size, server=server, retries=0)
-        items = self._collection.select_ours(zip(page.names, page.items, strict=True))
-        return Listed(page.revision, items, self._parser.parse_item)
+        parser = self._parsers[key % len(self._parsers)]
+        page = await collection.read_list(query, encoding, page_size=settings.page_size, server=server, retries=0)
+        items = collection.select_ours(zip(page.names, page.items, strict=True))
+        return Listed(page.revision, items, parser.parse_item)

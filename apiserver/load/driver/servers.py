@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import ssl
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -14,8 +15,9 @@ from urllib.parse import urlencode, urlsplit
 
 import orjson
 
-from apiserver.load.driver.connection import CLOSED, Connection, Response
+from apiserver.load.driver.connection import CLOSED, Connection, Request, Response
 from apiserver.load.driver.encodings import JSON, describe_failure
+from apiserver.load.driver.http2 import NOT_PROCESSED, Http2Connection, Stream
 from kvcluster.bench import LoadError, Plan
 from kvcluster.support.kubeconfig import KubeconfigError, load_kubeconfig
 from kvcluster.support.process.user_files import read_file, read_text_file
@@ -31,6 +33,8 @@ RETRIED_STATUSES = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE
 """With these, the server has not executed the request. After any other status, a repeated write might be applied twice."""
 
 Query = Mapping[str, str | int]
+Exchange = Connection | Stream
+"""What carries one request: a connection of HTTP/1.1, or a stream of HTTP/2."""
 
 
 class RequestError(LoadError):
@@ -51,6 +55,11 @@ class Servers:
     """The endpoints of a plan, or else the server of its kubeconfig. No other kubeconfig is ever read.
 
     In all methods, `server` is any number: it selects the endpoints in turn.
+
+    As in client-go, all requests to a server share one connection if TLS negotiates HTTP/2.
+
+    Attributes:
+        protocols: The versions of HTTP that the connections have used so far, including those of `new_client`.
 
     Raises:
         LoadError: A file with credentials cannot be used.
@@ -80,7 +89,17 @@ class Servers:
         if tls is None and any(url.startswith("https:") for url in self.urls):
             tls = build_client_context()
         self._timeout_s = plan.timeout_s
-        self._endpoints = [_Endpoint(url, tls, token) for url in self.urls]
+        if tls is not None:
+            tls.set_alpn_protocols(["http/1.1"] if plan.http1 else ["h2", "http/1.1"])
+        self.protocols: set[str] = set()
+        self._new_endpoint = partial(_Endpoint, tls=tls, token=token, protocols=self.protocols)
+        self._endpoints = [self._new_endpoint(url) for url in self.urls]
+
+    def new_client(self) -> Servers:
+        """Returns the same servers with separate connections, as another process would have. The caller must close it."""
+        client = copy.copy(self)
+        client._endpoints = [self._new_endpoint(url) for url in self.urls]
+        return client
 
     async def request(
         self,
@@ -93,7 +112,7 @@ class Servers:
         server: int = 0,
         retries: int = MAX_RETRIES,
     ) -> bytes:
-        """Sends a request on an idle or a new connection, and returns the response's body. Raises RequestError.
+        """Sends a request and returns the response's body. Raises RequestError.
 
         Args:
             retries: How often to obey Retry-After. A request that is measured has 0, so that its rejection is counted.
@@ -114,15 +133,15 @@ class Servers:
 
     async def open_watch(
         self, path: str, query: Query, on_body: Callable[[bytes], None], *, accept: str, server: int
-    ) -> tuple[Connection, Response]:
-        """Returns when the server has accepted the watch. The caller must close its connection. Raises RequestError."""
+    ) -> tuple[Exchange, Response]:
+        """Returns when the server has accepted the watch. The caller must close its exchange. Raises RequestError."""
         endpoint = self._endpoints[server % len(self._endpoints)]
         request = endpoint.build_request("GET", path, query, accept, None)
         return await self._exchange(endpoint, request, on_body, MAX_RETRIES)
 
     async def _exchange(
-        self, endpoint: _Endpoint, request: bytes, on_body: Callable[[bytes], None] | None, retries: int
-    ) -> tuple[Connection, Response]:
+        self, endpoint: _Endpoint, request: Request, on_body: Callable[[bytes], None] | None, retries: int
+    ) -> tuple[Exchange, Response]:
         """Waits for a whole successful response, or with `on_body` only for its headers."""
         while True:
             connection, response = await self._send(endpoint, request, on_body)
@@ -137,39 +156,56 @@ class Servers:
             await asyncio.sleep(float(retry_after))
 
     async def _send(
-        self, endpoint: _Endpoint, request: bytes, on_body: Callable[[bytes], None] | None
-    ) -> tuple[Connection, Response]:
+        self, endpoint: _Endpoint, request: Request, on_body: Callable[[bytes], None] | None
+    ) -> tuple[Exchange, Response]:
         """Waits for a whole response, or only for its headers if `on_body` gets its body."""
         connection = None
         try:
             async with asyncio.timeout(self._timeout_s):
-                connection = endpoint.take_idle() or await endpoint.connect()
-                response = connection.send(request, on_body)
-                if on_body is not None:
-                    await response.begun
-                    if response.status == HTTPStatus.OK:
+                for _ in range(MAX_RETRIES):
+                    connection, response = await endpoint.send(request, on_body)
+                    if on_body is not None:
+                        await response.begun
+                        if response.status == HTTPStatus.OK:
+                            return connection, response
+                    reason = await response.ended
+                    if not reason:
                         return connection, response
-                if reason := await response.ended:
-                    raise RequestError(f"{endpoint.url}: {reason}")
+                    if reason != NOT_PROCESSED:
+                        break
+                raise RequestError(f"{endpoint.url}: {reason}")
         except BaseException as error:
             if connection is not None:
                 connection.close()
             if isinstance(error, TimeoutError):
                 raise RequestError(f"{endpoint.url} did not respond in time") from None
             raise
-        return connection, response
 
     def close(self) -> None:
-        """Closes the idle connections. A request that is cancelled closes its own."""
+        """Closes the idle and the shared connections. A later request opens a new one."""
         for endpoint in self._endpoints:
-            while (connection := endpoint.take_idle()) is not None:
-                connection.close()
+            endpoint.close()
+
+
+class _Negotiation(asyncio.Protocol):
+    """Hands a new socket to the protocol that TLS has negotiated, before its first bytes arrive."""
+
+    connection: Connection | Http2Connection
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        tls = transport.get_extra_info("ssl_object")
+        if tls is not None and tls.selected_alpn_protocol() == "h2":
+            self.connection = Http2Connection()
+        else:
+            self.connection = Connection()
+        transport.set_protocol(self.connection)
+        self.connection.connection_made(transport)
 
 
 class _Endpoint:
-    """One server, and our idle connections to it. Raises LoadError if the URL is invalid."""
+    """One server, and one client's connections to it. Raises LoadError if the URL is invalid."""
 
-    def __init__(self, url: str, tls: ssl.SSLContext | None, token: str) -> None:
+    def __init__(self, url: str, tls: ssl.SSLContext | None, token: str, protocols: set[str]) -> None:
         self.url = url
         try:
             address = urlsplit(url)
@@ -181,37 +217,77 @@ class _Endpoint:
             raise LoadError(f"{url} is not the URL of a server: {error}") from error
         self._host = address.hostname
         self._path_prefix = address.path
-        self._headers = f"Host: {address.netloc}\r\nUser-Agent: {USER_AGENT}\r\n"
+        self._authority = address.netloc
+        self._headers = {"User-Agent": USER_AGENT}
         if not token.isprintable():
             raise LoadError("the token must be a single line")
         if token:
-            self._headers += f"Authorization: Bearer {token}\r\n"
+            self._headers["Authorization"] = f"Bearer {token}"
+        self._protocols = protocols
+        self._expects_http2 = self._tls is not None
+        self._connecting = asyncio.Lock()
+        self._shared: list[Http2Connection] = []
         self._idle: list[tuple[Connection, float]] = []
         """A stack of connections, each with the time of its last response. There are as many as were ever in use at once."""
 
-    def build_request(self, method: str, path: str, query: Query | None, accept: str, body: Any) -> bytes:
+    def build_request(self, method: str, path: str, query: Query | None, accept: str, body: Any) -> Request:
         target = f"{self._path_prefix}{path}?{urlencode(query)}" if query else f"{self._path_prefix}{path}"
-        head = f"{method} {target} HTTP/1.1\r\n{self._headers}Accept: {accept}\r\n"
-        if body is None:
-            return f"{head}\r\n".encode()
-        encoded = orjson.dumps(body, option=orjson.OPT_NON_STR_KEYS)
-        media_type = "application/merge-patch+json" if method == "PATCH" else JSON.media_type
-        return f"{head}Content-Type: {media_type}\r\nContent-Length: {len(encoded)}\r\n\r\n".encode() + encoded
+        headers = {**self._headers, "Accept": accept}
+        encoded = b""
+        if body is not None:
+            encoded = orjson.dumps(body, option=orjson.OPT_NON_STR_KEYS)
+            headers["Content-Type"] = "application/merge-patch+json" if method == "PATCH" else JSON.media_type
+            headers["Content-Length"] = str(len(encoded))
+        return Request(method, self._authority, target, headers, encoded)
 
-    async def connect(self) -> Connection:
+    async def send(self, request: Request, on_body: Callable[[bytes], None] | None) -> tuple[Exchange, Response]:
+        """Sends a request on a connection that has room for it, or on a new one. Raises RequestError."""
+        connection = await self._find_connection()
+        if isinstance(connection, Connection):
+            return connection, connection.send(request.encode(), on_body)
+        stream = connection.send(request, on_body)
+        return stream, stream.response
+
+    async def _find_connection(self) -> Connection | Http2Connection:
+        # Requests wait for a connection that is being opened, because they can probably share it.
+        async with self._connecting:
+            for shared in self._shared:
+                if shared.has_room:
+                    return shared
+            if self._expects_http2:
+                return self._take_idle() or await self._connect()
+        return self._take_idle() or await self._connect()
+
+    async def _connect(self) -> Connection | Http2Connection:
         """Opens a connection. Raises RequestError."""
         loop = asyncio.get_running_loop()
         try:
-            _, connection = await loop.create_connection(Connection, self._host, self._port, ssl=self._tls)
+            _, negotiation = await loop.create_connection(_Negotiation, self._host, self._port, ssl=self._tls)
         except ssl.SSLCertVerificationError as error:
             raise RequestError(f"{self.url}: its certificate is not trusted: {error}", is_unreachable=True) from error
         except OSError as error:
             reason = error.strerror or str(error) or CLOSED
             is_overloaded = isinstance(error, ConnectionResetError)  # it has given up on the TLS handshake
             raise RequestError(f"{self.url}: {reason}", is_unreachable=not is_overloaded) from error
+        connection = negotiation.connection
+        self._expects_http2 = isinstance(connection, Http2Connection)
+        if isinstance(connection, Connection):
+            self._protocols.add("HTTP/1.1")
+            return connection
+
+        self._protocols.add("HTTP/2")
+        try:
+            await connection.settled.wait()
+            if not connection.has_room:
+                raise RequestError(f"{self.url}: a new HTTP/2 connection accepts no request")
+        except BaseException:
+            connection.close()
+            raise
+        self._shared = [shared for shared in self._shared if shared.is_open]
+        self._shared.append(connection)
         return connection
 
-    def take_idle(self) -> Connection | None:
+    def _take_idle(self) -> Connection | None:
         while self._idle:
             connection, since_s = self._idle.pop()
             if connection.is_open and time.monotonic() - since_s < MAX_IDLE_S:
@@ -219,8 +295,16 @@ class _Endpoint:
             connection.close()
         return None
 
-    def release(self, connection: Connection) -> None:
-        self._idle.append((connection, time.monotonic()))
+    def release(self, exchange: Exchange) -> None:
+        """Keeps the HTTP/1.1 connection of a complete response for the next request."""
+        if isinstance(exchange, Connection):
+            self._idle.append((exchange, time.monotonic()))
+
+    def close(self) -> None:
+        while (connection := self._take_idle()) is not None:
+            connection.close()
+        while self._shared:
+            self._shared.pop().close()
 
 
 @asynccontextmanager

@@ -56,7 +56,7 @@ def check_watchers(
     """
     total = Tally()
     first: Violation | None = None
-    irregular = sorted({*history.judgement.wrong, *history.judgement.foreign})
+    irregular = sorted({*history.judgement.wrong, *history.judgement.foreign, *history.judgement.expiries})
     # Watchers that have received the same events are checked once.
     tallies: dict[tuple[range, int, bytes], Tally] = {}
     for watcher in watchers:
@@ -94,6 +94,8 @@ class _Replay:
         """The due revisions that were passed without their event. They are lost, unless the event still comes."""
         self._gaps: list[tuple[int, int]] = []
         self._foreign_seen: set[int] = set()
+        self._expiries_seen: set[tuple[int, int | str]] = set()
+        """(revision, key). The keys of a lease expire at one revision, so the revision alone does not identify the event."""
 
     def run(self, record: Sequence[int], *, may_be_behind: bool) -> None:
         for first, second in zip(record[::2], record[1::2], strict=True):
@@ -108,7 +110,7 @@ class _Replay:
         self._skip_until(bisect_left(self._due, self._passed))
         lost = sorted(self._skipped.elements())
         # Nobody waits for the changes of other clients.
-        undelivered = [revision for revision in self._due[self._next :] if self._history.key_at(revision) is not None]
+        undelivered = [revision for revision in self._due[self._next :] if self._find_missing_key(revision) is not None]
         for deletion in self._history.unplaced:
             # If the key's previous write is older than the watch, the deletion may be too, unless the watch was there first.
             is_due = self._history.rules.precedes_writers or deletion.after >= self._watcher.since
@@ -128,10 +130,17 @@ class _Replay:
         self.tally.undelivered += len(undelivered)
         if lost:
             detail = f"it is missing, although the watch has reached revision {self._passed}"
-            self._report("lost", lost[0], self._history.key_at(lost[0]), detail)
+            self._report("lost", lost[0], self._find_missing_key(lost[0]), detail)
         if undelivered and not may_be_behind:
             detail = f"the watch has stayed at revision {self._passed}"
-            self._report("undelivered", undelivered[0], self._history.key_at(undelivered[0]), detail)
+            self._report("undelivered", undelivered[0], self._find_missing_key(undelivered[0]), detail)
+
+    def _find_missing_key(self, revision: int) -> int | None:
+        """Returns the key of a missing event at this revision, or None if the change is that of another client."""
+        for key in self._history.expired_keys.get(revision, ()):
+            if key in self._watcher.keys and (revision, key) not in self._expiries_seen:
+                return key
+        return self._history.key_at(revision)
 
     def _on_run(self, start: int, stop: int) -> None:
         revisions = self._history.tape_revisions[start:stop]
@@ -164,6 +173,8 @@ class _Replay:
             is_new = position not in self._foreign_seen
             self._foreign_seen.add(position)
             is_late = revision < self._passed
+        elif (revision, key) in self._expiries_seen:
+            is_new = is_late = False
         elif index < len(self._due) and self._due[index] == revision:
             self._skip_until(index)
             self._next += 1
@@ -179,6 +190,8 @@ class _Replay:
                 tally.duplicates += 1
                 self._report("duplicate", revision, key, "the watcher already had this change")
             return
+        if position in self._history.judgement.expiries:
+            self._expiries_seen.add((revision, key))
         if is_foreign:
             tally.foreign += 1
         else:

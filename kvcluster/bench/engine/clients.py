@@ -11,12 +11,14 @@ from typing import cast
 
 from kvcluster.bench.driver import Driver, Failure, Listed, PuttingDriver, Read
 from kvcluster.bench.engine.events import CREATE, DELETE, PUT, UPDATE
+from kvcluster.bench.engine.expiries import Lease
 from kvcluster.bench.engine.history import AMBIGUOUS, REJECTED, WriteLog
 from kvcluster.bench.engine.lists import ListLog
 from kvcluster.bench.engine.phases import PhaseRunner
-from kvcluster.bench.model import Readers, Writers
+from kvcluster.bench.model import DataSet, Readers, Writers
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workload import WorkerContext
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
 
 MAX_CONFLICTS = 5
 """A write is retried after this many conflicts, and then fails. One conflict is usual for a key that an earlier run has left."""
@@ -38,6 +40,7 @@ class Writer(ABC):
         log: All writes so far. A write's ticket is its index.
         highest_revision: The highest revision that was acknowledged.
         marks: (time in ns, `highest_revision` at that time), by which a stale list is recognized.
+        leases: (stamp, *Lease) for each put with a lease.
         is_preload: Whether the writer only prepares the test.
         on_success: If set, it is called with the highest ticket of writes that have succeeded.
     """
@@ -54,6 +57,8 @@ class Writer(ABC):
         self.log = WriteLog([], [], [], [])
         self.highest_revision = 0
         self.marks: list[tuple[int, int]] = []
+        self.leases: list[tuple[int, int, int]] = []
+        self._tasks = Tasks()
         self.is_preload = False
         self.on_success: Callable[[int], object] | None = None
         self.runner = PhaseRunner(
@@ -68,6 +73,9 @@ class Writer(ABC):
     async def connect(self, driver: Driver, preload: WriteLog) -> None:
         """Opens the connections. `preload` has the writes that have happened before the test."""
         self._last_stamp = max(preload.stamps, default=0)
+
+    async def close(self) -> None:
+        await cancel_tasks(self._tasks)
 
     @abstractmethod
     def _send(self, due_times_ns: range) -> None: ...
@@ -120,6 +128,54 @@ class PutWriter(Writer):
         keys = list(islice(self._next_keys, len(due_times_ns)))
         tickets, stamps = self._append_to_log(PUT, keys, due_times_ns)
         self._put(tickets, keys, stamps)
+
+
+class LeaseWriter(Writer):
+    """Puts its keys with leases, and lets these expire. The latency of a put includes its wait for the grant."""
+
+    async def connect(self, driver: Driver, preload: WriteLog) -> None:
+        await super().connect(driver, preload)
+        self._next_keys = cycle(self._keys)
+        self._client = await cast(PuttingDriver, driver).open_lease_client(self._settings)
+        self._granting: asyncio.Task[Lease | Failure]
+        self._puts_left = 0
+        self._usable_until_ns = 0
+
+    def _send(self, due_times_ns: range) -> None:
+        keys = list(islice(self._next_keys, len(due_times_ns)))
+        tickets, _ = self._append_to_log(PUT, keys, due_times_ns)
+        now_ns = self._context.now_ns()
+        for ticket in tickets:
+            if not self._puts_left or now_ns > self._usable_until_ns:
+                self._granting = self._tasks.start(self._grant())
+                self._puts_left = self._settings.keys_per_lease
+                # The other half of the TTL is for the last put to reach the server.
+                self._usable_until_ns = now_ns + self._settings.lease_ttl_s * 10**9 // 2
+            self._puts_left -= 1
+            self._tasks.start(self._put(ticket, self._granting))
+
+    async def _grant(self) -> Lease | Failure:
+        sent_ns = self._context.now_ns()
+        grant = await self._client.grant(self._settings.lease_ttl_s)
+        if isinstance(grant, Failure):
+            self._puts_left = 0
+            return grant
+        return Lease(grant.lease_id, sent_ns + grant.ttl_s * 10**9)
+
+    async def _put(self, ticket: int, granting: asyncio.Task[Lease | Failure]) -> None:
+        lease = await granting
+        if self.runner.is_abandoned:  # the watchers already have the log, so no write may follow
+            return
+        if isinstance(lease, Failure):
+            self._on_failure(ticket, Failure(lease.message, may_be_applied=False))
+            return
+        stamp = self.log.stamps[ticket]
+        self.leases.append((stamp, *lease))
+        result = await self._client.put(self.log.keys[ticket], stamp, lease.id)
+        if isinstance(result, Failure):
+            self._on_failure(ticket, result)
+        else:
+            self._on_success([ticket], [result])
 
 
 class ConditionalWriter(Writer):
@@ -190,7 +246,7 @@ class ConditionalWriter(Writer):
 
 
 class Reader:
-    """Reads its keys one after the other, or lists `all_keys`. The response to a read of one key is timed, but not checked.
+    """Reads its keys one after the other, or lists their kinds. The response to a read of one key is timed, but not checked.
 
     Attributes:
         lists: What it has listed.
@@ -202,7 +258,7 @@ class Reader:
         recorder: Recorder,
         settings: Readers,
         keys: Sequence[int],
-        all_keys: range,
+        data: DataSet,
         offset_s: float = 0.0,
     ) -> None:
         self.runner = PhaseRunner(
@@ -213,9 +269,9 @@ class Reader:
         self._tickets = count()
         self.lists = ListLog()
         self._context = context
-        self._all_keys = all_keys
-        self._times_ns: dict[int, tuple[int, int]] = {}
-        """When each read in flight was due, and when it was sent."""
+        self._data = data
+        self._in_flight: dict[int, tuple[int, int, int]] = {}
+        """The key of each read, when it was due, and when it was sent."""
         self._read: Read
 
     async def connect(self, driver: Driver) -> None:
@@ -225,14 +281,15 @@ class Reader:
         sent_ns = self._context.now_ns()
         for due_ns in due_times_ns:
             ticket = next(self._tickets)
-            self._times_ns[ticket] = (due_ns, sent_ns)
-            self._read(ticket, next(self._keys))
+            key = next(self._keys)
+            self._in_flight[ticket] = (key, due_ns, sent_ns)
+            self._read(ticket, key)
 
     def _on_done(self, ticket: int, error: str | None, listed: Listed | None) -> None:
-        due_ns, sent_ns = self._times_ns.pop(ticket)
+        key, due_ns, sent_ns = self._in_flight.pop(ticket)
         if error is None:
             self.runner.succeed([due_ns])
         else:
             self.runner.fail(error)
         if listed is not None:
-            self.lists.record("reader", self._all_keys, sent_ns if self._settings.consistent else 0, listed)
+            self.lists.record("reader", self._data.select(key), sent_ns if self._settings.consistent else 0, listed)

@@ -186,6 +186,8 @@ class Deliveries:
 
     Attributes:
         lists: What the watchers have listed.
+        untimed_arrivals: If it is a list, it gets (positions, time in ns, deliveries) for each batch with untimed events.
+            When an expiry was due is known only later, from the logs.
         strays: The number of calls of `reject`.
         preloaded_ns: Events with a stamp up to this one were written before the test, and have no latency.
         parses: The number of messages that were parsed, because they were not in the cache.
@@ -199,6 +201,7 @@ class Deliveries:
         self, recorder: Recorder, now_ns: Callable[[], int], *, keeps_stamps: bool = False, series: str = HEALTHY_EVENTS
     ) -> None:
         self.lists = ListLog()
+        self.untimed_arrivals: list[tuple[Sequence[int], int, int]] | None = None
         self.strays = 0
         self.first_stray = ""
         self._series = recorder.series(series)
@@ -329,6 +332,8 @@ class Deliveries:
                 latency_us = (now_ns - stamp) // 1000
                 latency_us &= LATENCY_MASKS[latency_us.bit_length()]
                 counts[latency_us] += deliveries
+            if batch.untimed and self.untimed_arrivals is not None:
+                self.untimed_arrivals.append((batch.positions, now_ns, deliveries))
             if batch.sampled:
                 self._sample(batch.sampled, now_ns, deliveries)
         self.responses += responses

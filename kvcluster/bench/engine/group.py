@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -15,6 +16,7 @@ from kvcluster.bench.engine.catch_up import POLL_S, CatchUp, CatchUpReport
 from kvcluster.bench.engine.checker import Tally, check_watchers
 from kvcluster.bench.engine.deliveries import Deliveries, Watcher
 from kvcluster.bench.engine.events import Lineage
+from kvcluster.bench.engine.expiries import AwaitedExpiries, Lease
 from kvcluster.bench.engine.history import History, Rules, WriteLog
 from kvcluster.bench.engine.results import GroupReport
 from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, Violation
@@ -34,7 +36,7 @@ STOPPED_QUIET_S = 1.0
 
 
 class Group:
-    """The watchers with the given numbers in one group of the model. `lineages` is that of `Rules`, and grows with the run.
+    """The watchers with the given numbers in one group of the model. `lineages` and `leases` are as in `Rules`, and grow.
 
     Attributes:
         history: The history of the last check, or None if the current phase has not been checked.
@@ -48,6 +50,7 @@ class Group:
         numbers: range,
         driver: Driver,
         lineages: Mapping[int, Lineage] | None,
+        leases: Mapping[int, Lease],
     ) -> None:
         actions = {incident.action for incident in model.incidents if incident.affects(settings)}
         self._must_catch_up = bool(actions & {"catch-up", "drop", "relist"})
@@ -57,10 +60,14 @@ class Group:
         self._settings = settings
         self._driver = driver
         self._lineages = lineages
+        self._leases = leases
+        self._begun_ns = 0
         self._series = SLOW_EVENTS if self._is_slow else HEALTHY_EVENTS
         self.deliveries = Deliveries(
             context.recorder, context.now_ns, keeps_stamps=driver.keeps_stamps, series=self._series
         )
+        if any(writers.lease_ttl_s for writers in model.writers):
+            self.deliveries.untimed_arrivals = []
         self._watchers = [
             Watcher(number, settings.key_range(number, model.data), self.deliveries) for number in numbers
         ]
@@ -92,6 +99,7 @@ class Group:
         self._warm_up_tally = self._tally
         self.history = None
         self.deliveries.begin()
+        self._begun_ns = self._context.now_ns()
         if self._settings.since == "start":
             for watcher in self._watchers:
                 watcher.start_after(revision)
@@ -118,18 +126,27 @@ class Group:
             self._catch_up(revision)
 
     async def finish_phase(self, logs: Sequence[WriteLog], compacted: int) -> None:
-        """Waits until the watchers have the events of all writes, or until the timeout, and checks them.
+        """Waits until the watchers have the events of all writes and expiries, or until the timeout, and checks them.
 
         The check blocks the event loop, and the latencies would include that time. So it runs after the last delivery.
         """
         context, deliveries = self._context, self.deliveries
-        last_revisions = self._find_last_revisions(logs)
+        last_writes = _find_last_writes(logs)
+        by_key = {key: revision for key, (revision, _) in last_writes.items()}
+        last_revisions = self._find_last_revisions(by_key)
+        expiries = self._find_awaited_expiries(last_writes)
+        # A new leader starts the TTL of each lease again.
+        expired_s = expiries.last_due_s + max((writers.lease_ttl_s for writers in self._model.writers), default=0)
         is_waiting = self._is_connected and not self._is_throttled
         checked = -1
         distance, advanced_s, measured_s = -1, context.now(), -math.inf
         while is_waiting:
             await asyncio.sleep(POLL_S)
-            if deliveries.events != checked and self._have_reached(last_revisions):
+            if expiries.revisions:
+                by_key.update(expiries.read(deliveries.tape))
+                if not expiries.revisions:  # one watcher has had each expiry, and the others must follow
+                    last_revisions = self._find_last_revisions(by_key)
+            if not expiries.revisions and deliveries.events != checked and self._have_reached(last_revisions):
                 for _ in range(LINGER_POLLS):
                     await asyncio.sleep(POLL_S)
                 checked = deliveries.events
@@ -140,7 +157,9 @@ class Group:
             if context.now() - measured_s >= ADVANCE_POLL_S:
                 measured_s = context.now()
                 remaining = sum(max(last_revisions[watcher.keys] - watcher.revision, 0) for watcher in self._watchers)
-                if remaining != distance:
+                remaining += len(expiries.revisions)
+                is_before_expiry = measured_s < expired_s and not context.stop.is_set()
+                if remaining != distance or is_before_expiry:
                     distance, advanced_s = remaining, measured_s
                 if measured_s - advanced_s >= (STOPPED_QUIET_S if context.stop.is_set() else context.plan.timeout_s):
                     break
@@ -180,6 +199,7 @@ class Group:
             spreads=deliveries.spreads,
             lags=deliveries.lags,
             syncs_us=deliveries.syncs_us,
+            expiries_ms=self._measure_expiries(),
             catch_up=catch_up,
             unaffected=None if catch_up or self._is_slow else self._context.recorder.recording(),
         )
@@ -213,13 +233,39 @@ class Group:
         except LoadError as error:
             self._context.interrupt(f"the watchers could not reconnect: {error}")
 
-    def _find_last_revisions(self, logs: Sequence[WriteLog]) -> dict[range, int]:
-        """Returns the last acknowledged revision for each selection of keys."""
-        by_key: dict[int, int] = {}
-        for log in logs:
-            for key, revision in zip(log.keys, log.revisions, strict=True):
-                if revision > by_key.get(key, 0):
-                    by_key[key] = revision
+    def _find_awaited_expiries(self, last_writes: Mapping[int, tuple[int, int]]) -> AwaitedExpiries:
+        last_puts = {}
+        if self._leases:
+            for keys, since in {(watcher.keys, watcher.since) for watcher in self._watchers}:
+                for key in keys:
+                    revision, stamp = last_writes.get(key, (0, 0))
+                    if stamp in self._leases and revision >= since:
+                        last_puts[key] = (revision, self._leases[stamp])
+        return AwaitedExpiries(last_puts)
+
+    def _find_first_arrivals(self) -> dict[int, int]:
+        """Returns `Rules.arrivals_ns`. The clocks of several hosts cannot tell that an expiry was early."""
+        arrivals_ns: dict[int, int] = {}
+        if self._context.plan.clock == "perf_counter":
+            for positions, arrived_ns, _ in self.deliveries.untimed_arrivals or ():
+                for position in positions:
+                    arrivals_ns.setdefault(position, arrived_ns)
+        return arrivals_ns
+
+    def _measure_expiries(self) -> Counter[float]:
+        """Returns the number of deliveries by their delay after the expiry, in ms. Slow watchers cause their own delays."""
+        delays_ms: Counter[float] = Counter()
+        if self.history is None or self._is_slow:
+            return delays_ms
+        for positions, arrived_ns, count in self.deliveries.untimed_arrivals or ():
+            for position in positions:
+                lease = self.history.judgement.expiries.get(position)
+                if lease is not None and arrived_ns >= self._begun_ns:
+                    delays_ms[round(max(arrived_ns - lease.expires_ns, 0) / 1e6, 1)] += count
+        return delays_ms
+
+    def _find_last_revisions(self, by_key: Mapping[int, int]) -> dict[range, int]:
+        """Returns the last revision of each selection of keys, from that of each key."""
         selections = {watcher.keys for watcher in self._watchers}
         return {keys: max((by_key.get(key, 0) for key in keys), default=0) for keys in selections}
 
@@ -247,6 +293,8 @@ class Group:
             newest=newest,
             precedes_writers=self._settings.connected,
             lineages=self._lineages,
+            leases=self._leases,
+            arrivals_ns=self._find_first_arrivals(),
             listed={item[0] for item in items if item is not None},
         )
         self._is_complete = is_complete
@@ -258,3 +306,13 @@ class Group:
             self._tally.wrong += self.deliveries.strays
             stray = Violation(kind="wrong", watcher=self._settings.name, detail=self.deliveries.first_stray)
             self._first_violation = self._first_violation or stray
+
+
+def _find_last_writes(logs: Sequence[WriteLog]) -> dict[int, tuple[int, int]]:
+    """Returns the revision and the stamp of the last acknowledged write of each key."""
+    last_writes: dict[int, tuple[int, int]] = {}
+    for log in logs:
+        for key, revision, stamp in zip(log.keys, log.revisions, log.stamps, strict=True):
+            if revision > last_writes.get(key, (0, 0))[0]:
+                last_writes[key] = (revision, stamp)
+    return last_writes

@@ -1,10 +1,11 @@
 """What the server must have sent, according to the logs of all writers; and whether the contents of each event are right.
 
-A write that was acknowledged has its revision in the log, so its event is known in full. Three kinds of changes are known only
+A write that was acknowledged has its revision in the log, so its event is known in full. Four kinds of changes are known only
 from their events:
 
     a failed write that was applied nevertheless    It is recognized by its stamp, or for a deletion by its key.
     a deletion whose response had no revision       It is recognized by its key. It must lie between the key's other writes.
+    the expiry of a key                             It is the deletion after a put with a lease. Keys may share its revision.
     a change by another client                      It has a revision that none of our writes has.
 
 Once one watcher has received such an event, all watchers of its key in the same worker must receive it. This module is pure.
@@ -17,10 +18,11 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import chain
+from itertools import chain, zip_longest
 from typing import NamedTuple
 
 from kvcluster.bench.engine.events import CREATE, DAMAGED, DELETE, FOREIGN, PUT, UPDATE, VERB_NAMES, Event, Lineage
+from kvcluster.bench.engine.expiries import EARLY_MARGIN_NS, Lease
 
 # What a log has instead of a revision.
 APPLIED = 0
@@ -67,6 +69,8 @@ class Rules:
         lineages: By revision, the lineages in the responses to the writes. None if they follow from the order of the
             writes instead, as in etcd.
         listed: The revisions of the items that the watchers have listed before they began to watch.
+        leases: The lease of each put that has one, by the put's stamp.
+        arrivals_ns: When the deletions on the tape first arrived, by position. Empty if the writers have another clock.
     """
 
     has_prev_kv: bool = False
@@ -76,6 +80,8 @@ class Rules:
     precedes_writers: bool = False
     lineages: Mapping[int, Lineage] | None = None
     listed: Collection[int] = ()
+    leases: Mapping[int, Lease] = field(default_factory=dict)
+    arrivals_ns: Mapping[int, int] = field(default_factory=dict)
 
 
 @dataclass
@@ -85,17 +91,20 @@ class Judgement:
     Attributes:
         wrong: What is wrong with each of these events.
         foreign: The changes by other clients.
+        expiries: The lease with which each of these keys has expired.
     """
 
     wrong: dict[int, str] = field(default_factory=dict)
     foreign: set[int] = field(default_factory=set)
+    expiries: dict[int, Lease] = field(default_factory=dict)
 
 
 class History:
     """All changes of the data set, and the judgement on the events of one tape.
 
     Attributes:
-        unplaced: The deletions that have succeeded, but that no watcher has received.
+        expired_keys: The keys that have expired at each revision.
+        unplaced: The deletions that have succeeded and the expiries that are due, but that no watcher has received.
         uncheckable: The number of acknowledged writes whose response has the revision of another write, or has none
             although the write is no deletion. The loss of their events would go unnoticed.
     """
@@ -105,11 +114,13 @@ class History:
         self.rules = rules
         self.judgement = Judgement()
         self.uncheckable = 0
+        self.expired_keys: dict[int, list[int]] = {}
         self.tape_revisions = [event[0] for event in tape]
         self._own: dict[int, Change] = {}
         self._pending_by_stamp: dict[int, Change] = {}
         self._pending_deletions: dict[int, list[UnplacedDeletion]] = {}
         self._foreign: dict[tuple[int, int], Change] = {}
+        """The changes that no writer has sent, by revision and key: those of other clients, and expiries."""
         self._revisions_by_key: defaultdict[int, list[int]] = defaultdict(list)
         self._due: dict[range, list[int]] = {}
         self._revisions_by_stamp: dict[int, tuple[int, int]] | None = None
@@ -122,6 +133,9 @@ class History:
         self._check_contents()
         self._lineages = self._find_lineages()
         self._check_lineages()
+        if rules.leases:
+            self._expect_expiries()
+            self._check_expiries()
         deletions = chain.from_iterable(self._pending_deletions.values())
         self.unplaced = [deletion for deletion in deletions if deletion.is_certain]
 
@@ -334,6 +348,68 @@ class History:
                 problem = self._compare_prev_kv(event, before, is_adjacent=is_adjacent)
             if problem is not None:
                 self.judgement.wrong[position] = problem
+
+    def _expect_expiries(self) -> None:
+        """Notes an unplaced deletion after each put with a lease whose expiry is not on the tape."""
+        for key, revisions in self._revisions_by_key.items():
+            changes = [self._change_of(key, revision) for revision in revisions]
+            for change, following in zip_longest(changes, changes[1:]):
+                lease = self.rules.leases.get(change[3])
+                if lease is None or (following is not None and following[2] == DELETE):
+                    continue
+                # A later put detaches the key from its lease, so only the last put is certain to expire.
+                deletion = UnplacedDeletion(key, lease.expires_ns - EARLY_MARGIN_NS, following is None, change[0])
+                if following is not None:
+                    deletion.before = following[0]
+                self._pending_deletions.setdefault(key, []).append(deletion)
+
+    def _check_expiries(self) -> None:
+        """Finds the expiries among the events that no writer has sent, and judges them."""
+        judgement = self.judgement
+        origins = {event[0]: event[6] for event in self.tape if event[2] != DELETE}
+        # A failed put that no watcher has seen may have given its key another lease.
+        uncertain_keys = {change[1] for change in self._pending_by_stamp.values()}
+        revisions_by_lease: dict[Lease, int] = {}
+        leases_by_revision: dict[int, Lease] = {}
+        for position in sorted(judgement.foreign):
+            revision, key, verb = self.tape[position][:3]
+            if verb != DELETE or isinstance(key, str):
+                continue
+            put, _ = self.find_changes_around(key, revision - 1)
+            if put is None or put[3] not in self.rules.leases:
+                continue
+            lease = judgement.expiries[position] = self.rules.leases[put[3]]
+            judgement.foreign.remove(position)
+            self.expired_keys.setdefault(revision, []).append(key)
+            if key in uncertain_keys:
+                continue
+            _, following = self.find_changes_around(key, revision)
+            if problem := self._compare_expiry(position, put, lease):
+                judgement.wrong[position] = problem
+            elif revisions_by_lease.setdefault(lease, revision) != revision:
+                judgement.wrong[position] = f"its lease has expired at revision {revisions_by_lease[lease]}"
+            elif leases_by_revision.setdefault(revision, lease) != lease:
+                judgement.wrong[position] = "another lease has expired at this revision"
+            elif following is not None and 0 < origins.get(following[0], 0) < revision:
+                judgement.wrong[position] = f"the key still existed at revision {following[0]}"
+
+        # The revision of an expiry has no other changes.
+        for position in judgement.foreign:
+            revision, key = self.tape[position][:2]
+            if revision in leases_by_revision and key not in uncertain_keys:
+                judgement.wrong[position] = "the lease that has expired at this revision did not have this key"
+
+    def _compare_expiry(self, position: int, put: Change, lease: Lease) -> str | None:
+        """Returns how the event of an expiry contradicts the last put of its key."""
+        event = self.tape[position]
+        early_ns = lease.expires_ns - self.rules.arrivals_ns.get(position, lease.expires_ns)
+        if early_ns > EARLY_MARGIN_NS:
+            return f"the key was deleted {early_ns / 1e6:,.0f} ms before its lease could expire"
+        if not self.rules.has_prev_kv:
+            return None
+        problem = self._compare_prev_kv(event, put, is_adjacent=put[0] >= self.rules.compacted)
+        # The lineage of a deletion is that of its prev_kv, and so that of the put.
+        return problem or self.compare_lineage((put[0], *event[1:]), (event[6] != 0, event[7] != 0))
 
     def _find_change_before(self, change: Change) -> Change | None:
         revision, key = change[:2]

@@ -49,6 +49,7 @@ class GroupReport:
     spreads: dict[int, list[int]] = field(default_factory=dict)
     lags: dict[int, int] = field(default_factory=dict)
     syncs_us: list[int] = field(default_factory=list)
+    expiries_ms: Counter[float] = field(default_factory=Counter)
     catch_up: CatchUpReport | None = None
     unaffected: recorder.Recording | None = None
 
@@ -91,9 +92,11 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
     tally = Tally()
     lags: Counter[int] = Counter()
     syncs_ms: Counter[float] = Counter()
+    expiries_ms: Counter[float] = Counter()
     for group in groups:
         tally.add(group.tally)
         lags.update(group.lags)
+        expiries_ms.update(group.expiries_ms)
         syncs_ms.update(sync_us / 1e3 for sync_us in group.syncs_us)
     violations = [group.first_violation for group in groups if group.first_violation is not None]
     violations += [worker.lists.first_violation for worker in workers if worker.lists.first_violation is not None]
@@ -126,6 +129,8 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
         terminated=sum(worker.counters["terminated"] for worker in workers),
         relists=sum(worker.counters["relists"] for worker in workers),
         sync_ms=Percentiles.of(syncs_ms) if syncs_ms else None,
+        expiries=expiries_ms.total(),
+        expiry_ms=Percentiles.of(expiries_ms) if expiries_ms else None,
         fan_out=delivered / puts if puts else 0.0,
         events_per_response=(delivered + tally.foreign) / responses if responses else 0.0,
         delivering_s=max(last_ns - first_ns, 0) / 1e9,

@@ -6,6 +6,7 @@ another group within the load tester. The watchers come first, then the readers,
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, replace
 
 from kvcluster.bench.model import Model, Readers, Watchers, Writers
@@ -41,11 +42,14 @@ def assign_roles(plan: Plan, model: Model) -> list[Role]:
     """Returns the role of each process. There is always a writer, even if it has nothing to write."""
     roles = []
     for group in model.watchers:
-        count = min(plan.workers, group.streams)
+        # Watchers that share a stream or a connection must be in one process.
+        bundle_size = max(group.per_stream, group.per_connection)
+        bundles = math.ceil(group.count / bundle_size)
+        count = min(plan.workers, bundles)
         sharing = [readers for readers in model.readers if readers.connections_of == group.name]
         for index in range(count):
-            first, stop = index * group.streams // count, (index + 1) * group.streams // count
-            numbers = range(first * group.per_stream, stop * group.per_stream)
+            first, stop = index * bundles // count, (index + 1) * bundles // count
+            numbers = range(first * bundle_size, min(stop * bundle_size, group.count))
             shares = [_share_of_readers(readers, count, index) for readers in sharing]
             roles.append(Role(group=group, watcher_numbers=numbers, readers=tuple(filter(None, shares))))
     for readers in model.readers:

@@ -17,8 +17,9 @@ from typing import Any
 
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.driver import DriverContext
-from kvcluster.bench.engine.clients import ConditionalWriter, PutWriter, Reader, Writer
+from kvcluster.bench.engine.clients import ConditionalWriter, LeaseWriter, PutWriter, Reader, Writer
 from kvcluster.bench.engine.events import Lineage
+from kvcluster.bench.engine.expiries import Lease
 from kvcluster.bench.engine.group import STOPPED_QUIET_S, Group
 from kvcluster.bench.engine.history import History, Rules, WriteLog
 from kvcluster.bench.engine.incidents import INCIDENT, MEMBER_FAILED, Conductor
@@ -28,7 +29,7 @@ from kvcluster.bench.engine.preparation import make_driver
 from kvcluster.bench.engine.results import WorkerReport, merge
 from kvcluster.bench.engine.roles import assign_roles
 from kvcluster.bench.measurements import READS, WRITES
-from kvcluster.bench.model import Writers
+from kvcluster.bench.model import Model, Writers
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
@@ -51,6 +52,12 @@ def make(context: WorkerContext) -> BenchWorkload:
     return ModelWorkload(context)
 
 
+def _choose_writer(model: Model, writers: Writers) -> type[Writer]:
+    if writers.lease_ttl_s:
+        return LeaseWriter
+    return ConditionalWriter if model.is_conditional(writers) else PutWriter
+
+
 class ModelWorkload(BenchWorkload):
     def __init__(self, context: WorkerContext) -> None:
         plan = context.plan
@@ -68,6 +75,7 @@ class ModelWorkload(BenchWorkload):
         self._marks: list[list[int]] = []
         """The `Writer.marks` for those writes."""
         self._lineages: dict[int, Lineage] | None = None if model.protocol == "etcd" else {}
+        self._leases: dict[int, Lease] = {}
         self._list_tally = ListTally()
         self._flow_control = ""
         self._revision = 0
@@ -90,19 +98,22 @@ class ModelWorkload(BenchWorkload):
 
         self._group: Group | None = None
         if role.group is not None:
-            self._group = Group(context, model, role.group, role.watcher_numbers, self._driver, self._lineages)
+            self._group = Group(
+                context, model, role.group, role.watcher_numbers, self._driver, self._lineages, self._leases
+            )
             self._peers.handlers[INCIDENT] = self._group.on_incident
         keys = range(model.data.preloaded or model.data.keys)
         self._readers = [
-            Reader(context, context.recorder.series(READS), readers, keys, range(model.data.keys), role.offset_s)
+            Reader(context, context.recorder.series(READS), readers, keys, model.data, role.offset_s)
             for readers in role.readers
         ]
         self._writer: Writer | None = None
         if role.writers is not None:
-            writer_class = ConditionalWriter if model.is_conditional(role.writers) else PutWriter
             turn = (writer_index, self._writer_count)
             series = context.recorder.series(WRITES)
-            self._writer = writer_class(context, series, role.writers, role.keys, turn, role.offset_s)
+            self._writer = _choose_writer(model, role.writers)(
+                context, series, role.writers, role.keys, turn, role.offset_s
+            )
         self._conductor: Conductor | None = None
         if writer_index == 0:
             self._conductor = Conductor(context, model, self._driver, self._peers, self._writer)
@@ -133,7 +144,7 @@ class ModelWorkload(BenchWorkload):
         # A store that only serves Kubernetes, such as kine, may have transactions but no puts.
         transactions = any(writers.transactions for writers in self._model.writers)
         settings = Writers(clients=PRELOAD_CLIENTS, transactions=transactions)
-        writer_class = ConditionalWriter if self._model.is_conditional(settings) else PutWriter
+        writer_class = _choose_writer(self._model, settings)
         recorder = Recorder(self._context.now)
         writer = writer_class(self._context, recorder, settings, range(data.preloaded))
         writer.is_preload = True
@@ -146,11 +157,12 @@ class ModelWorkload(BenchWorkload):
     def _describe_writes(self, writer: Writer | None, first_ticket: int) -> dict[str, Any]:
         """Returns the message that tells the other workers about the writes of a phase."""
         if writer is None:
-            return {"log": [[], [], [], []], "marks": [], "lineages": []}
+            return {"log": [[], [], [], []], "marks": [], "lineages": [], "leases": []}
         marks = [*writer.marks, (self._context.now_ns(), writer.highest_revision)]
         writer.marks.clear()
+        leases, writer.leases = writer.leases, []
         log = [column[first_ticket:] for column in writer.log]
-        return {"log": log, "marks": marks, "lineages": self._driver.take_lineages()}
+        return {"log": log, "marks": marks, "lineages": self._driver.take_lineages(), "leases": leases}
 
     def _add_writes(self, message: dict[str, Any]) -> WriteLog:
         """Takes note of a message from `_describe_writes`, and returns its log."""
@@ -163,6 +175,7 @@ class ModelWorkload(BenchWorkload):
             self._marks += message["marks"]
         if self._lineages is not None:
             self._lineages.update((revision, (origin, version)) for revision, origin, version in message["lineages"])
+        self._leases.update((stamp, Lease(*lease)) for stamp, *lease in message["leases"])
         return log
 
     async def run(self) -> None:
@@ -220,7 +233,11 @@ class ModelWorkload(BenchWorkload):
         if highest is None:
             return
         if history is None:
-            history = History(self._logs, [], Rules(keeps_stamps=self._driver.keeps_stamps, lineages=self._lineages))
+            history = History(
+                self._logs,
+                [],
+                Rules(keeps_stamps=self._driver.keeps_stamps, lineages=self._lineages, leases=self._leases),
+            )
         acknowledgments = Acknowledgments(self._marks)
         timeout_s = STOPPED_QUIET_S if self._context.stop.is_set() else None
 
@@ -300,4 +317,6 @@ class ModelWorkload(BenchWorkload):
         await self._peers.close()
         if self._group is not None:
             await self._group.close()
+        if self._writer is not None:
+            await self._writer.close()
         await self._driver.close()

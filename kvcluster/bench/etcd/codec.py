@@ -3,6 +3,8 @@
     key     the prefix and a number, padded with zeros
     value   | stamp, 8 bytes | id of the run, 8 bytes | padding | ownership.MARK |      big endian; at least 24 bytes
 
+The padding of a key with a lease begins with the lease's ID, in 8 bytes. So each event shows whether its lease is right.
+
 Upstream for the transactions: Kubernetes' storage/etcd3/store.go.
 """
 
@@ -24,6 +26,7 @@ from kvcluster.support.encoding.varints import encode_varint, read_varint
 STAMP_BYTES = 8
 HEADER_BYTES = 16
 MIN_VALUE_BYTES = HEADER_BYTES + len(MARK)
+LEASE_BYTES = 8
 EVENT_TAG = 0x5A
 """The first byte of each event in a WatchResponse."""
 _DELETE_EVENT = 1
@@ -64,6 +67,15 @@ class Codec:
         return [
             pack(before_key, names[key], before_value, stamp, tail) for key, stamp in zip(keys, stamps, strict=True)
         ]
+
+    def put_with_lease(self, key: int, stamp: int, lease_id: int) -> bytes:
+        """Returns a serialized PutRequest."""
+        value = stamp.to_bytes(STAMP_BYTES) + self._build_tail(lease_id)
+        return pb.PutRequest(key=self.keys[key], value=value, lease=lease_id).SerializeToString()
+
+    def _build_tail(self, lease_id: int) -> bytes:
+        ids = self._run_id + lease_id.to_bytes(LEASE_BYTES, signed=True)
+        return ids.ljust(len(self.value_tail) - len(MARK), b"x") + MARK
 
     def transaction(self, verb: int, key: int, stamp: int, revision: int) -> bytes:
         """Returns the serialized TxnRequest that an API server sends: it changes the key only if it has this revision."""
@@ -142,6 +154,7 @@ class Codec:
         )
 
     def _read_stamp(self, value: bytes, lease: int) -> int:
-        if value[STAMP_BYTES:] == self.value_tail and not lease:  # our writes have no lease
+        tail = self._build_tail(lease) if lease else self.value_tail
+        if value[STAMP_BYTES:] == tail:
             return int.from_bytes(value[:STAMP_BYTES]) or DAMAGED
         return DAMAGED if value[STAMP_BYTES:HEADER_BYTES] == self._run_id else FOREIGN

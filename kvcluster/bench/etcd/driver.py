@@ -25,7 +25,7 @@ from kvcluster.bench.environment import STATUS
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.failover import find_other_endpoint, read_key
 from kvcluster.bench.etcd.watchers import EtcdWatchers
-from kvcluster.bench.etcd.writing import Putter, TransactionWriter
+from kvcluster.bench.etcd.writing import LeasePutter, Putter, TransactionWriter
 from kvcluster.bench.model import Readers, Watchers, Writers
 from kvcluster.bench.ownership import check_compaction, check_overwrites
 from kvcluster.bench.permissions import check_permissions
@@ -51,7 +51,7 @@ class EtcdDriver:
         self._context = context
         self._plan = context.plan
         self._codec = Codec(context.plan, context.model.data.keys)
-        self._writers: list[Putter | TransactionWriter] = []
+        self._writers: list[Putter | LeasePutter | TransactionWriter] = []
         self._watchers: EtcdWatchers | None = None
         self._read_channels: list[BenchChannel] = []
 
@@ -79,6 +79,12 @@ class EtcdDriver:
         self._writers.append(putter)
         await putter.connect()
         return putter.put
+
+    async def open_lease_client(self, writers: Writers) -> LeasePutter:
+        putter = LeasePutter(self._context, writers, self._codec)
+        self._writers.append(putter)
+        await putter.connect()
+        return putter
 
     async def open_reader(self, readers: Readers, done: ReadDone) -> Read:
         if readers.connections_of:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -11,7 +12,7 @@ from typing import Any
 from kvcluster import pb
 from kvcluster.bench.arrivals import UnaryConnection
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
-from kvcluster.bench.driver import CREATE, DriverContext, Failure, PutsDone, WriteDone
+from kvcluster.bench.driver import CREATE, DriverContext, Failure, Grant, PutsDone, WriteDone
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint, read_key
 from kvcluster.bench.model import Writers
@@ -21,6 +22,7 @@ from kvcluster.support.encoding.varints import read_varint
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.wire import Outcome
 
+GRANT = "/etcdserverpb.Lease/LeaseGrant"
 CONFLICT = "the key was changed by another client"
 _REVISION_TAG = b"\x18"
 
@@ -158,6 +160,39 @@ class Putter(_Connections):
     def _on_failure(self, index: int, ticket: int, outcome: Outcome) -> None:
         self._in_flight[index] -= 1
         self._failed(ticket, _describe(outcome))
+
+
+class LeasePutter(_Connections):
+    """A driver.LeaseClient, which uses one connection after the other."""
+
+    def __init__(self, context: DriverContext, settings: Writers, codec: Codec) -> None:
+        super().__init__(context, settings, codec)
+        self._call_count = 0
+
+    async def grant(self, ttl_s: int) -> Grant | Failure:
+        outcome = await self._call(GRANT, pb.LeaseGrantRequest(TTL=ttl_s).SerializeToString())
+        if outcome.code:
+            return _describe(outcome)
+        response = pb.LeaseGrantResponse.FromString(outcome.payload)
+        if not response.ID:
+            return Failure(response.error or "the server has granted a lease without an ID")
+        return Grant(response.ID, response.TTL)
+
+    async def put(self, key: int, stamp: int, lease_id: int) -> int | Failure:
+        outcome = await self._call(unary.PUT, self._codec.put_with_lease(key, stamp, lease_id))
+        if outcome.code:
+            return _describe(outcome)
+        return int(pb.PutResponse.FromString(outcome.payload).header.revision)
+
+    async def _call(self, path: str, request: bytes) -> Outcome:
+        if self._waiting is not None:
+            failed_over = asyncio.Event()
+            self._waiting.append(failed_over.set)
+            await failed_over.wait()
+        self._call_count += 1
+        outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._channels[self._call_count % self._conns].connection.call_unary(path, request, outcome.set_result)
+        return await asyncio.shield(outcome)  # the connection also completes a call whose task was cancelled
 
 
 class TransactionWriter(_Connections):

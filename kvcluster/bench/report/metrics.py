@@ -4,6 +4,7 @@ throughput  mb_per_s  errors  mean_ms … max_ms  cpu_us_per_op  rss_mb  generat
 watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  lag_p99  puts_per_s
             wrong  undelivered  wrong_lists  foreign_events  compacted  compacted_events  terminated  relists
             sync_p50_ms  sync_ms  write_p50_ms  write_p99_ms, and the same for read, healthy and slow
+leases      expiry_p50_ms  expiry_p99_ms  expiry_max_ms
 scenarios   backlog  catch_up_p50_ms  catch_up_ms  not_caught_up  unaffected_p99_ms  compaction_ms  leader_change_ms
             failover_ms
 clients     those of CLIENT_METRICS
@@ -129,6 +130,9 @@ METRICS: dict[str, Metric] = {
     "relists": Metric("relists", "", "less"),
     "sync_p50_ms": Metric("time to sync, p50", "ms", "less"),
     "sync_ms": Metric("time to sync, slowest watcher", "ms", "less"),
+    "expiry_p50_ms": Metric("time from an expiry to its event, p50", "ms", "less"),
+    "expiry_p99_ms": Metric("time from an expiry to its event, p99", "ms", "less"),
+    "expiry_max_ms": Metric("time from an expiry to its event, max", "ms", "less"),
     "compacted": Metric("watchers hit by compaction or 410", "", "less"),
     "compacted_events": Metric("events skipped by compaction or 410", "", "less"),
     **SCENARIO_METRICS,
@@ -172,6 +176,10 @@ def _metrics_of_watch(watch: WatchResult) -> dict[str, Any]:
     if watch.sync_ms is not None:
         metrics["sync_p50_ms"] = watch.sync_ms.p50
         metrics["sync_ms"] = watch.sync_ms.max
+    if watch.expiry_ms is not None:
+        metrics["expiry_p50_ms"] = watch.expiry_ms.p50
+        metrics["expiry_p99_ms"] = watch.expiry_ms.p99
+        metrics["expiry_max_ms"] = watch.expiry_ms.max
     return metrics
 
 

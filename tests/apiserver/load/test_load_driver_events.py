@@ -167,7 +167,8 @@ def test_changed_contents_are_damaged_unless_another_client_has_changed_them(wat
     assert watch.parse("MODIFIED", obj) == [(7, 4, UPDATE, DAMAGED, 0, 0)]
     obj["metadata"]["resourceVersion"] = "8"
     obj["metadata"]["managedFields"].append({**OUR_FIELDS, "manager": "kubectl"})
-    assert watch.parse("MODIFIED", obj)[0][3] == (FOREIGN if change == "the stamp" else 99)
+    # No client can move an object to another namespace.
+    assert watch.parse("MODIFIED", obj)[0][3] == {"the stamp": FOREIGN, "the namespace": DAMAGED}.get(change, 99)
 
 
 def test_watchers_must_get_the_same_object_for_a_revision(watch: Watch):

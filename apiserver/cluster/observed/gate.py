@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from apiserver.client import Client, InformerFactory, Object, TimerClock, key_of
 from apiserver.cluster.observed.reads import Read, ReportingBody, Watch, find_watch_start
-from apiserver.cluster.observed.states import Hold, Timeline, describe_timelines
+from apiserver.cluster.observed.states import Hold, Timeline, describe_timelines, is_container_running
 from apiserver.features import using_features
 from apiserver.server import ApiServer
 from apiserver.server.fault_injection.matching import RequestMatcher, is_builtin_component
@@ -164,7 +164,7 @@ class ObserverGate:
         assert resource is not None
 
         if info.subresource == "log" and parse_bool(request.query, "follow"):
-            self._on_log_followed(f"{info.namespace}/{info.name}")
+            self._on_log_followed(f"{info.namespace}/{info.name}", request.query.get("container", ""))
         elif info.verb == "watch" and response.stream is not None:
             newest = max((timeline.revision for timeline in self._timelines.values()), default=0)
             watch = Watch(Read(request, resource), find_watch_start(request, newest))
@@ -203,10 +203,15 @@ class ObserverGate:
             timeline.current.on_event(self._loop.time())
             self._update_wait(timeline)
 
-    def _on_log_followed(self, key: str) -> None:
-        """Ends a state that the client has seen. The client now waits for the container's exit, and polls no more."""
+    def _on_log_followed(self, key: str, container: str) -> None:
+        """Ends a state that the client has seen. The client now waits for the container's exit, and polls no more.
+
+        The log of a container that has exited ends at once, so the client may still act on the state after it.
+        """
         for timeline in self._timelines.values():
             hold = timeline.current
-            if timeline.kind == "pod" and key_of(timeline.obj) == key and hold is not None and hold.is_seen:
+            if timeline.kind != "pod" or key_of(timeline.obj) != key or hold is None:
+                continue
+            if hold.is_seen and is_container_running(timeline.obj, container):
                 hold.end()
                 self._update_wait(timeline)

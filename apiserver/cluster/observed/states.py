@@ -66,6 +66,16 @@ def read_pod_state(pod: Object) -> State:
     return State(name, (node, is_deleting(pod), status.get("phase"), conditions, tuple(containers)))
 
 
+def is_container_running(pod: Object, name: str) -> bool:
+    """Returns whether a container or an init container runs. As in a request for a log, "" names the only container."""
+    name = name or pod["spec"]["containers"][0]["name"]
+    status = pod.get("status") or {}
+    for container in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
+        if container["name"] == name:
+            return "running" in (container.get("state") or {})
+    return False
+
+
 def read_job_state(job: Object) -> State | None:
     """Returns NO_POD for a Job that its controller has yet to start, and None for any other Job."""
     if (job.get("status") or {}).get("startTime") or job["spec"].get("suspend") or is_deleting(job):

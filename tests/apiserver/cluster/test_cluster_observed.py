@@ -226,6 +226,17 @@ def test_the_client_can_act_on_the_state_that_it_has_seen(kube: LocalCluster):
         assert b"is waiting to start: ContainerCreating" in response.read()
 
 
+@pytest.mark.parametrize(("state", "ends"), [("running", True), ("terminated", False)])
+def test_a_followed_log_ends_a_state_only_if_its_container_runs(kube: LocalCluster, state: str, ends: bool):
+    kube.apply(pod(nodeName="node-0", initContainers=[{"name": "setup", "image": "busybox", "command": ["true"]}]))
+    poll(kube, PODS)
+    while state not in kube.get("pod/p")["status"]["initContainerStatuses"][0]["state"]:
+        poll(kube, PODS)
+    seen = json.loads(poll(kube, f"{PODS}/p", times=1))["status"]
+    poll(kube, f"{PODS}/p/log?container=setup&follow=true", times=1)
+    assert (kube.get("pod/p")["status"] != seen) == ends
+
+
 def test_the_time_to_act_begins_when_the_state_is_first_seen(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.undo()
     hold = Hold(NO_POD, 1, timeout_s=10, until_s=10)

@@ -44,5 +44,5 @@ def exit_code_of(pod: Object, default: int = 0, name: str = EXIT_CODE) -> int:
 
 
 def is_exit_code(value: str) -> bool:
-    """Returns whether the value of an annotation is a valid exit code: a number of at most three digits."""
-    return value.isascii() and value.isdigit() and len(value) < 4
+    """Returns whether the value of an annotation is a valid exit code: a number from 0 to 255."""
+    return value.isascii() and value.isdigit() and len(value) < 4 and int(value) <= 255

@@ -169,6 +169,8 @@ def test_an_init_container_with_an_unknown_exit_code_fails_its_job(strict: Local
         ("./migrate", ".prepare", "3", "Failed"),
         ("until pg_isready; do sleep 1; done", ".prepare", "0", "Succeeded"),
         ("until nc -z db 5432; do sleep 1; done", ".prepare", "0", "Pending"),
+        ("./migrate", ".prepare", "255", "Failed"),
+        ("./migrate", ".prepare", "256", "OutcomeUnknown"),
         ("./migrate", "", "0", "OutcomeUnknown"),
         ("./migrate", ".c", "0", "OutcomeUnknown"),
     ],

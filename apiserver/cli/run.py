@@ -51,6 +51,8 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
             await cancel_tasks([failure])
         outcome = f"{os.path.basename(command[0])} exited with code {code}"
         with suppress(OSError):  # a full disk behind stderr must not replace the command's exit code
+            if isinstance(running.cluster, LocalBackend) and (warning := running.cluster.take_observer_warning()):
+                echo(f"apiserver: {warning}", file=sys.stderr)
             if code == 0:
                 if assumptions := describe_assumptions(await fetch_assumptions(running.client)):
                     echo(f"apiserver: {outcome}. {assumptions}", file=sys.stderr)

@@ -805,6 +805,12 @@ class LocalBackend:
         gate = self._started_plane.builtin.gate
         return "" if gate is None else gate.describe()
 
+    def take_observer_warning(self) -> str:
+        """Returns a warning, once, if the observer of `delays="observed"` seems to have the wrong name; otherwise ""."""
+        if self._plane is None or self._plane.builtin.gate is None:
+            return ""
+        return self._plane.builtin.gate.take_warning()
+
     def take_new_assumptions(self) -> Assumptions:
         """Returns what was assumed since the last call, even if a restore has removed it from the record since."""
         if self._plane is None:

@@ -406,6 +406,14 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
 
 def _take_warnings(backend: LocalBackend) -> list[Warning]:
+    """Returns the new reasons to doubt a test that has passed."""
+    found = _take_assumption_warnings(backend)
+    if message := backend.take_observer_warning():
+        found.append(UserWarning(message))
+    return found
+
+
+def _take_assumption_warnings(backend: LocalBackend) -> list[Warning]:
     """Returns a warning if the success of a pod was assumed since the last call."""
     completions = backend.take_new_assumptions().only(Outcome.COMPLETES)
     if not completions.pods and not any(completions.dropped.values()):

@@ -56,6 +56,8 @@ class ObserverGate:
         self._deleted: deque[str] = deque()
         self._watches: set[Watch] = set()
         self._waiting: dict[Timeline, _Waiting] = {}
+        self._has_observer_read = False
+        self._other_reader = ""  # the last client that has read pods or Jobs, and is not the observer
         client = Client(server.in_process_transport(shares_objects=True), user_agent="kube-apiserver/kvcluster")
         self._following = self._loop.create_task(self._follow(InformerFactory(client, clock)))
 
@@ -68,6 +70,16 @@ class ObserverGate:
     def describe(self) -> str:
         """Returns the lines of a failure report that say which states the observer has seen."""
         return describe_timelines(self._timelines.values())
+
+    def take_warning(self) -> str:
+        """Returns a warning, once, if only other clients than the named observer have read pods or Jobs; otherwise ""."""
+        other_reader, self._other_reader = self._other_reader, ""
+        if self._has_observer_read or not other_reader:
+            return ""
+        return (
+            f"the observer ({self._observer.description}) has read no pod or Job, but {other_reader} has. "
+            "If that is the client under test, it may have missed states: correct the name of the observer."
+        )
 
     # -- the components -------------------------------------------------------------------------------------------------
 
@@ -158,8 +170,13 @@ class ObserverGate:
         if response.status != HTTPStatus.OK or response.is_lost or isinstance(response.stream, CutBody):
             return response
         # A pattern for the user can match our own commands and components too.
-        if is_builtin_component(request.headers.get("user-agent", "")) or not self._observer.covers_request(request):
+        user_agent = request.headers.get("user-agent", "")
+        if is_builtin_component(user_agent):
             return response
+        if not self._observer.covers_request(request):
+            self._other_reader = f"the user {request.user.name!r} with the User-Agent {user_agent!r}"
+            return response
+        self._has_observer_read = True
         resource = self._registry.catalog.find(info.group, info.version, info.resource)
         assert resource is not None
 

@@ -20,6 +20,7 @@ from apiserver.cluster.observed.gate import ObserverGate
 from apiserver.cluster.observed.states import AFTER_EVENT_S, AFTER_POLL_S, NO_POD, POLLS, Hold
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.fixture import _describe
+from kvcluster.support.faults.checks import find_checks
 from kvcluster.support.timing.virtual_clock import TIME_MODES, TimeMode
 from tests.apiserver.nodes.sequences.kinds import GONE, KINDS, describe_event
 from tests.apiserver.nodes.sequences.test_sequences_recorded import EXPECTED
@@ -265,6 +266,16 @@ def test_only_the_named_client_counts(user: str, counts: bool):
         assert not is_scheduled(kube)
         poll(kube, PODS)
         assert is_scheduled(kube) == counts
+        assert bool(thread_of(kube).run(backend_of(kube).take_observer_warning)) != counts
+
+
+def test_a_misspelled_observer_causes_a_warning():
+    with observed(observer_user_agent="runer") as kube:
+        poll(kube, PODS, times=1)
+        checks = find_checks(kube)
+        assert checks is not None
+        with pytest.warns(UserWarning, match=r"runer.* has read no pod or Job, but .*'runner/1\.0'"):
+            checks.issue_warnings()  # as the plugin does after a test has passed
 
 
 @pytest.mark.parametrize("time", TIME_MODES)
@@ -344,20 +355,21 @@ raise SystemExit(7)
 
 @pytest.mark.integration
 @pytest.mark.parametrize(
-    ("flag", "code", "output"),
+    ("flags", "code", "output"),
     [
         ("--observer-timeout=1h", 7, "pod default/p: not scheduled, scheduled, ContainerCreating"),
+        ("--observer-user=nobody --observer-timeout=10ms", 7, "has read no pod or Job"),
         ("--processes", 2, "--delays observed needs a single-process cluster"),
     ],
 )
-def test_apiserver_run(flag: str, code: int, output: str):
+def test_apiserver_run(flags: str, code: int, output: str):
     command = [
         sys.executable,
         "-m",
         "apiserver",
         "run",
         "--delays=observed",
-        flag,
+        *flags.split(),
         "--",
         sys.executable,
         "-c",

@@ -50,7 +50,7 @@ All runs of an exploration start with nearly the same objects, and their CRDs ca
 """
 
 
-class Change(NamedTuple):
+class LifecycleEvent(NamedTuple):
     """The create of an object, or the beginning of its deletion. `step` counts the calls of `mark_step` before it."""
 
     name: ObjectName
@@ -79,7 +79,7 @@ class EndState:
     objects: dict[ObjectName, Object] = field(default_factory=dict)
     deleted: list[tuple[ObjectName, Object]] = field(default_factory=list)
     written: set[ObjectName] = field(default_factory=set)
-    history: list[Change] = field(default_factory=list)
+    history: list[LifecycleEvent] = field(default_factory=list)
     starts: dict[str, dict[str, ContainerStart]] = field(default_factory=dict)
     chosen_nodes: set[str] = field(default_factory=set)
     resources: dict[tuple[str, str], Resource] = field(default_factory=dict)
@@ -236,9 +236,9 @@ class StateRecorder:
         if resource := self._registry.catalog.find_kind(name.group, obj["apiVersion"].rpartition("/")[2], name.kind):
             state.resources[name.group_kind] = resource
         if previous is None:
-            state.history.append(Change(name, is_create=True, step=self._step))
+            state.history.append(LifecycleEvent(name, is_create=True, step=self._step))
         elif (event.is_delete or is_deleting(obj)) and not is_deleting(previous):
-            state.history.append(Change(name, is_create=False, step=self._step))
+            state.history.append(LifecycleEvent(name, is_create=False, step=self._step))
         if event.is_delete:
             state.objects.pop(name, None)
             state.deleted.append((name, obj))

@@ -9,7 +9,7 @@ from collections import Counter
 from functools import cached_property
 
 from apiserver.client import Object, is_deleting
-from apiserver.explore.comparing.end_state import Change, EndState
+from apiserver.explore.comparing.end_state import EndState, LifecycleEvent
 from apiserver.explore.comparing.fields import Branch, build_tree
 from apiserver.explore.comparing.names import GroupKind, NamePatterns, StableNames
 from apiserver.explore.comparing.places import Place
@@ -39,7 +39,7 @@ class StableState:
         self._groups: dict[GroupKind, dict[ObjectName, list[Object]]] = {}
         self._trees: dict[ObjectName, list[Branch]] = {}
         self._living: dict[ObjectName, int] = {}
-        self.history: dict[ObjectName, list[Change]] = {}
+        self.history: dict[ObjectName, list[LifecycleEvent]] = {}
         for change in state.history:
             self.history.setdefault(self.names.translate(change.name), []).append(change)
         for name in state.written:

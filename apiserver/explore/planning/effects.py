@@ -26,7 +26,7 @@ _NEEDS_QUOTES = re.compile(r"[^\w./-]", re.ASCII)
 _REMOVED = "null"
 
 
-class Change(NamedTuple):
+class FieldWrite(NamedTuple):
     """A field that a write changes, and its new value. The value "" stands for any."""
 
     path: str
@@ -59,10 +59,12 @@ class Change(NamedTuple):
         return marks.index(True), self.value in (_REMOVED, "0", "false", "False"), "hash-" in self.value, str(self)
 
 
-def find_changes(before: Any, after: Any) -> frozenset[Change]:
+def find_changes(before: Any, after: Any) -> frozenset[FieldWrite]:
     """Returns the fields in which two versions of an object differ. An empty list or map counts as absent."""
     old, new = dict(_flatten(before, "")), dict(_flatten(after, ""))
-    return frozenset(Change(path, _format(path, new.get(path))) for path in old | new if old.get(path) != new.get(path))
+    return frozenset(
+        FieldWrite(path, _format(path, new.get(path))) for path in old | new if old.get(path) != new.get(path)
+    )
 
 
 def _flatten(value: Any, path: str) -> Iterator[tuple[str, Any]]:

@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from apiserver.explore.planning.effects import Change
+from apiserver.explore.planning.effects import FieldWrite
 from apiserver.explore.planning.tracker import CONFLICT, Observation
 from apiserver.explore.results import Point, Step
 from apiserver.server.interception import LoggedRequest
@@ -125,26 +125,26 @@ class _History:
     def name_effect(self, reference: int, observation: Observation) -> str:
         """Returns the effect by which other runs can best recognize a request."""
         names = [self._drop_varying_value(reference, change) for change in observation.changes]
-        repeated = [name for name in names if self._count_references(Change(name.path)) >= self._quorum]
+        repeated = [name for name in names if self._count_references(FieldWrite(name.path)) >= self._quorum]
         return str(min(repeated, key=self._rank)) if repeated else observation.effect
 
-    def _drop_varying_value(self, reference: int, change: Change) -> Change:
+    def _drop_varying_value(self, reference: int, change: FieldWrite) -> FieldWrite:
         """Keeps a value that other runs can have too, even if it is an intermediate one that they may skip."""
         histories = self._values[change.path]
         final_values = {values[-1] for values in histories if values}
         if len(final_values) > 1 and change.value == histories[reference][-1]:
-            return Change(change.path)
+            return FieldWrite(change.path)
 
         def is_unique(value: str) -> bool:
-            return self._count_references(Change(change.path, value)) < self._quorum
+            return self._count_references(FieldWrite(change.path, value)) < self._quorum
 
         is_random = is_unique(change.value) and all(any(map(is_unique, values)) for values in histories)
-        return Change(change.path) if is_random else change
+        return FieldWrite(change.path) if is_random else change
 
-    def _count_references(self, change: Change) -> int:
+    def _count_references(self, change: FieldWrite) -> int:
         return sum(change.value in values if change.value else bool(values) for values in self._values[change.path])
 
-    def _rank(self, change: Change) -> tuple[object, ...]:
+    def _rank(self, change: FieldWrite) -> tuple[object, ...]:
         histories = self._values[change.path]
         is_final = all(values[-1:] == [change.value] for values in histories)
         counts = {values.count(change.value) if change.value else len(values) for values in histories}

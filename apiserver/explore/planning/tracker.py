@@ -11,7 +11,7 @@ from fnmatch import fnmatchcase
 from typing import Any, NamedTuple, Self
 
 from apiserver.errors import StatusError
-from apiserver.explore.planning.effects import Change, find_changes
+from apiserver.explore.planning.effects import FieldWrite, find_changes
 from apiserver.explore.results import Point
 from apiserver.server.interception import (
     MASTERS,
@@ -71,7 +71,7 @@ class Observation(NamedTuple):
     name: str
     step: int
     effect: str = ""
-    changes: frozenset[Change] = frozenset()
+    changes: frozenset[FieldWrite] = frozenset()
 
     def has_target_of(self, point: Point) -> bool:
         """Returns whether the request has the verb, the object and the step of a point."""

@@ -20,7 +20,7 @@ import orjson
 
 from apiserver.diagnosis.assumptions import Assumptions
 from apiserver.errors import StatusError
-from apiserver.explore.comparing.end_state import Change, EndState
+from apiserver.explore.comparing.end_state import EndState, LifecycleEvent
 from apiserver.explore.comparing.pod_inputs import ContainerStart, PodInput
 from apiserver.explore.comparing.times import Period
 from apiserver.explore.differences import ObjectName
@@ -40,10 +40,11 @@ from apiserver.testing.operator.samples import ClientSample, ProcessState
 ROOT = Path(__file__).resolve().parents[4]
 OPERATOR_NAMESPACE = "website-system"
 TUPLES: Mapping[str, Any] = {
-    "FieldChange": effects.Change,
+    "FieldChange": effects.FieldWrite,
+    "Change": LifecycleEvent,
     **{
         each.__name__: each
-        for each in (Change, ContainerStart, Details, ObjectName, Observation, Period, PodInput, ScenarioStatus, Step)
+        for each in (ContainerStart, Details, ObjectName, Observation, Period, PodInput, ScenarioStatus, Step)
     },
 }
 TAGS = {each: tag for tag, each in TUPLES.items()}

@@ -86,6 +86,7 @@ class Explorer:
         self._references: list[Recording] = []
         self._expected: ExpectedScenario | None = None
         self._plan = Plan([], [], [])
+        self._cases: list[Case] = []
         self._left_out_checks: list[LeftOut] = []
         self._findings: list[Alarm] = []  # those without a fault or a check; most are warnings
         self._notes: list[str] = []
@@ -128,6 +129,7 @@ class Explorer:
             faults = order_for_execution(self._plan.faults, has_budget=self._budget_s < inf)
             fault_cases = [FaultCase(self._expected, fault) for fault in faults]
 
+        self._cases = [*fault_cases, *check_cases]
         self.planned = [*(case.planned for case in fault_cases), *checks]
         if not inputs.list_only:
             size = f"{pluralize(len(fault_cases), 'fault')} and {pluralize(len(checks), 'check')}"
@@ -136,7 +138,7 @@ class Explorer:
             # A replay has no deadline, but the same scenario as the exploration that has printed it.
             budget_s = inf if selection.is_replay else self._budget_s
             try:
-                await self.scheduler.run([*fault_cases, *check_cases], budget_s)
+                await self.scheduler.run(self._cases, budget_s)
             except ExplorationError as error:  # the alarms so far must not get lost
                 self._error = str(error)
 
@@ -387,9 +389,15 @@ class Explorer:
                     hint = "The budget or `only` has left them out." if self._inputs.all_fields else ALL_FIELDS_HINT
                     notes.append(f"The schema of {checks.sample.label} has further fields. {hint}")
         runs = [results[planned] for planned in in_order if planned in results]
+        vacuous = {case.planned: case.why_vacuous for case in self._cases if case.why_vacuous}
+        has_further_fields = not all(checks.first.changes.is_complete for checks in self._checks)
+        claimed = list_claimed(
+            in_order, runs, self._selection, exploration.left_out, vacuous, has_further_fields=has_further_fields
+        )
         return exploration._replace(
             runs=runs,
-            claimed=list_claimed(in_order, runs, self._selection),
+            claimed=claimed,
+            vacuous=vacuous,
             budget_s=self._budget_s,
             left_out=[*exploration.left_out, *(LeftOut(each, reason) for each in in_order if each not in results)],
             not_compared=list(dict.fromkeys(not_compared)),

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from math import inf
+from types import MappingProxyType
 from typing import Literal, NamedTuple, get_args
 
 from apiserver.explore.differences import Difference, NotCompared
@@ -29,6 +30,9 @@ Verdict = Literal[
 ]
 FAILURES: tuple[Verdict, ...] = ("wrong state", "never idle", "operator exited", "scenario failed", "permission denied")
 """The verdicts that raise an alarm. A "warning" is a failure that a tolerance covers (tolerances.py)."""
+
+DOUBTS = ("unconfirmed", "also-without-fault", "simulated-pod")
+"""The tolerances that doubt the cause of a failure. The others say that what has happened is acceptable."""
 
 Omission = Literal["interrupted", "over budget", "other shard", "skipped", "not selected", "equal write"]
 """Why a fault or a check got no run."""
@@ -197,7 +201,9 @@ class Run(NamedTuple):
         is_late: Whether the state became right only after a delay, such as a retry timer.
         is_applicable: False if the run is "not checked" because there is nothing to check. For example, a sample has
             no image that could be broken.
-        was_not_checked: Whether the run would be "not checked", if it had not shown a missing RBAC rule.
+        was_not_checked: Whether the run would be "not checked", if it had not shown a missing RBAC rule or a stack trace.
+        has_hidden_doubt: Whether the run is undecided although `tolerance` does not say so. For example, it has failed
+            before it got to its fault.
     """
 
     fault: PlannedFault | None
@@ -216,11 +222,17 @@ class Run(NamedTuple):
     is_late: bool = False
     is_applicable: bool = True
     was_not_checked: bool = False
+    has_hidden_doubt: bool = False
 
     @property
     def is_evidence(self) -> bool:
         """Whether the run has tested its fault or its check."""
         return self.verdict != "not checked" and not self.was_not_checked
+
+    @property
+    def is_undecided(self) -> bool:
+        """Whether the run has failed, but its fault or its check is not known to be the cause."""
+        return self.tolerance in DOUBTS or self.has_hidden_doubt
 
     @property
     def trial(self) -> PlannedFault | Check | None:
@@ -286,6 +298,8 @@ class Exploration(NamedTuple):
         claimed: What needs a run for a pass: "references", properties, kinds of faults, and the ids in `only`.
         obstacle: Why no fault could be tried, although some were selected; otherwise "".
         budget_s: The duration of the budget; infinite if there is none.
+        vacuous: The faults and checks whose pass proves nothing about their claim, each with the reason. An example is
+            the change of a field that has no effect.
     """
 
     references: Sequence[Run]
@@ -306,6 +320,7 @@ class Exploration(NamedTuple):
     claimed: Sequence[str] = ()
     obstacle: str = ""
     budget_s: float = inf
+    vacuous: Mapping[PlannedFault | Check, str] = MappingProxyType({})
 
 
 class ExplorationError(Exception):

@@ -713,7 +713,7 @@ class LocalCluster(KubeCluster):
             AssertionError: There are alarms. The message is the report.
             ExplorationError: The operator or the scenario fails without a fault, the runs without a fault disagree, an
                 id in `only` is unknown, or a sample has no CRD or is ignored. Or the result is inconclusive: a property,
-                a kind of fault or an id in `only` has no run that checked something.
+                a kind of fault or an id in `only` has an unconfirmed failure, or no run that could have failed.
             ExplorationInterrupted: Ctrl-C has stopped the exploration. It has the results so far.
             TypeError: There is neither a plain function as `scenario` nor a sample, or `operator` is not a list.
             ValueError: An argument is invalid, several Deployments could be the operator's, or the cluster has real

@@ -58,7 +58,7 @@ class Selection:
 
     Attributes:
         exact_ids: The ids in `only` that are no patterns. They override all other arguments.
-        named_properties: The properties that the user has asked for by name; none by default.
+        named_kinds: The properties and kinds of faults that the user has asked for by name; none by default.
         is_replay: Whether `only` has nothing else.
         has_checks: Whether any check of a property can be selected.
         has_faults: Whether any fault can.
@@ -77,9 +77,9 @@ class Selection:
     ) -> None:
         self._kinds = _check_kinds("faults", faults, FAULT_KINDS, may_be_empty=has_samples)
         self._properties = _check_kinds("properties", properties, PROPERTIES, may_be_empty=True)
-        self.named_properties = [] if properties is None else self._properties
         self._only, self._skip = _check_ids("only", only), _check_ids("skip", skip)
         self.exact_ids = [wanted for wanted in self._only if "*" not in wanted]
+        self.named_kinds = self._list_named_kinds([*_as_list(faults or ()), *_as_list(properties or ())])
         self._shard = _check_shard((1, 1) if shard is None else shard)
         self._all_writes = all_writes
         self._used: set[str] = set()  # the entries of `only` and `skip` that match a check
@@ -91,6 +91,18 @@ class Selection:
             raise ValueError("properties can be checked only with a sample")
         if not self.has_checks and not self.has_faults:
             raise ValueError("neither a property nor a fault is selected")
+
+    def _list_named_kinds(self, listed: Sequence[str]) -> list[str]:
+        """`listed` has the values of `faults` and `properties`. A pattern such as "down:*" names its kind too."""
+        beginnings = {wanted.partition(":")[0] for wanted in self._only or ["*"]}
+        named = []
+        for kind in (*self._properties, *self._kinds):
+            if any(fnmatchcase(f"{kind}:", skip) for skip in self._skip):
+                continue
+            is_in_pattern = any(fnmatchcase(kind, beginning) for beginning in beginnings - {"*"})
+            if is_in_pattern or (kind in listed and "*" in beginnings):
+                named.append(kind)
+        return named
 
     def _can_select(self, chosen: Sequence[str], kinds: Sequence[str]) -> bool:
         beginnings = [wanted.partition(":")[0] for wanted in self._only or ["*"]]

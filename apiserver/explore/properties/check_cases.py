@@ -243,6 +243,8 @@ class CheckCase(Case):
         effects = {(effect.name, effect.path) for effect in checks.states.list_effects(target.effects)}
         effects.discard((checks.sample.name, self.planned.field))  # a changed annotation is no effect
         checks.has_effect[self.planned] = bool(effects)
+        if not effects:
+            self.why_vacuous = "the changed field has no effect, even when the sample is created with it"
         return None
 
     async def refine(self, recording: Recording) -> bool:

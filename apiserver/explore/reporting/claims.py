@@ -1,17 +1,30 @@
-"""What an exploration claims, with its evidence. The outcome follows from the claims (kvcluster/support/claims.py)."""
+"""What an exploration claims, with its evidence. The outcome follows from the claims (kvcluster/support/claims.py).
+
+The unit of a claim is a run:
+
+    wrong        it is part of an alarm
+    undecided    it has failed, but its fault or its check is not known to be the cause
+    right        it could have failed, and has ended right, or in a way that a tolerance or the user accepts
+    not tried    the budget has ended before it
+
+Any other run is no unit. For example, its fault was never injected, or it has changed a field that has no effect.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Sequence
 from math import inf
 
 from apiserver.explore.planning.budget import estimate_sufficient_budget_s
 from apiserver.explore.planning.selection import Selection
-from apiserver.explore.results import FAULT_KINDS, PROPERTIES, Check, Exploration, PlannedFault, Run
+from apiserver.explore.reporting.layout import pluralize
+from apiserver.explore.results import FAULT_KINDS, PROPERTIES, Alarm, Check, Exploration, LeftOut, PlannedFault, Run
+from apiserver.explore.tolerances import EDIT_NOT_REVERTED, UNCONFIRMED
 from kvcluster.support.claims import Claim, Outcome, Statement, derive_outcome
 
 REFERENCES = "references"
 """The subject of the claim that the operator works without a fault."""
+CANNOT_HAPPEN = "no such fault can happen in this scenario"
 
 
 class ExploreStatement(Statement):
@@ -22,42 +35,72 @@ class ExploreStatement(Statement):
     RECOVERS = "the operator recovers from {subject}", "runs"
 
 
-def list_claimed(planned: Sequence[PlannedFault | Check], runs: Sequence[Run], selection: Selection) -> list[str]:
-    """Returns the subjects for `Exploration.claimed`. `planned` has the faults and checks that the user has selected.
+def list_claimed(
+    planned: Sequence[PlannedFault | Check],
+    runs: Sequence[Run],
+    selection: Selection,
+    deselected: Sequence[LeftOut] = (),
+    vacuous: Collection[PlannedFault | Check] = (),
+    *,
+    has_further_fields: bool = False,
+) -> list[str]:
+    """Returns the subjects for `Exploration.claimed`.
 
-    A property that says nothing about the samples is no subject, unless the user has asked for that property by name.
+    A property or a kind of fault of which no run could fail is no subject, unless the user has asked for it by name.
     An example is `recovery` for a sample without an image.
+
+    Args:
+        planned: The faults and checks that the user has selected.
+        runs: Their results.
+        selection: That selection.
+        deselected: The other faults and checks.
+        vacuous: Those whose pass proves nothing.
+        has_further_fields: Whether a schema has fields without a check. One of them may have an effect.
     """
-    inapplicable = {run.trial for run in runs if not run.is_applicable}
+    cannot_fail = {*vacuous, *(run.trial for run in runs if not run.is_applicable)}
     subjects = [REFERENCES]
     for each in planned:
-        if each not in inapplicable or each.kind in selection.named_properties:
+        may_fail_elsewhere = each.kind == "path-independence" and has_further_fields
+        if each not in cannot_fail or may_fail_elsewhere or each.kind in selection.named_kinds:
             subjects.append(each.kind)
         if each.id in selection.exact_ids:
             subjects.append(each.id)
+
+    # A kind of fault that the user has named may not be able to happen at all.
+    deselected_kinds = {fault.kind for fault, _ in deselected}
+    subjects += [kind for kind in selection.named_kinds if kind in FAULT_KINDS and kind not in deselected_kinds]
     return list(dict.fromkeys(subjects))
 
 
 def list_claims(exploration: Exploration) -> list[Claim]:
     """Returns a claim for the references, for each property and kind of fault, and for each id in `only`."""
-    subjects = {*exploration.claimed}
-    subjects.update(run.trial.kind for run in exploration.runs if run.trial and run.is_applicable)
-    # Each alarm violates a claim. Even a run that had nothing to check may have shown a missing RBAC rule.
-    subjects.update(run.trial.kind for alarm in exploration.alarms for run in alarm.runs if run.trial)
-    subjects.update(fault.kind for fault, reason in exploration.left_out if reason in ("over budget", "interrupted"))
+    subjects = _find_subjects(exploration)
     kinds = [kind for kind in (*PROPERTIES, *FAULT_KINDS) if kind in subjects]
     run_ids = sorted(subjects - {REFERENCES, *kinds})
 
     claims = []
-    alarms_without_runs = sum(not alarm.runs for alarm in exploration.alarms)
-    if REFERENCES in subjects or alarms_without_runs:
-        right = max(len(exploration.references) - alarms_without_runs, 0)
-        claims.append(ExploreStatement.WORKS.claim(right=right, wrong=alarms_without_runs))
+    works = _claim_references(exploration)
+    if REFERENCES in subjects or works.wrong or works.undecided:
+        claims.append(works)
     claims += [_build_claim(subject, exploration) for subject in (*kinds, *run_ids)]
     if exploration.obstacle or not kinds:
         gap = exploration.obstacle or _explain_lack_of_runs(exploration)
         claims.append(ExploreStatement.RECOVERS.claim("faults", gap=gap.partition("\n")[0]))
     return claims
+
+
+def find_unclaimed(exploration: Exploration) -> dict[str, str]:
+    """Returns the properties and kinds of faults that have no claim because no run could fail, each with the reason."""
+    reasons: dict[str, str] = {trial.kind: reason for trial, reason in exploration.vacuous.items()}
+    possible = {fault.kind for fault, _ in exploration.left_out}
+    for run in exploration.runs:
+        if run.trial:
+            possible.add(run.trial.kind)
+            reasons.setdefault(run.trial.kind, run.remark or "the fault has had no effect")
+    if not possible.isdisjoint(FAULT_KINDS):  # otherwise no faults were planned
+        reasons.update((kind, CANNOT_HAPPEN) for kind in FAULT_KINDS if kind not in possible)
+    subjects = _find_subjects(exploration)
+    return {kind: reasons[kind] for kind in (*PROPERTIES, *FAULT_KINDS) if kind in reasons and kind not in subjects}
 
 
 def find_outcome(exploration: Exploration) -> Outcome:
@@ -79,42 +122,118 @@ def explain_outcome(exploration: Exploration) -> str:
     return (unshown[-1].gap or f"nothing shows that {unshown[-1].statement}") + further
 
 
+def _find_subjects(exploration: Exploration) -> set[str]:
+    trials = {run.trial for run in exploration.runs if run.is_applicable}
+    trials.update(fault for fault, reason in exploration.left_out if reason in ("over budget", "interrupted"))
+    trials.difference_update(exploration.vacuous)
+    # Each failure concerns a claim. Even a run that had nothing to check may have shown a missing RBAC rule.
+    trials |= _collect_trials(exploration.alarms)
+    trials.update(run.trial for run in _list_undecided(exploration))
+    return {*exploration.claimed, *(trial.kind for trial in trials if trial)}
+
+
+def _collect_trials(alarms: Iterable[Alarm]) -> set[PlannedFault | Check | None]:
+    return {run.trial for alarm in alarms for run in alarm.runs}
+
+
+def _list_undecided(exploration: Exploration) -> list[Run]:
+    """A user who accepts the symptoms of a run has decided it. A denial hides those symptoms, and so it decides nothing."""
+    accepted = [alarm for alarm in exploration.accepted if alarm.tolerance]
+    decided = _collect_trials([*exploration.alarms, *accepted])
+    return [run for run in exploration.runs if run.is_undecided and run.trial not in decided]
+
+
+def _list_right(exploration: Exploration) -> list[Run]:
+    excluded = {*exploration.vacuous, *_collect_trials(exploration.alarms)}
+    excluded.update(run.trial for run in _list_undecided(exploration))
+    # An edit that stays is allowed, but it does not show that the operator repairs anything.
+    excluded |= _collect_trials(each for each in exploration.warnings if each.tolerance == EDIT_NOT_REVERTED.id)
+    return [run for run in exploration.runs if run.is_evidence and run.trial not in excluded]
+
+
+def _claim_references(exploration: Exploration) -> Claim:
+    """A first reference that has failed is a run of the property `convergence`, and is right only if it is accepted."""
+    passed = sum(run.verdict == "passed" for run in exploration.references)
+    passed += sum(trial.kind == "convergence" for trial in _collect_trials(exploration.accepted) if trial)
+    wrong = sum(not alarm.runs for alarm in exploration.alarms)
+    crashes = [each for each in exploration.warnings if not each.runs and each.tolerance == UNCONFIRMED.id]
+    gap = f"a failure could not be confirmed: {crashes[0].symptoms[0]}" if crashes else ""
+    return ExploreStatement.WORKS.claim(right=max(passed - wrong, 0), wrong=wrong, undecided=len(crashes), gap=gap)
+
+
+def _is_about(subject: str, trial: PlannedFault | Check | None) -> bool:
+    return trial is not None and subject in (trial.kind, trial.id)
+
+
+def _is_property(subject: str) -> bool:
+    return subject.partition(":")[0] in PROPERTIES
+
+
 def _build_claim(subject: str, exploration: Exploration) -> Claim:
     """Returns the claim for a property, a kind of fault or the id of a run."""
+    right = [run for run in _list_right(exploration) if _is_about(subject, run.trial)]
+    undecided = [run.trial for run in _list_undecided(exploration) if run.trial and _is_about(subject, run.trial)]
+    wrong = sum(_is_about(subject, trial) for trial in _collect_trials(exploration.alarms))
+    omissions = [
+        reason
+        for fault, reason in exploration.left_out
+        if _is_about(subject, fault) and fault not in exploration.vacuous
+    ]
 
-    def is_about(trial: PlannedFault | Check | None) -> bool:
-        return trial is not None and subject in (trial.kind, trial.id)
+    gap = ""
+    if undecided:
+        gap = f"the run {undecided[0].id} has failed, but its cause could not be confirmed"
+    elif not right and not wrong:
+        gap = _explain_lack_of_evidence(subject, exploration, omissions)
 
-    is_property = subject.partition(":")[0] in PROPERTIES
-    statement = ExploreStatement.HAS_PROPERTY if is_property else ExploreStatement.RECOVERS
-    runs = [run for run in exploration.runs if is_about(run.trial)]
-    checked = sum(run.is_evidence for run in runs)
-    violations = sum(is_about(run.trial) for alarm in exploration.alarms for run in alarm.runs)
-    reasons = {reason for fault, reason in exploration.left_out if is_about(fault)}
+    details = []
+    if tolerated := sum(run.verdict != "passed" for run in right):
+        details.append(f"{tolerated} right with a warning or an accepted alarm")
+    runs = sum(_is_about(subject, run.trial) for run in exploration.runs)
+    if uncounted := runs - len(right) - wrong - len(undecided):
+        details.append(f"{pluralize(uncounted, 'further run')} proved nothing")
 
-    if checked:
-        gap = ""
-    elif "over budget" in reasons:
-        gap = f"{subject} got no result within the budget"
-        if ":" in subject:
-            gap += "; replay that id without a pattern beside it, since a replay has no deadline"
-    elif "interrupted" in reasons or not runs:
-        gap = f"{subject} got no result"
+    statement = ExploreStatement.HAS_PROPERTY if _is_property(subject) else ExploreStatement.RECOVERS
+    return statement.claim(
+        subject,
+        right=len(right),
+        wrong=wrong,
+        undecided=len(undecided) + omissions.count("interrupted"),
+        untried=omissions.count("over budget"),
+        gap=gap,
+        detail=", ".join(details),
+    )
+
+
+def _explain_lack_of_evidence(subject: str, exploration: Exploration, omissions: Collection[str]) -> str:
+    """Returns why no run of a claim is right or wrong. `omissions` has the reasons of those that were left out."""
+    is_id = ":" in subject
+    if "over budget" in omissions:
+        remedy = "; replay that id without a pattern beside it, since a replay has no deadline" if is_id else ""
+        return f"{subject} got no result within the budget{remedy}"
+    if "interrupted" in omissions or (exploration.obstacle and not _is_property(subject)):
+        return f"{subject} got no result"
+
+    runs = [run for run in exploration.runs if _is_about(subject, run.trial)]
+    runs = [run for run in runs if run.trial not in exploration.vacuous or not run.is_evidence]
+    vacuities = [reason for trial, reason in exploration.vacuous.items() if _is_about(subject, trial)]
+    if runs and _is_property(subject):
+        gap = f"{subject} could not be checked: {runs[0].remark or runs[0].error}"
+    elif runs:
+        gap = f"the fault {subject} was not injected: {runs[0].remark or 'no run reached its point'}"
+    elif vacuities:
+        gap = f"no run of {subject} could have failed: {vacuities[0]}"
+    elif subject in FAULT_KINDS:
+        gap = f"the fault {subject} was not injected: {CANNOT_HAPPEN}"
     else:
-        if is_property:
-            gap = f"{subject} could not be checked: {runs[0].remark}"
-        else:
-            gap = f"the fault {subject} was not injected: {runs[0].remark or 'no run reached its point'}"
-        if ":" not in subject:
-            gap += f"; to do without it, skip '{subject}:*'"
-    return statement.claim(subject, right=max(checked - violations, 0), wrong=violations, gap=gap)
+        return f"{subject} got no result"
+    return gap if is_id else f"{gap}; to do without it, skip '{subject}:*'"
 
 
 def _list_kinds_over_budget(exploration: Exploration) -> list[str]:
     """Returns the properties and the kinds of faults that have no evidence because of the budget."""
-    kinds = {fault.kind for fault, reason in exploration.left_out if reason == "over budget"}
-    kinds -= {run.trial.kind for run in exploration.runs if run.trial and run.is_evidence}
-    return [kind for kind in (*PROPERTIES, *FAULT_KINDS) if kind in kinds]
+    claims = {kind: _build_claim(kind, exploration) for kind in (*PROPERTIES, *FAULT_KINDS)}
+    return [kind for kind, claim in claims.items() if 0 < claim.untried == claim.total]
 
 
 def _suggest_budget(exploration: Exploration) -> str:
@@ -127,6 +246,8 @@ def _suggest_budget(exploration: Exploration) -> str:
 
 
 def _explain_lack_of_runs(exploration: Exploration) -> str:
+    if exploration.vacuous:
+        return f"no run could have failed: {next(iter(exploration.vacuous.values()))}"
     if exploration.runs:
         parts = ["no property could be checked, and no fault was injected", exploration.runs[0].remark]
         return ": ".join(filter(None, parts))

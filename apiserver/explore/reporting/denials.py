@@ -35,6 +35,7 @@ def blame_missing_rules(run: Run, usual: Iterable[MissingRule]) -> Run:
         tolerance="",
         is_late=False,
         was_not_checked=not run.is_evidence,
+        has_hidden_doubt=run.is_undecided,
     )
 
 

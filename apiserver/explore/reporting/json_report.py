@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from apiserver.explore.reporting.claims import explain_outcome, list_claims
+from apiserver.explore.reporting.claims import explain_outcome, find_unclaimed, list_claims
 from apiserver.explore.reporting.evidence import format_requests
 from apiserver.explore.reporting.report import name_outcome
 from apiserver.explore.results import Alarm, Check, Exploration, PlannedFault, Run
@@ -17,6 +17,7 @@ def format_json(exploration: Exploration) -> str:
         "outcome": name_outcome(exploration),
         "error": explain_outcome(exploration),
         "claims": [claim.to_json() for claim in list_claims(exploration)],
+        "not_claimed": find_unclaimed(exploration),
         "alarms": [_describe_alarm(alarm) for alarm in exploration.alarms],
         "warnings": [_describe_alarm(alarm) for alarm in exploration.warnings],
         "accepted": [_describe_alarm(alarm) | {"reason": alarm.reason} for alarm in exploration.accepted],

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from apiserver.explore.reporting.accepted import suggest_entry
-from apiserver.explore.reporting.claims import explain_outcome, find_outcome, list_claims
+from apiserver.explore.reporting.claims import explain_outcome, find_outcome, find_unclaimed, list_claims
 from apiserver.explore.reporting.coverage import count_verdicts, format_coverage
 from apiserver.explore.reporting.evidence import format_evidence
 from apiserver.explore.reporting.layout import indent, limit, pluralize, section
@@ -65,6 +65,7 @@ def format_report(exploration: Exploration, replay: Replay = replay_in_python) -
         *section("What was tried:", format_matrix(exploration)),
         *format_coverage(exploration),
         *section("Claims:", [str(claim) for claim in list_claims(exploration)]),
+        *section("Not claimed, because no run could fail:", align(list(find_unclaimed(exploration).items()))),
     ]
     blocks.append("\n".join(sections[1:]))
     blocks += [f"Note: {note}" for note in exploration.notes]

@@ -31,12 +31,15 @@ class Case(ABC):
         planned: The fault or the check.
         position: The cases of a shared run are sorted by it.
         has_started: Whether a run has tried this id. The case then gets its verdict even if the budget is spent.
+        why_vacuous: Why a pass would prove nothing about the claim; otherwise "". `prepare` may find that out. Such a
+            case still runs if there is time, since it can reveal other bugs, such as a crash.
     """
 
     def __init__(self, planned: PlannedFault | Check, position: int) -> None:
         self.planned = planned
         self.position = position
         self.has_started = False
+        self.why_vacuous = ""
 
     async def prepare(self) -> Recording | None:
         """Records what the expected state needs. Returns a recording that takes the place of the first run, if any."""

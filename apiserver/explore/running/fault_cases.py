@@ -15,6 +15,7 @@ from apiserver.explore.comparing.comparison import ExpectedState, ReferencesDisa
 from apiserver.explore.comparing.end_state import EndState
 from apiserver.explore.differences import NotCompared
 from apiserver.explore.planning.points import Location, locate_points
+from apiserver.explore.planning.tracker import READS
 from apiserver.explore.results import ExplorationError, FaultKind, PlannedFault, Run, Step
 from apiserver.explore.running.cases import Case, Control
 from apiserver.explore.running.experiment import (
@@ -84,6 +85,7 @@ class ExpectedScenario:
         common = min(count_equal_steps(first.trace.steps, reference.trace.steps) for reference in references)
         self._steps = first.trace.steps[:common]
         self._has_other_steps = any(len(reference.trace.steps) > common for reference in references)
+        self._first_handled_step = min(map(_find_first_handled_step, references))
         self._states: dict[int, ExpectedState] = {}
         expectations = []
         for number in range(common + 1):
@@ -112,6 +114,16 @@ class ExpectedScenario:
     def is_compared(self, checkpoint: int) -> bool:
         """Returns whether every run compares the state at a checkpoint that is followed by a step."""
         return checkpoint in self._states and checkpoint < len(self._steps)
+
+    def explain_vacuity(self, fault: PlannedFault) -> str:
+        """Returns why a fault leaves the operator nothing to recover from; otherwise ""."""
+        if not isinstance(fault.at, Step):
+            return ""
+        if fault.kind == "down" and fault.at.number <= self._first_handled_step:
+            return "an operator that is down before it has handled a step has only an ordinary start"
+        if fault.kind == "expired" and fault.at.number < self._first_handled_step:
+            return "the operator misses no event to which it reacts"
+        return ""
 
     def _assess(self, number: int, earlier: Sequence[Checkpoint], state: EndState) -> Assessment:
         last_compared = max((checkpoint.number for checkpoint in earlier if not checkpoint.is_skipped), default=-1)
@@ -146,6 +158,20 @@ class ExpectedScenario:
         return notes
 
 
+def _find_first_handled_step(reference: Recording) -> int:
+    """Returns the first step after which the operator writes. Earlier steps only prepare, for example a namespace.
+
+    Returns 0 if the scenario begins with a change of what the operator has found and handled at its start.
+    """
+    begins_with_create = any(step.method in ("apply", "create") for step in reference.trace.steps[:1])
+    for checkpoint in reference.checkpoints:
+        if checkpoint.number == 0 and begins_with_create:
+            continue  # these writes belong to any start: for example, the operator installs its CRD
+        if any(verb not in READS for verb, _ in checkpoint.activity.requests):
+            return checkpoint.number
+    return UNTIL_THE_END
+
+
 class FaultCase(Case):
     """A fault in a scenario.
 
@@ -167,6 +193,7 @@ class FaultCase(Case):
         # No other fault may be between `position` and this step. If its own step is unknown, a fault needs a whole run.
         self._last_step = max(step, self._spans_until) if location else UNTIL_THE_END
         super().__init__(fault, position=step - 1 if fault.kind == "early" else step)
+        self.why_vacuous = expected.explain_vacuity(fault)
 
     def can_follow(self, earlier: Sequence[Case]) -> bool:
         if not self._expected.is_compared(self.position - 1):

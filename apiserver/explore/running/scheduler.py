@@ -63,19 +63,23 @@ class Scheduler:
             if spent_share >= 1:
                 self._queue = [case for case in self._queue if case.has_started]
             if self._queue and self._pool.has_capacity:
-                waiting = {case.planned: case for case in self._queue}
-                order = list(waiting)
-                if budget_s < inf:
-                    unchecked = {planned for planned, run in self.results.items() if run.verdict == "not checked"}
-                    tried = {case.planned for case in cases} - waiting.keys() - unchecked
-                    order = choose_candidates(order, tried, spent_share)
-                group = take_group([waiting[planned] for planned in order])
+                has_budget = budget_s < inf
+                group = take_group(self._choose_within_budget(cases, spent_share) if has_budget else self._queue)
                 self._queue = [case for case in self._queue if case not in group]
-                tasks.add(asyncio.create_task(self._prepare_and_run(group)))
+                tasks.add(asyncio.create_task(self._prepare_and_run(group, has_budget=has_budget)))
             await unpatched.sleep(POLL_S)
             for task in [task for task in tasks if task.done()]:
                 tasks.remove(task)
                 task.result()
+
+    def _choose_within_budget(self, cases: Sequence[Case], spent_share: float) -> list[Case]:
+        """Returns the cases that may be in the next run. Vacuous cases get only the time that the others leave."""
+        waiting = {case.planned: case for case in self._queue if not case.why_vacuous}
+        if not waiting:
+            return self._queue
+        unchecked = {planned for planned, run in self.results.items() if not run.is_evidence}
+        tried = {case.planned for case in cases if not case.why_vacuous} - waiting.keys() - unchecked
+        return [waiting[planned] for planned in choose_candidates(list(waiting), tried, spent_share)]
 
     def collect_results(self) -> dict[PlannedFault | Check, Run]:
         """Returns all that is known, even if `run` was cancelled. A case that was in a wrong state then is a warning."""
@@ -87,15 +91,18 @@ class Scheduler:
             results[case.planned] = self._confirmation.doubt(run, "the exploration ended before it was confirmed")
         return results
 
-    async def _prepare_and_run(self, group: Sequence[Case]) -> None:
+    async def _prepare_and_run(self, group: Sequence[Case], *, has_budget: bool) -> None:
+        promising = [case for case in group if not case.why_vacuous]
         recordings = await asyncio.gather(*(case.prepare() for case in group))
         work = []
         remaining = []
         for case, recording in zip(group, recordings, strict=True):
-            if recording is None:
-                remaining.append(case)
-            else:
+            if recording is not None:
                 work.append(self._evaluate([case], recording))
+            elif has_budget and case.why_vacuous and case in promising:  # its preparation has just shown that
+                self._queue.append(case)
+            else:
+                remaining.append(case)
         await asyncio.gather(self._run_group(remaining), *work)
 
     async def _run_group(self, group: Sequence[Case]) -> None:
@@ -182,7 +189,10 @@ class Scheduler:
             reason = "it did not show again in a run of its own; it may need a race"
             if earlier:
                 reason += f", or these before it: {', '.join(case.planned.id for case in earlier)}"
-            run = confirmation.doubt(result, reason) if has_failed else result._replace(remark=reason)
+            if has_failed:
+                run = confirmation.doubt(result, reason)
+            elif not run.is_undecided:
+                run = result._replace(remark=reason)
         self._accept(last, run, alone)
 
     def _accept(self, case: Case, run: Run, recording: Recording) -> None:
@@ -262,4 +272,11 @@ def _has_new_denial(requests: Sequence[LoggedRequest], profile: Profile) -> bool
 def _rank_severity(profile: Profile, run: Run) -> tuple[bool, ...]:
     """Orders the variants of one fault. A denial becomes an alarm later, and only if its run is kept."""
     is_denied = _has_new_denial(run.requests, profile)
-    return run.verdict in FAILURES, is_denied, run.verdict == "warning", run.is_late, run.verdict == "passed"
+    return (
+        run.verdict in FAILURES,
+        is_denied,
+        run.is_undecided,
+        run.verdict == "warning",
+        run.is_late,
+        run.verdict == "passed",
+    )

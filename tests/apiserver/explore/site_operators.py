@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import itertools
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from apiserver import Exploration, LocalCluster
+from apiserver import Exploration, ExplorationError, LocalCluster
 from apiserver.explore.running import machine, scheduler, situation, waiting
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples/faulty_operators"
@@ -24,6 +25,13 @@ def explore_source(kube: LocalCluster, source: str, **options) -> Exploration:
     """Explores an operator that is given as its source, which may import the modules of the examples."""
     defaults = {"samples": SAMPLE, "env": {"PYTHONPATH": str(EXAMPLES)}, "patience_s": 1, "check": False}
     return kube.explore(operator=[sys.executable, "-c", source], **defaults | options)
+
+
+def expect_inconclusive(reason: str, explore: Callable[..., Exploration], *arguments, **options) -> Exploration:
+    """Returns the result of an exploration that must be inconclusive for this reason."""
+    with pytest.raises(ExplorationError, match=f"INCONCLUSIVE: .*{reason}") as caught:
+        explore(*arguments, **options)
+    return caught.value.exploration
 
 
 def end_budget_after_first_run(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,7 +17,7 @@ from apiserver.explore.planning.selection import Selection, order_for_execution
 from apiserver.explore.reporting.accepted import Acceptance
 from apiserver.explore.reporting.claims import list_claimed
 from apiserver.explore.reporting.conclusion import conclude
-from apiserver.explore.results import FAULT_KINDS, PROPERTIES
+from apiserver.explore.results import DOUBTS, FAULT_KINDS, PROPERTIES
 from tests.apiserver.testing.client_samples import build_request
 
 FAULTS = [PlannedFault(kind, Point("create", "secrets", name)) for kind in FAULT_KINDS for name in "abcdefgh"]
@@ -90,6 +90,43 @@ def test_a_property_that_does_not_apply_is_a_claim_only_if_the_user_names_it():
     assert describe(plan(runs))["outcome"] == "passed"
     assert describe(plan(runs, properties=["recovery"]))["error"].startswith("recovery could not be checked: no image")
     assert describe(plan(runs[1:]))["outcome"] == "inconclusive"
+
+
+@pytest.mark.parametrize("doubt", DOUBTS)
+def test_a_doubt_makes_only_its_own_claim_inconclusive_until_the_user_accepts_it(doubt: str):
+    doubtful = build_run(FAULTS[1], "warning", tolerance=doubt)._replace(error="it keeps polling")
+    exploration = plan([build_run(FAULTS[0]), doubtful, build_run(FAULTS[8])])
+    claims = describe(exploration)["claims"]
+    assert [(claim["outcome"], claim["undecided"]) for claim in claims] == [
+        ("passed", 0),
+        ("inconclusive", 1),
+        ("passed", 0),
+    ]
+    assert describe(exploration, [Acceptance("entry 1", ["*"], ["*"], "A known race.")])["outcome"] == "passed"
+
+
+def test_a_claim_counts_the_runs_that_the_budget_has_left_out():
+    left_out = [LeftOut(fault, "over budget") for fault in FAULTS[1:8]]
+    report = FORMATS["text"](conclude(plan([build_run(FAULTS[0])])._replace(left_out=left_out)))
+    assert (
+        "passed: the operator recovers from kill in the runs that were tried (1 of 8 runs right, 7 not tried)" in report
+    )
+
+
+def test_a_kind_of_fault_that_cannot_happen_is_a_claim_only_if_the_user_names_it():
+    runs = [build_run(FAULTS[0])]
+    assert describe(plan(runs))["not_claimed"]["409"] == "no such fault can happen in this scenario"
+    assert describe(plan(runs, faults=["kill", "409"]))["error"].startswith("the fault 409 was not injected")
+    assert describe(plan(runs, faults=["kill", "409"], skip="409:*"))["outcome"] == "passed"
+
+
+@pytest.mark.parametrize("has_further_fields", [True, False])
+def test_path_independence_is_left_out_only_if_no_field_can_have_an_effect(has_further_fields: bool):
+    changes = [check for check in CHECKS if check.kind == "path-independence"]
+    claimed = list_claimed(
+        changes, [], Selection(has_samples=True), vacuous=changes, has_further_fields=has_further_fields
+    )
+    assert ("path-independence" in claimed) == has_further_fields
 
 
 def test_a_denial_in_a_run_that_had_nothing_to_check_fails_the_exploration():

@@ -17,7 +17,7 @@ import pytest
 from apiserver import Exploration, ExplorationError, ExplorationInterrupted, LocalCluster
 from apiserver.explore.reporting.progress import Lines
 from apiserver.explore.running.references import REFERENCES
-from tests.apiserver.explore.site_operators import end_budget_after_first_run, shorten_start
+from tests.apiserver.explore.site_operators import end_budget_after_first_run, expect_inconclusive, shorten_start
 from tests.apiserver.testing.installations import BLOG, mirror
 from tests.waiting import WAIT_S
 
@@ -201,7 +201,9 @@ def test_a_step_waits_for_the_operator_unless_it_starts_early(kube: LocalCluster
             kube.apply(BLOG)
             kube.patch("secret/blog-b", {"metadata": {"labels": {"seen": "yes"}}})
 
-    result = kube.explore(label_its_secret, operator=mirror(), faults=["early", "kill"])
+    result = expect_inconclusive(
+        "early was not injected", kube.explore, label_its_secret, operator=mirror(), faults=["early", "kill"]
+    )
     [early] = [run for run in result.runs if run.fault and run.fault.kind == "early"]
     assert early.verdict == "not checked"
     assert early.remark.startswith("step 2 cannot start before the operator has finished")
@@ -211,7 +213,15 @@ def test_a_step_waits_for_the_operator_unless_it_starts_early(kube: LocalCluster
 @pytest.mark.parametrize("flags", [(), ("scratch-after=3", "slow-retry=5")], ids=["by chance", "after some time"])
 def test_what_also_happens_without_a_fault_is_a_warning(kube: LocalCluster, tmp_path: Path, flags: tuple[str, ...]):
     operator = mirror(f"starts={tmp_path / 'starts'}", *flags)
-    result = kube.explore(scenario, operator=operator, only="500:create:secrets:blog-a:1", patience_s=6, check=False)
+    result = expect_inconclusive(
+        "could not be confirmed",
+        kube.explore,
+        scenario,
+        operator=operator,
+        only="500:create:secrets:blog-a:1",
+        patience_s=6,
+        check=False,
+    )
     assert not result.alarms
     assert [(warning.tolerance, warning.symptoms) for warning in result.warnings] == [
         ("also-without-fault", ["secret/scratch exists, but should not"])
@@ -227,7 +237,9 @@ def test_a_control_that_fails_on_its_way_confirms_nothing(kube: LocalCluster):
         scenario(kube)
 
     options = {"operator": mirror("all-or-nothing"), "only": AFTER_FIRST, "patience_s": 1, "check": False}
-    [run] = kube.explore(fail_after_the_run_with_the_fault, **options).runs
+    [run] = expect_inconclusive(
+        "could not be confirmed", kube.explore, fail_after_the_run_with_the_fault, **options
+    ).runs
     assert (run.tolerance, run.remark) == ("unconfirmed", "wrong state, but control runs fail before they get as far")
 
 

@@ -100,7 +100,10 @@ def test_the_result_names_the_tolerances_that_were_applied(exploration: Explorat
 
 
 def test_alarms_decide_the_outcome_although_a_selected_fault_was_not_injected(exploration: Exploration):
-    [gap] = [claim.gap for claim in list_claims(exploration) if claim.outcome == "inconclusive"]
+    claims = [claim for claim in list_claims(exploration) if claim.outcome == "inconclusive"]
+    gaps = {claim.statement.split()[-1]: claim.gap for claim in claims}
+    gap = gaps.pop("500:create:secrets:retry:2")
+    assert set(gaps) == {"500:create:secrets:skip-once:1", "down", "down:step:1"}
     assert "500:create:secrets:retry:2 was not injected" in gap
     assert find_outcome(exploration) == "failed"
 

@@ -23,7 +23,7 @@ from apiserver.explore.running.experiment import Recording
 from apiserver.explore.running.scheduler import Scheduler
 from apiserver.explore.running.stack_traces import StackTrace, find_stack_traces
 from tests.apiserver.explore.recordings.files import recorded_explorations
-from tests.apiserver.explore.site_operators import CRD, build_site, explore_source
+from tests.apiserver.explore.site_operators import CRD, build_site, expect_inconclusive, explore_source
 
 pytestmark = pytest.mark.integration
 
@@ -198,6 +198,8 @@ def test_the_suggested_mask_silences_a_warning_and_without_its_tolerance_it_is_a
     [line] = [line for line in format_report(recorded.result).splitlines() if "--mask" in line]
     options = {"samples": SITE, "only": f"{CHANGE}theme"}
     with LocalCluster(nodes=0, apply=[CRD]) as kube:
-        [masked] = explore_source(kube, OPERATOR, masks=shlex.split(line)[1:], **options).runs
+        [masked] = expect_inconclusive(
+            "has no effect", explore_source, kube, OPERATOR, masks=shlex.split(line)[1:], **options
+        ).runs
         [strict] = explore_source(kube, OPERATOR, disabled_tolerances=["opaque-annotation"], **options).runs
     assert (masked.verdict, strict.verdict) == ("passed", "wrong state")

@@ -10,7 +10,7 @@ import yaml
 from apiserver import ExplorationError, LocalCluster
 from apiserver.explore.running import machine
 from apiserver.testing.operator.pod import services
-from tests.apiserver.explore.site_operators import shorten_start
+from tests.apiserver.explore.site_operators import expect_inconclusive, shorten_start
 from tests.apiserver.testing.installations import BLOG, mirror
 from tests.apiserver.testing.operator_pods import WEBHOOK, create_site, install
 from tests.apiserver.testing.operator_pods import free_port as free_port
@@ -24,7 +24,9 @@ def test_runs_stay_parallel_and_a_webhook_responds_while_its_operator_is_down(
     kube: LocalCluster, namespaces: None, manager: list[str]
 ):
     install(kube)
-    exploration = kube.explore(create_site, operator=manager, faults=["down", "kill"], jobs=3)
+    exploration = expect_inconclusive(
+        "ordinary start", kube.explore, create_site, operator=manager, faults=["down", "kill"], jobs=3
+    )
     assert {run.fault.kind: run.verdict for run in exploration.runs} == {"down": "passed", "kill": "passed"}
     [down] = [run for run in exploration.runs if run.fault.kind == "down"]
     assert [line for line in down.log if line in ("started", "called")] == ["started", "called", "started"]
@@ -58,7 +60,9 @@ def test_without_a_deployment_webhooks_get_the_defaults_of_controller_runtime(
 ):
     monkeypatch.setattr(services, "DEFAULT_PORT", free_port)  # other tests may run on this host
     kube.apply(yaml.safe_load(WEBHOOK))
-    exploration = kube.explore(create_site, operator=[*manager, f"--port={free_port}"], faults=["down"])
+    exploration = expect_inconclusive(
+        "ordinary start", kube.explore, create_site, operator=[*manager, f"--port={free_port}"], faults=["down"]
+    )
     assert [run.verdict for run in exploration.runs] == ["passed"]
     assert "Without a Deployment, the operator has no ServiceAccount" in exploration.notes[-2]
     assert exploration.notes[-1].endswith("so the runs took turns.")
@@ -80,4 +84,4 @@ def test_without_a_deployment_a_webhook_must_respond_unless_the_scenario_routes_
         kube.wait("secret/blog-b")
 
     with nullcontext() if is_routed else pytest.raises(ExplorationError, match="^webhook hook.example.com does not"):
-        assert [run.verdict for run in kube.explore(scenario, operator=mirror(), faults=["down"]).runs] == ["passed"]
+        assert [run.verdict for run in kube.explore(scenario, operator=mirror(), faults=["expired"]).runs] == ["passed"]

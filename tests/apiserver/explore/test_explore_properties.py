@@ -22,6 +22,7 @@ from tests.apiserver.explore.site_operators import (
     SAMPLE,
     build_site,
     end_budget_after_first_run,
+    expect_inconclusive,
     explore_source,
     shorten_start,
 )
@@ -164,7 +165,9 @@ def test_an_accepted_violation_passes_beside_the_faults_of_a_scenario(kube: Loca
 @pytest.mark.recorded
 def test_an_edit_that_stays_is_a_warning(kube: LocalCluster):
     edit = "drift:site/blog:edit:configmap/blog"
-    result = kube.explore(samples=SAMPLE, operator=OPERATOR, only=edit, patience_s=1, check=False)
+    result = expect_inconclusive(
+        "stays", kube.explore, samples=SAMPLE, operator=OPERATOR, only=edit, patience_s=1, check=False
+    )
     assert not result.alarms
     assert [warning.tolerance for warning in result.warnings] == ["edit-not-reverted"]
 
@@ -238,7 +241,15 @@ def reconcile(api, site):
 controller.run(reconcile)
 """
     options = {"env": {"PYTHONPATH": str(EXAMPLES)}, "only": "path-independence:*:value:spec.image", "faults": []}
-    result = kube.explore(samples=SAMPLE, operator=[sys.executable, "-c", source], patience_s=2, check=False, **options)
+    result = expect_inconclusive(
+        "could not be confirmed",
+        kube.explore,
+        samples=SAMPLE,
+        operator=[sys.executable, "-c", source],
+        patience_s=2,
+        check=False,
+        **options,
+    )
     [warning] = result.warnings
     assert not result.alarms
     assert warning.symptoms[0] == "spec.image: changing it has no effect on pod/blog"
@@ -382,7 +393,9 @@ def test_the_list_names_a_rejected_sample_and_a_mistyped_id(kube: LocalCluster):
 
 @pytest.mark.recorded
 def test_an_operator_that_misses_the_whole_life_of_a_sample_need_not_leave_anything_behind(kube: LocalCluster):
-    result = kube.explore(samples=SAMPLE, operator=OPERATOR, only="down:step:1", patience_s=1, check=False)
+    result = expect_inconclusive(
+        "ordinary start", kube.explore, samples=SAMPLE, operator=OPERATOR, only="down:step:1", patience_s=1, check=False
+    )
     assert [run.verdict for run in result.runs] == ["passed"]
 
 
@@ -550,7 +563,15 @@ def reconcile(api, site):
 controller.run(reconcile)
 """
     sample = INVALID_SAMPLE | {"metadata": {"name": "blog"}, "spec": {"image": "nginx:1.28", "title": "Blog 1"}}
-    result = explore_source(kube, source, samples=sample, only="path-independence:*:value:*", faults=[])
+    result = expect_inconclusive(
+        "could not be confirmed",
+        explore_source,
+        kube,
+        source,
+        samples=sample,
+        only="path-independence:*:value:*",
+        faults=[],
+    )
     assert sorted((run.verdict, run.tolerance) for run in result.runs) == [("passed", ""), ("warning", "unconfirmed")]
 
 

@@ -2,62 +2,34 @@
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
-from functools import cache
 from pathlib import Path
 
 import pytest
 
-from apiserver import LocalCluster
 from apiserver.explore.running import waiting
-from tests.apiserver.explore.recordings.files import TESTDATA, recorded_explorations
-from tests.apiserver.explore.recordings.subjects import SUBJECTS, Subject, start_cluster
-
-Replay = Callable[[Subject], None]
-
-
-@pytest.fixture(scope="module")
-def check_replay() -> Iterator[Replay]:
-    """An exploration only reads the cluster that it is given, so all with one installation share theirs."""
-    with ExitStack() as clusters:
-
-        @cache
-        def find_cluster(installation: str) -> LocalCluster:
-            return clusters.enter_context(start_cluster(installation))
-
-        def check(subject: Subject) -> None:
-            if subject.installation == "websites" and not shutil.which("kubectl"):
-                pytest.skip("a kustomization needs kubectl")
-            kube = find_cluster(subject.installation)
-            with recorded_explorations(f"subjects/{subject.name}"):
-                subject.check(subject.explore(kube))
-
-        yield check
+from tests.apiserver.explore.recordings.files import TESTDATA
+from tests.apiserver.explore.recordings.subjects import SUBJECTS, check_replay, check_subject
 
 
 @pytest.mark.recorded
 @pytest.mark.parametrize("name", SUBJECTS)
-def test_a_recorded_exploration_has_the_right_result(check_replay: Replay, name: str):
-    check_replay(SUBJECTS[name])
+def test_a_recorded_exploration_has_the_right_result(name: str):
+    check_subject(name)
 
 
-def test_a_replay_fails_if_the_state_machine_chooses_another_action(
-    check_replay: Replay, monkeypatch: pytest.MonkeyPatch
-):
+def test_a_replay_fails_if_the_state_machine_chooses_another_action(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(waiting, "QUIET_S", 0.01)
     with pytest.raises(AssertionError, match="(?s)chooses another action.*StartScenario.*record again"):
         check_replay(SUBJECTS["crash"])
 
 
-def test_a_replay_fails_if_the_exploration_chooses_another_run(check_replay: Replay):
+def test_a_replay_fails_if_the_exploration_chooses_another_run():
     crash = SUBJECTS["crash"]
     with pytest.raises(AssertionError, match="(?s)lacks this run: run, 500:.*record again"):
         check_replay(crash._replace(options={**crash.options, "faults": ["500"]}))
 
 
-def test_a_replay_fails_if_the_operator_is_another_one(check_replay: Replay):
+def test_a_replay_fails_if_the_operator_is_another_one():
     with pytest.raises(AssertionError, match="(?s)of another operator.*record again"):
         check_replay(SUBJECTS["crash-corrected"]._replace(name="crash"))
 

@@ -243,8 +243,12 @@ def test_a_list_of_the_faults_does_not_pass_as_a_test():
 
 def test_a_doubtful_run_is_a_warning_with_its_evidence_and_an_alarm_if_strict():
     doubtful = failed("kill", "a", "x", verdict="warning", tolerance="unconfirmed", log=["a race"])
-    with pytest.warns(ExplorationWarning, match="(?s)unconfirmed.*configmap/x is missing.*only=.*a race") as caught:
-        assert not finish(doubtful, check=True).alarms
+    with pytest.raises(ExplorationError, match="(?s)unconfirmed.*configmap/x is missing.*only=.*a race.*INCONCLUSIVE"):
+        finish(doubtful, check=True)
+    with pytest.warns(
+        ExplorationWarning, match="(?s)transient-object.*configmap/x is missing.*only=.*a race"
+    ) as caught:
+        assert not finish(doubtful._replace(tolerance="transient-object"), check=True).alarms
     assert caught[0].filename == __file__
     with pytest.raises(AssertionError, match="ALARM 1 of 1: unconfirmed"):
         finish(doubtful, check=True, strict=True)

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import runpy
+import shutil
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import pytest
+
 from apiserver import Exploration, LocalCluster
-from apiserver.explore.reporting.claims import find_outcome
+from apiserver.explore.reporting.claims import find_outcome, list_claims
 from apiserver.explore.reporting.report import format_report
-from kvcluster.support.claims import Outcome
+from kvcluster.support.claims import Claim, Outcome
+from tests.apiserver.explore.recordings.files import recorded_explorations
 
 HERE = Path(__file__).resolve().parent
 FAULTY = HERE.parents[3] / "examples/faulty_operators"
@@ -44,6 +49,24 @@ spec:
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: maps}}
 """
+SITES_WITH_TEXTS = """
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: sites.example.com}
+spec:
+  group: example.com
+  scope: Namespaced
+  names: {plural: sites, kind: Site}
+  versions:
+  - name: v1
+    served: true
+    storage: true
+    schema:
+      openAPIV3Schema:
+        type: object
+        properties:
+          spec: {type: object, required: [comment, text], properties: {comment: {type: string}, text: {type: string}}}
+"""
 ONLY_A_ROLE = """
 {apiVersion: v1, kind: ServiceAccount, metadata: {name: operator}}
 ---
@@ -70,6 +93,7 @@ spec:
 INSTALLATIONS: Mapping[str, Any] = {
     "sites": FAULTY / "site-crd.yaml",
     "websites": WEBSITE / "config/default",
+    "sites with texts": SITES_WITH_TEXTS,
     "claims": CLAIMS,
     "only a role": ONLY_A_ROLE,
 }
@@ -179,3 +203,19 @@ def _list_odd_operators() -> Iterator[Subject]:
 
 
 SUBJECTS = {each.name: each for each in (*_list_bugs_of_faults(), *_list_bugs_of_properties(), *_list_odd_operators())}
+
+
+def check_replay(subject: Subject) -> Exploration:
+    """Replays the recording of a subject, and asserts that it has the right result."""
+    if subject.installation == "websites" and not shutil.which("kubectl"):
+        pytest.skip("a kustomization needs kubectl")
+    with start_cluster(subject.installation) as kube, recorded_explorations(f"subjects/{subject.name}"):
+        result = subject.explore(kube)
+    subject.check(result)
+    return result
+
+
+@cache
+def check_subject(name: str) -> list[Claim]:
+    """Like `check_replay`, but returns the claims. The tests that need the same subject share one replay."""
+    return list_claims(check_replay(SUBJECTS[name]))

@@ -98,11 +98,11 @@ async def _run(load: ClientLoad, conditions: Sequence[FailCondition], output: Ma
     result = await bench.stop_on_signal(
         run_client_load(load, on_progress=_show_progress, stop=stop, tune_gc=True), stop
     )
-    echo(format_client_report(result), end="")
     gate = [judge_condition(condition, result) for condition in conditions]
-    unproven = [claim for claim in result.claims if claim.outcome is Outcome.INCONCLUSIVE]
-    print_claims([*unproven, *gate], prog="apiserver")
+    unproven = [claim for claim in result.claims if claim.outcome is not Outcome.PASSED]
     result = replace(result, stated_claims=[*result.stated_claims, *gate])
+    echo(format_client_report(result), end="")
+    print_claims([*unproven, *gate], prog="apiserver")
     file_code = bench.write_files(result, result, output)
     return result.outcome.exit_code or file_code
 

@@ -52,6 +52,7 @@ class Result(Record):
         server_metrics: What the servers reported at /metrics during the run.
         watch: The deliveries of a watch test, otherwise None.
         metrics: Further metrics of a workload, by their names in `--fail-if`.
+        open_watches: For `apiserver load`, pairs of a second of the run and the number of the client's watches from then on.
         notes: Sentences that every report prints.
         stated_doubts: Doubts that a workload has found itself. `doubts` includes them.
         stated_claims: Claims that do not follow from the other fields, such as those of `--fail-if`. `claims` includes them.
@@ -78,6 +79,7 @@ class Result(Record):
     server_metrics: list[ServerMetrics] = field(default_factory=list)
     watch: WatchResult | None = None
     metrics: dict[str, float] = field(default_factory=dict)
+    open_watches: list[list[float]] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     stated_doubts: list[str] = field(default_factory=list)
     stated_claims: list[Claim] = field(default_factory=list)

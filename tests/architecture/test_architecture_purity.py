@@ -44,6 +44,7 @@ DECIDING = [
     "apiserver/explore/running/waiting.py",
     "apiserver/explore/tolerances.py",
     "apiserver/load/client/claims.py",
+    "apiserver/load/client/end_state.py",
     "apiserver/load/client/machine.py",
     "apiserver/load/client/reactions.py",
     "apiserver/load/client/report.py",

@@ -24,7 +24,7 @@ import orjson
 
 from apiserver.client import Client, ManifestError, Manifests, Object, ResourceName, load_manifests
 from apiserver.errors import StatusError
-from apiserver.load.client.samples import ANNOTATION, INDEX_DIGITS, Change, CopyNames
+from apiserver.load.client.samples import ANNOTATION, Change, CopyNames
 from apiserver.load.client.settings import MAX_OBJECTS, FieldChange
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import format_time
@@ -130,7 +130,7 @@ class Copies:
         self._compacted_revision = 0
 
     def name_of(self, index: int) -> str:
-        return f"{self._prefix}{index:0{INDEX_DIGITS}d}"
+        return self.names.name_of(index)
 
     @property
     def is_admitted(self) -> bool:
@@ -321,7 +321,7 @@ class Copies:
                 versions = [] if stored is None else [stored]
                 if value is not None:
                     versions.append(Stored(key, value, result.revision))
-                return Written(result.revision, change, versions)
+                return Written(result.revision, change._replace(revision=result.revision), versions)
             # The client has written the object meanwhile. The store has returned what the client has written.
             stored = None if result.kv is None else self._store.read(result.kv)
 
@@ -352,7 +352,8 @@ class Copies:
             metadata["generation"] = metadata.get("generation", 0) + 1
             change = change._replace(generation=metadata["generation"])
         if self._change is not None:
-            change = change._replace(value=_set_next_value(obj, self._change))
+            previous_value, value = _set_next_value(obj, self._change)
+            change = change._replace(value=value, previous_value=previous_value)
         return encode_value(obj), change
 
     async def compact(self) -> None:
@@ -371,8 +372,8 @@ def _shorten(error: StatusError) -> str:
     return textwrap.shorten(line, MAX_MESSAGE_CHARS, placeholder=" …")
 
 
-def _set_next_value(obj: Object, change: FieldChange) -> Any:
-    """Sets a field to the value after its present one, and returns that; None if the client has removed the parent."""
+def _set_next_value(obj: Object, change: FieldChange) -> tuple[Any, Any]:
+    """Sets a field to the value after its present one, and returns both. They are None if the client has removed the parent."""
     *parents, name = change.path
     parent: Any = obj
     try:
@@ -382,5 +383,5 @@ def _set_next_value(obj: Object, change: FieldChange) -> Any:
         position = change.values.index(present) + 1 if present in change.values else 0
         parent[name] = change.values[position % len(change.values)]
     except (LookupError, TypeError):
-        return None
-    return parent[name]
+        return None, None
+    return present, parent[name]

@@ -5,7 +5,7 @@
                                            └───────────────────────────────────────┘
 
 The last phase finds a client that reads into a queue of its own. Such a client has no lag, but it is still working after
-it has read the last event.
+it has read the last event. When the client is idle, the state of each copy is judged (end_state.py).
 
 A lag counts from the write, and not from when the write was due as in kvcluster.bench. Our own delay is thus not blamed on
 the client. If we cannot keep the rate, the result is inconclusive.
@@ -19,8 +19,9 @@ from enum import Enum, auto
 from http import HTTPStatus
 from math import inf
 
+from apiserver.load.client.end_state import Verdict
 from apiserver.load.client.reactions import ClientRequests
-from apiserver.load.client.samples import CopyNames, LoadSample
+from apiserver.load.client.samples import CopyNames, Dependent, LoadSample
 from apiserver.load.client.settings import ClientLoad
 from apiserver.testing.operator.idleness import ClientHistory, ClientState, IdleCriteria, judge_client
 from kvcluster.bench import LatencyTrend, Plan, Recorder
@@ -31,6 +32,8 @@ QUIET_S = 0.5
 """A client is idle after this time without work. Every step of a sweep waits for it."""
 REACTION_PATIENCE_S = 3.0
 """The quiet time for a client that has left out some reactions. It may delay them on purpose."""
+LOSS_PATIENCE_S = 10.0
+"""The quiet time before work counts as lost. Only a run that is about to fail waits for it, so it can outlast a short timer."""
 PATIENCE_SHARE = 0.25
 """The share of the timeout after which a wait for an idle client ends: 30 s by default, the longest backoff of client-go."""
 
@@ -115,7 +118,9 @@ class Measurement:
         client_cpu_s: The client's CPU time, from the first change until it was idle.
         busy_after_s: For how long the client has worked after it had read the last event.
         read_s: The time from the first change until the client had read the last one, or until we gave up.
-        catch_ups_s: For each incident from which the client has recovered, the time until it had read the next change.
+        outages: For each incident from which the client has recovered, its time, and when the client had read the next change.
+        open_watches: The seconds since `first` and the number of the client's open watches, whenever that number has changed.
+        slowest_reaction_s: The longest reaction time.
         is_idle: Whether the client has become idle in the end.
     """
 
@@ -130,7 +135,9 @@ class Measurement:
         self.our_side = OurSide()
         self.queue = WorkQueue()
         self.client_cpu_s = self.busy_after_s = self.read_s = 0.0
-        self.catch_ups_s: list[float] = []
+        self.outages: list[tuple[float, float]] = []
+        self.open_watches = [(0.0, first.open_watches)]
+        self.slowest_reaction_s = 0.0
         self.is_idle = False
         self.has_reactions = False
         self._reactions = self.recorder.series(REACTIONS)
@@ -143,6 +150,8 @@ class Measurement:
             self.changes[change.verb] += 1
             self.unselected += not change.is_selected
         self._unrecovered.extend(time_s for _, time_s in sample.incidents)
+        if sample.open_watches != self.open_watches[-1][1]:
+            self.open_watches.append((sample.time_s - self.first.time_s, sample.open_watches))
 
         trend = self.recorder.trend
         assert trend is not None
@@ -150,7 +159,7 @@ class Measurement:
             self.recorder.record(read_s - written_s)
             trend.add(written_s, read_s - written_s)
             while self._unrecovered and self._unrecovered[0] <= written_s:
-                self.catch_ups_s.append(read_s - self._unrecovered.popleft())
+                self.outages.append((self._unrecovered.popleft(), read_s))
 
         is_over = self.read_s and not self._reactions.counts  # the timeline needs no rows for the wait until it is idle
         if sample.time_s - self._second_s >= 1 and not is_over:
@@ -164,6 +173,7 @@ class Measurement:
 
     def add_reaction(self, changed_s: float, reacted_s: float) -> None:
         self.has_reactions = True
+        self.slowest_reaction_s = max(self.slowest_reaction_s, reacted_s - changed_s)
         self._reactions.record(reacted_s - changed_s)
         self.reaction_trend.add(changed_s, reacted_s - changed_s)
 
@@ -178,6 +188,8 @@ class LoadMachine:
         startup: The client's start. It is complete in the phase READY.
         measurement: The present or the last measurement; None before `begin`.
         peak_rss_bytes: The client's highest resident memory.
+        names: How the copies are named.
+        wanted_dependents: The objects that the next sample must look up, for its `dependents`.
     """
 
     def __init__(self, load: ClientLoad, names: CopyNames) -> None:
@@ -187,6 +199,8 @@ class LoadMachine:
         self.startup = Startup()
         self.measurement: Measurement | None = None
         self.peak_rss_bytes = 0
+        self.names = names
+        self.wanted_dependents: list[Dependent] = []
         self._load = load
         self._history = ClientHistory(max_computing_s=load.timeout_s)
         self._phase_s = inf  # when the phase began
@@ -202,6 +216,7 @@ class LoadMachine:
         assert self.phase is Phase.READY
         self.measurement = Measurement(plan, self.latest)
         self.requests.begin()
+        self.wanted_dependents = []
         self._enter(Phase.CHANGING)
 
     def on_sample(self, sample: LoadSample) -> Phase:
@@ -260,6 +275,10 @@ class LoadMachine:
         if sample.queue is not None and sample.queue.depth:
             self._queued_s = sample.queue.time_s
 
+        self.wanted_dependents = []
+        if sample.dependents is not None:
+            self.requests.dependents.set_remaining(sample.dependents)
+        self.requests.start_revision = sample.start_revision
         if any(action == "restart" for action, _ in sample.incidents):
             self.requests.has_restarted = True
         for change in sample.changes:
@@ -270,6 +289,8 @@ class LoadMachine:
                 cause = self.requests.add_request(request, arrived_s)
                 if cause is not None and measurement is not None:
                     measurement.add_reaction(cause.written_s, arrived_s + request.duration_s)
+            else:
+                self.requests.add_foreign_request(request)
         if measurement is not None:
             measurement.add(sample)
             self._record_queue(measurement.queue, previous, sample)
@@ -385,8 +406,10 @@ class LoadMachine:
             return
 
         writes_slowly = measurement.has_reactions or self.requests.has_uncaused_writes
-        quiet_s = REACTION_PATIENCE_S if writes_slowly and self.requests.unanswered else QUIET_S
+        quiet_s = REACTION_PATIENCE_S if writes_slowly and self.requests.backlog.pending else QUIET_S
         idle_since_s = self._find_idle_since_s(quiet_s)
+        if idle_since_s is not None and not self._is_state_final(measurement):
+            idle_since_s = None
         if idle_since_s is None and not self._is_timed_out() and not sample.interrupted:
             return
         measurement.is_idle = idle_since_s is not None and not sample.interrupted
@@ -398,6 +421,18 @@ class LoadMachine:
         if idle_since_s is None and sample.queue is not None and sample.queue.in_progress:
             measurement.busy_after_s = until_idle_s
         self._end_measurement()
+
+    def _is_state_final(self, measurement: Measurement) -> bool:
+        """Returns whether the copies of an idle client can be judged. Otherwise it may ask for their dependents."""
+        backlog, dependents = self.requests.backlog, self.requests.dependents
+        self.wanted_dependents = dependents.list_due()
+        if self.wanted_dependents and self.latest.dependents is None:
+            return False
+        if Verdict.WRONG not in (*backlog.judge().values(), *dependents.judge(backlog).values()):
+            return True
+        # A client that has been slow before gets more time.
+        patience_s = max(LOSS_PATIENCE_S, 2 * measurement.slowest_reaction_s)
+        return self._find_idle_since_s(min(patience_s, PATIENCE_SHARE * self._load.timeout_s)) is not None
 
     def _end_measurement(self) -> None:
         # The first pass has lasted at least until the last write that no change explains.

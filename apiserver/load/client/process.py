@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from apiserver.load.client.copies import Copies
 from apiserver.load.client.machine import LoadMachine, Phase
 from apiserver.load.client.results import TICK_S
-from apiserver.load.client.samples import Change, FirstRequest, LoadSample
+from apiserver.load.client.samples import Change, Dependent, FirstRequest, LoadSample
 from apiserver.load.client.settings import ClientLoad, parse_incidents
 from apiserver.load.client.watches import WatchFollower
 from apiserver.load.client.work_queue import QueueScraper
@@ -56,6 +56,7 @@ class ClientProcess:
         self._observer = Observer(cluster, supervisor)
         self._scraper = QueueScraper(supervisor.pod, load.metrics_url)
         self._started_s = perf_counter()
+        self._start_revision = copies.cache.revision if copies.is_admitted else 0
         self._tasks: list[asyncio.Task[None]] = []
         self._first_request: FirstRequest | None = None
         self._watches = WatchFollower(supervisor, copies, self._note_first_request)
@@ -173,7 +174,9 @@ class ClientProcess:
         elif process is not None and (code := process.exit_code) is not None:
             interrupted = await self._add_evidence(f"the client exited with code {code}")
 
+        dependents = await self._read_dependents()
         client = await self._observer.sample(interval_s + MAX_DELAY_S, measures_usage=True)
+        activity = self._supervisor.activity
         sample = LoadSample(
             time_s=perf_counter(),
             cluster_time_s=self._cluster.timers.now_s(),
@@ -189,12 +192,29 @@ class ClientProcess:
             our_waited_s=read_waited_s(),
             our_delay_s=self._delay_s,
             interrupted=interrupted,
+            open_watches=0 if activity is None else len(activity.watches),
+            start_revision=self._start_revision,
+            dependents=dependents,
         )
         self._changes, self._reads, self._incidents, self._delay_s = [], [], [], 0.0
         # The supervisor keeps every request for the failure report of a test. Here there may be millions.
         self._supervisor.requests.clear()
         self._supervisor.own_requests.clear()
         self.machine.on_sample(sample)
+
+    async def _read_dependents(self) -> list[Dependent] | None:
+        """Returns the present state of the objects for which the machine has asked, as far as they exist."""
+        wanted = self.machine.wanted_dependents
+        if not wanted:
+            return None
+        uids = {each.uid for each in wanted}
+        remaining = []
+        for resource in sorted({each.resource for each in wanted}):
+            for obj in await self._cluster.registry.list_cached(resource):
+                # The controllers that would finish the deletion of a namespace or a pod do not run by default.
+                if obj["metadata"]["uid"] in uids and not obj["metadata"].get("deletionTimestamp"):
+                    remaining.append(Dependent.of(resource, obj["metadata"]))
+        return remaining
 
     # ---- errors ----
 

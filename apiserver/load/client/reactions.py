@@ -1,8 +1,8 @@
 """Counts the client's requests, and ties its writes to the changes that caused them. It does no I/O and reads no clock.
 
-A write *belongs* to a copy if it writes that copy, an object that the copy owns, or an object whose name contains the copy's
-name. That it follows a change proves nothing: the client may still be in its first pass. A successful write is a
-*reaction* only if it shows which change the client has seen:
+A write *belongs* to a copy if it writes that copy, an object that the copy owns, or an object that has the copy's name in
+its name or as a label. That it follows a change proves nothing: the client may still be in its first pass. A successful write
+is a *reaction* only if it shows which change the client has seen:
 
     the user names a condition   the write meets that condition
     a create                     any write
@@ -17,11 +17,12 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any
 
-from apiserver.load.client.samples import ANNOTATION, INDEX_DIGITS, Change, CopyNames
+from apiserver.load.client.end_state import Attempt, Backlog, Dependents
+from apiserver.load.client.samples import ANNOTATION, INDEX_DIGITS, Change, CopyNames, Dependent
 from apiserver.load.client.settings import ClientLoad, ReactionCondition, parse_change, parse_reaction
 from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.permissions import find_missing_rule
@@ -31,8 +32,8 @@ MAX_KINDS = 100
 """The different requests, and the different missing RBAC rules, that are told apart. A client chooses its own paths."""
 MAX_FIELDS = 10_000
 """The different fields of the client's writes that are remembered. A pod has about 300."""
-MAX_PENDING = 100
-"""The changes of one copy that are kept until a reaction. It bounds the memory for a client that never reacts."""
+_ALREADY_DONE = (("create", HTTPStatus.CONFLICT), ("delete", HTTPStatus.NOT_FOUND))
+"""The errors that a client provokes on purpose when it makes sure that an object exists, or is gone."""
 _COMMON_VALUE = re.compile(r"-?\d+|true|false|")
 
 Field = tuple[tuple[str, ...], str]
@@ -51,12 +52,21 @@ class ClientRequests:
         merged: The changes of copies whose previous change had no reaction yet.
         missing_rules: The RBAC rules that would have allowed the denied requests, since the start of the client.
         has_restarted: Set it after a restart. The client then has a reason to write every copy.
+        start_revision: Set it as in LoadSample.
+        has_stray_rejections: Whether a write has failed that cannot be tied to a copy.
+        backlog: The changes without a reaction.
+        dependents: What the client has created.
     """
 
     def __init__(self, load: ClientLoad, names: CopyNames) -> None:
         self.missing_rules: dict[str, None] = {}
         self.has_restarted = False
+        self.start_revision = 0
+        self.backlog = Backlog()
+        self.dependents = Dependents(names)
         self._names = names
+        self._revisions: dict[str, int] = {}  # of the last known write of each object, by UID
+        self._has_shown_values = False
         self._name_pattern = re.compile(rf"{re.escape(names.prefix)}(\d{{{INDEX_DIGITS}}})")
         self._condition = parse_reaction(load)
         change = parse_change(load)
@@ -64,27 +74,29 @@ class ClientRequests:
         self._is_first_pass = True
         self._has_written_in_first_pass = False
         self._written_copies: set[int] = set()
-        self._changed_copies: set[int] = set()
+        self._changed_copies: dict[int, int] = {}  # with the revision of the last change
         self._constants: dict[tuple[str, ...], str | None] = {}  # by resource and path; None after a second value
         self._reset()
 
     def begin(self) -> None:
         """Begins a measurement. The first pass seems to be over."""
         self._is_first_pass = False
+        self.backlog.begin()
+        self.dependents.begin()
         self._reset()
 
     def _reset(self) -> None:
         self.counts: Counter[str] = Counter()
         self.writes = self.conflicts = self.rejected = self.untied = self.merged = 0
-        # All by the index of the copy:
-        self._pending: dict[int, list[Change]] = {}
+        self.has_stray_rejections = False
+        # Both by the index of the copy:
         self._uncaused_s: dict[int, float] = {}
         self._unexplained_s: dict[int, float] = {}  # first writes, which a later reaction would explain
 
     @property
     def unanswered(self) -> int:
         """The number of copies that have changed since the client's last reaction to them."""
-        return len(self._pending)
+        return len(self.backlog.list_unanswered())
 
     @property
     def has_uncaused_writes(self) -> bool:
@@ -95,18 +107,18 @@ class ClientRequests:
         return list((self._unexplained_s | self._uncaused_s).values())
 
     def add_change(self, change: Change) -> None:
-        self._changed_copies.add(change.copy)
+        self._changed_copies[change.copy] = change.revision
         if change.verb == "create":
             self._written_copies.add(change.copy)  # the first pass has had no chance to write it
-        if change.verb == "delete" and not change.has_finalizers:
-            self._pending.pop(change.copy, None)  # nothing is left to write
-        elif change.is_selected:
-            pending = self._pending.setdefault(change.copy, [])
-            if pending:
-                self.merged += 1
-            if len(pending) == MAX_PENDING:
-                pending.pop()
-            pending.append(change)
+        self.backlog.add_change(change)
+        self.dependents.add_change(change)
+        if change.is_selected and len(self.backlog.pending.get(change.copy, ())) > 1:
+            self.merged += 1
+
+    def add_foreign_request(self, request: LoggedRequest) -> None:
+        """Takes a request of a controller, whose write must not be taken for an effect of the client's next write."""
+        if is_write(request):
+            self._note_revision(request.written, None)
 
     def add_request(self, request: LoggedRequest, arrived_s: float) -> Change | None:
         """Takes a request of the client. If it is a reaction, returns the earliest change that it counts for."""
@@ -120,34 +132,76 @@ class ClientRequests:
             return None
 
         self.writes += 1
-        if request.status == HTTPStatus.CONFLICT:
-            self.conflicts += 1
-            return None
+        metadata = request.written
+        index = self._find_copy(request.name, metadata)
         if not HTTPStatus.OK <= request.status < HTTPStatus.MULTIPLE_CHOICES:
-            self.rejected += 1
+            self._add_failed_write(request, index, arrived_s)
             return None
-        index = self._find_copy(request)
         if index is None:
             return None
+        if (
+            request.status == HTTPStatus.CREATED
+            and "uid" in metadata
+            and not request.subresource
+            and not self._is_copy(request)
+        ):
+            resource = f"{request.resource}.{request.group}".rstrip(".")
+            self.dependents.add_created(index, Dependent.of(resource, metadata))
 
-        pending = self._pending.get(index, [])
-        earlier = [change for change in pending if change.written_s <= arrived_s]
-        answered = self._count_answered(request, earlier)
-        self._note_cause(index, arrived_s, is_reaction=answered > 0)
+        has_effect = self._note_revision(metadata, index) or request.verb == "delete"
+        earlier = self._list_earlier_changes(index, arrived_s)
+        answered = self._count_answered(request, earlier, has_effect=has_effect)
+        if has_effect:
+            self._note_cause(index, arrived_s, is_reaction=answered > 0)
+        else:  # such as the write of a timer, which is no sign of an unfinished first pass
+            self._written_copies.add(index)
         if not answered:
             self.untied += bool(earlier)
+            self.backlog.add_attempt(index, Attempt.UNTIED if has_effect else Attempt.NO_EFFECT, arrived_s)
             return None
-        del pending[:answered]
-        if not pending:
-            del self._pending[index]
+        self.backlog.add_reaction(index, answered)
         return earlier[0]
 
-    def _find_copy(self, request: LoggedRequest) -> int | None:
+    def _add_failed_write(self, request: LoggedRequest, index: int | None, arrived_s: float) -> None:
+        if request.status == HTTPStatus.CONFLICT:
+            self.conflicts += 1
+        else:
+            self.rejected += 1
+        is_harmless = (request.verb, request.status) in _ALREADY_DONE
+        if index is None:
+            self.has_stray_rejections |= not is_harmless
+            return
+        if is_harmless and request.verb == "create":  # unless the client has tried to store a new value in this way
+            updates = [change for change in self._list_earlier_changes(index, arrived_s) if change.value is not None]
+            is_harmless = not self._count_answered(request, updates, has_effect=False)
+        self.backlog.add_attempt(index, Attempt.NO_EFFECT if is_harmless else Attempt.REJECTED, arrived_s)
+
+    def _list_earlier_changes(self, index: int, arrived_s: float) -> list[Change]:
+        return [change for change in self.backlog.pending.get(index, ()) if change.written_s <= arrived_s]
+
+    def _note_revision(self, metadata: Mapping[str, Any], index: int | None) -> bool:
+        """Returns whether a write has changed its object. Otherwise its response has the revision of an earlier write."""
+        version = str(metadata.get("resourceVersion", ""))
+        if not version.isdecimal() or "uid" not in metadata:
+            return True
+        revision = int(version)
+        known = self._revisions.get(metadata["uid"], self.start_revision)
+        self._revisions[metadata["uid"]] = max(known, revision)
+        is_our_change = index is not None and revision == self._changed_copies.get(index)
+        return revision > known and not is_our_change
+
+    def _is_copy(self, request: LoggedRequest) -> bool:
+        return request.resource == self._names.plural and self._name_pattern.fullmatch(request.name) is not None
+
+    def _find_copy(self, name: str, metadata: Mapping[str, Any]) -> int | None:
         """Returns the index of the copy that a write belongs to: "blog-000012" and "blog-000012-config" both give 12."""
-        if match := self._name_pattern.search(request.name):
+        if match := self._name_pattern.search(name):
             return int(match[1])
-        for owner in request.written.get("ownerReferences") or ():
+        for owner in metadata.get("ownerReferences") or ():
             if owner.get("kind") == self._names.kind and (match := self._name_pattern.search(owner.get("name", ""))):
+                return int(match[1])
+        for value in (metadata.get("labels") or {}).values():
+            if match := self._name_pattern.fullmatch(value):
                 return int(match[1])
         return None
 
@@ -165,14 +219,14 @@ class ClientRequests:
         elif is_first_write and not self.has_restarted:
             self._unexplained_s[index] = time_s
 
-    def _count_answered(self, request: LoggedRequest, changes: Sequence[Change]) -> int:
+    def _count_answered(self, request: LoggedRequest, changes: Sequence[Change], *, has_effect: bool) -> int:
         """Returns how many of a copy's pending changes, from the oldest on, a write shows that the client has seen."""
         try:
             body = request.json()
         except (LookupError, ValueError):  # a delete need not have a body
             body = {}
         fields = _list_fields(body)
-        is_copy = request.resource == self._names.plural and self._name_pattern.fullmatch(request.name) is not None
+        is_copy = self._is_copy(request)
         values = self._find_telling_values(request.resource, fields, is_copy=is_copy)
         if not changes or (self._condition is not None and not _meets(self._condition, body, fields)):
             return 0
@@ -183,9 +237,14 @@ class ClientRequests:
         # Only the copy's own observedGeneration is about our changes. That of an owned object is about that object.
         observed = [int(value) for path, value in fields if path[-1] == "observedGeneration" and value.isdecimal()]
         if is_copy and observed and changes[-1].generation:
+            self.backlog.reports_generations = True
             return max(created, sum(change.generation <= max(observed) for change in changes))
         if self._condition is not None:
-            return len(changes)
+            if has_effect and changes[-1].value is not None and _format_value(changes[-1].value) in values:
+                self._has_shown_values = True
+            # A timer that writes the old value again meets the condition too.
+            if has_effect or not self._has_shown_values:
+                return len(changes)
 
         # The values of a field come round again, so the oldest change that fits is the only certain one.
         for position, change in enumerate(changes):

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import textwrap
 from collections.abc import Sequence
 
+from apiserver.load.client.claims import LoadStatement
 from apiserver.load.client.machine import REACTIONS
 from apiserver.load.client.results import (
     OUR_SIDE,
@@ -23,13 +25,14 @@ SECTIONS = {
     "The changes": (
         "p50_ms", "p99_ms", "max_ms", "busy_after_ms", "catch_up_ms", "relists", "resumes", "terminated",
         "cpu_us_per_change", "peak_rss_mb", "requests_per_change", "creates", "deletes", "unselected",
+        "open_watches_max", "open_watches_growth",
     ),
     "The client's work queues": (
         "queue_depth_max", "handled",
     ),
     "The client's writes": (
         "reaction_p50_ms", "reaction_p99_ms", "reaction_max_ms", "unanswered", "merged", "conflicts", "rejected_writes",
-        "untied_writes",
+        "untied_writes", "orphans",
     ),
 }  # fmt: skip
 TITLES = {
@@ -46,6 +49,10 @@ REMEDIES = {
     UNCAUSED_WRITES: " idle_ms counts until the last of these writes. If they are reactions, describe them with --reaction.",
 }
 WIDTH = 110
+MAX_WATCH_COUNTS = 8
+"""So many numbers of open watches fit into a line. The JSON has all of them."""
+MIN_LEAK_STEPS = 3
+"""Watches leak if their number rises in so many steps. Informers that start with the first change take one or two."""
 
 
 def format_client_report(result: Result) -> str:
@@ -71,8 +78,9 @@ def format_client_report(result: Result) -> str:
         f"The fake cluster used {result.generator.cpu_share:.0%} of a core, "
         f"{metrics['our_cpu_us_per_change']:,.0f} µs for each change."
     )
-    lines += ["", *_wrap([*result.notes, ours, *describe_environment(result)])]
+    lines += ["", *_wrap([*_describe_open_watches(result), *result.notes, ours, *describe_environment(result)])]
     lines += ["", *_wrap(_conclude(result))]
+    lines += [f"Outcome: {result.outcome}", *(f"  {claim}" for claim in result.claims)]
     return "\n".join(lines) + "\n"
 
 
@@ -85,10 +93,31 @@ def _wrap(paragraphs: Sequence[str]) -> list[str]:
     return [line for paragraph in paragraphs for line in textwrap.wrap(paragraph, WIDTH, break_on_hyphens=False)]
 
 
+def _describe_open_watches(result: Result) -> list[str]:
+    points = result.open_watches
+    if len(points) <= 1:
+        return [f"Open watches: {count:,.0f} all the time." for _, count in points]
+    stride = math.ceil(len(points) / (MAX_WATCH_COUNTS - 1))
+    shown = [*points[:-1:stride], points[-1]]
+    return ["Open watches: " + ", ".join(f"{count:,.0f} at {time_s:.1f} s" for time_s, count in shown) + "."]
+
+
+def _describe_watch_leak(result: Result) -> list[str]:
+    counts = [count for _, count in result.open_watches]
+    steps = {count for count in counts if counts[0] < count <= counts[-1]}
+    if len(steps) < MIN_LEAK_STEPS:
+        return []
+    finding = (
+        f"The client's open watches grew with the changes, from {counts[0]:,.0f} to {counts[-1]:,.0f}: it may leak them. "
+        "--fail-if 'open_watches_growth > 0' forbids that."
+    )
+    return [finding]
+
+
 def _conclude(result: Result) -> list[str]:
     """Returns the sentences that say whether the client has kept up."""
     metrics = result.metrics
-    sentences = []
+    sentences = _describe_watch_leak(result)
     if "sync_ms" not in metrics:
         sentences.append(
             "The client has never asked for all objects, so it has no time to sync and no cost per object."
@@ -106,9 +135,9 @@ def _conclude(result: Result) -> list[str]:
         sentences.append(f"FAILED for {count:,} of {metrics['changes']:,.0f} changes: {message}.")
     for doubt in result.doubts:
         remedy = REMEDIES.get(doubt, "")
-        label = "INCONCLUSIVE" if doubt in result.stated_doubts else "Doubtful"
-        sentences.append(f"{label}: {doubt}.{remedy}")
-    if result.interrupted or result.errors or result.stated_doubts:
+        sentences.append(f"Doubtful timings: {doubt}.{remedy}")
+    has_lost_work = any(claim.wrong and claim.unit == LoadStatement.REACTS.unit for claim in result.stated_claims)
+    if result.interrupted or result.errors or result.stated_doubts or has_lost_work:
         return sentences
     if not result.operations:
         return [*sentences, "INCONCLUSIVE: the selectors of the client's watches match none of the changed objects."]

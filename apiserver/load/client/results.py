@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import replace
-
-from apiserver.load.client.machine import REACTIONS, LoadMachine
+from apiserver.load.client.end_state import Verdict
+from apiserver.load.client.machine import REACTIONS, LoadMachine, Measurement
 from kvcluster.bench import (
     MAX_GROWTH,
     MIN_SENT_SHARE,
@@ -15,12 +13,9 @@ from kvcluster.bench import (
     GeneratorUsage,
     Plan,
     Result,
-    evaluate_step,
     merge,
     merge_series,
-    parse_slo,
 )
-from kvcluster.support.claims import Claim
 
 TICK_S = 0.02
 """The interval at which changes are written, and at which we look how far the client has read.
@@ -92,10 +87,11 @@ def build_client_result(machine: LoadMachine) -> Result:
     }
     if not watches.unread and not interrupted:
         metrics["busy_after_ms"] = measurement.busy_after_s * 1e3
-    if measurement.catch_ups_s:
-        metrics["recoveries"] = len(measurement.catch_ups_s)
-    if measurement.catch_ups_s and measurement.has_recovered:
-        metrics["catch_up_ms"] = max(measurement.catch_ups_s) * 1e3
+    if measurement.outages:
+        metrics["recoveries"] = len(measurement.outages)
+    if measurement.outages and measurement.has_recovered:
+        metrics["catch_up_ms"] = max(end_s - start_s for start_s, end_s in measurement.outages) * 1e3
+    metrics |= _measure_end_state(machine, measurement)
 
     # The handling. A queue that has had no item says nothing about the changes: a predicate may have filtered them out.
     queue = measurement.queue
@@ -126,7 +122,7 @@ def build_client_result(machine: LoadMachine) -> Result:
     ours = measurement.our_side
     doubts = []
     is_saturated = ours.cpu_s + ours.waited_s > SATURATED * ours.span_s
-    is_late = written + 1 <= MIN_SENT_SHARE * plan.rate * plan.duration_s and not interrupted
+    is_late = count_unwritten(plan, written) > 0 and not interrupted
     # A client that waits for each response takes turns with the fake cluster, so neither of them is ever saturated.
     is_waiting_for_us = growth > MAX_GROWTH and requests.writes > 0 and ours.cpu_s > MAX_OUR_SHARE * ours.span_s
     if is_saturated or is_late or is_waiting_for_us:
@@ -169,12 +165,42 @@ def build_client_result(machine: LoadMachine) -> Result:
             longest_delay_ms=round(ours.longest_delay_s * 1e3, 1),
         ),
         metrics={name: round(value, 3) for name, value in metrics.items()},
+        open_watches=[[round(time_s, 3), count] for time_s, count in measurement.open_watches],
         notes=notes,
         stated_doubts=doubts,
         interrupted=interrupted or None,
         histogram=recording.histogram,
         server_version="kvcluster",
     )
+
+
+def _measure_end_state(machine: LoadMachine, measurement: Measurement) -> dict[str, float]:
+    """Returns the metrics of what the client has left open or undone. Most are known only if it has finished its work."""
+    counts = [count for _, count in measurement.open_watches]
+    metrics: dict[str, float] = {"open_watches_max": max(counts)}
+    if not measurement.is_idle:
+        return metrics
+    metrics["open_watches_growth"] = counts[-1] - counts[0]
+
+    backlog, dependents = machine.requests.backlog, machine.requests.dependents
+    if deleted := dependents.judge(backlog):
+        metrics["orphans"] = sum(len(dependents.list_orphans(copy)) for copy in deleted)
+    verdicts = backlog.judge()
+    if verdicts and measurement.outages:
+        lost_s = [backlog.pending[copy][-1].written_s for copy in verdicts if verdicts[copy] is Verdict.WRONG]
+        metrics["lossy_incidents"] = 0
+        for start_s, end_s in measurement.outages:
+            if any(start_s <= written_s <= end_s for written_s in lost_s):
+                metrics["lossy_incidents"] += 1
+    return metrics
+
+
+def count_unwritten(plan: Plan, written: int) -> int:
+    """Returns how many of the planned changes are missing; 0 if the fake cluster has kept the rate."""
+    planned = plan.rate * plan.duration_s
+    if written + 1 > MIN_SENT_SHARE * planned:
+        return 0
+    return round(planned) - written
 
 
 def _is_queue(busy_after_s: float, plan: Plan) -> bool:
@@ -210,35 +236,3 @@ def explain_unmeasured_work(result: Result, condition: FailCondition) -> str:
     if condition.is_true(busy_ms) != condition.is_true(max(busy_ms, slowest_ms)):
         return f"that is only CPU time, and a reaction took {slowest_ms:,.0f} ms"
     return ""
-
-
-def add_slo_claims(result: Result, slo: Sequence[FailCondition]) -> Result:
-    """Returns the result with an unproven claim if the SLO limits work that was not measured."""
-    for limit in slo:
-        if limit.metric == "busy_after_ms" and (reason := explain_unmeasured_work(result, limit)):
-            claim = Claim(f"{limit} is true", "runs", undecided=1, gap=f"{limit} is true, but {reason}")
-            return replace(result, stated_claims=[*result.stated_claims, claim])
-    return result
-
-
-def assert_sustained(result: Result, *slo: str) -> None:
-    """Asserts that a client has kept up with its load, by the rules for a step of a sweep.
-
-    The client must have read every change, built no backlog, and met the SLO. An inconclusive result fails too, because
-    it shows nothing. A backlog of handlers that only wait shows only with `metrics_url`, or as reaction time.
-
-    Args:
-        result: The result of `run_client_load`.
-        *slo: Upper limits of metrics, such as "p99_ms < 500" or "kb_per_object < 50".
-
-    Raises:
-        AssertionError: The load was not sustained, or the result is inconclusive. The message says why.
-        PlanError: A limit is invalid, or the result does not have its metric.
-    """
-    __tracebackhide__ = True
-    limits = [parse_slo(expression) for expression in slo]
-    if any(limit.metric in REACTION_METRICS for limit in limits):
-        limits.append(parse_slo("unanswered == 0"))
-    step = evaluate_step(round(result.plan.rate), add_slo_claims(result, limits), limits)
-    if step.verdict != "sustained":
-        raise AssertionError(f"{result.plan.rate:g} changes per second: {step.verdict}: {'; '.join(step.reasons)}")

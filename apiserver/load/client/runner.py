@@ -12,11 +12,11 @@ from pathlib import Path
 from apiserver.client import ManifestError, Object
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.errors import StatusError
-from apiserver.load.client.claims import list_claims
+from apiserver.load.client.claims import add_claims, add_slo_claims
 from apiserver.load.client.copies import USER_AGENT, Copies, read_sample
 from apiserver.load.client.machine import Phase
 from apiserver.load.client.process import ClientProcess
-from apiserver.load.client.results import REACTION_METRICS, add_slo_claims, build_client_result
+from apiserver.load.client.results import REACTION_METRICS, build_client_result
 from apiserver.load.client.settings import ClientLoad, parse_change
 from apiserver.testing.access import LocalBackend, SchedulerConfig
 from apiserver.testing.operator.deployment import choose_deployment
@@ -248,7 +248,7 @@ class _Session:
 
         result = build_client_result(machine)
         result = replace(result, started_at=started_at, host=host, notes=[*result.notes, *self.notes])
-        result = replace(result, stated_claims=list_claims(result, len(self._load.incidents)))
+        result = add_claims(result, machine, len(self._load.incidents))
         assert machine.measurement is not None
         if not machine.measurement.is_idle:  # it would begin the next step of a sweep with a backlog
             await self.kill_client()

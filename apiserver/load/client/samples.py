@@ -5,7 +5,7 @@ All times are seconds on one monotonic clock, unless a name says otherwise.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
 from apiserver.testing.operator.samples import ClientSample
@@ -30,6 +30,9 @@ class CopyNames(NamedTuple):
     kind: str
     prefix: str
 
+    def name_of(self, index: int) -> str:
+        return f"{self.prefix}{index:0{INDEX_DIGITS}d}"
+
 
 class Change(NamedTuple):
     """A change that we have made to a copy.
@@ -43,6 +46,8 @@ class Change(NamedTuple):
         value: The new value of the field that `ClientLoad.change` names, or None.
         has_finalizers: Whether a deleted copy still exists, and waits for the client.
         is_selected: Whether the server sends the change to one of the client's watches.
+        previous_value: What `value` has replaced, or None.
+        revision: The revision of the write.
     """
 
     verb: Verb
@@ -53,6 +58,29 @@ class Change(NamedTuple):
     value: Any = None
     has_finalizers: bool = False
     is_selected: bool = True
+    previous_value: Any = None
+    revision: int = 0
+
+
+class Dependent(NamedTuple):
+    """An object that the client has created for a copy.
+
+    Attributes:
+        resource: The plural with the API group, such as "deployments.apps".
+        owners: The kind, the name and the UID in each of its ownerReferences.
+    """
+
+    resource: str
+    namespace: str
+    name: str
+    uid: str
+    owners: Sequence[tuple[str, str, str]] = ()
+
+    @classmethod
+    def of(cls, resource: str, metadata: Mapping[str, Any]) -> Dependent:
+        """Describes the stored object that has this metadata."""
+        owners = [(owner["kind"], owner["name"], owner["uid"]) for owner in metadata.get("ownerReferences") or ()]
+        return cls(resource, metadata.get("namespace", ""), metadata["name"], metadata["uid"], owners)
 
 
 class FirstRequest(NamedTuple):
@@ -128,6 +156,9 @@ class LoadSample(NamedTuple):
         our_waited_s: For how long that process has waited for a CPU.
         our_delay_s: The longest delay of a batch of changes since the previous sample.
         interrupted: Why the test cannot go on, such as the exit of the client; or "".
+        open_watches: The client's open watches, of all resources.
+        start_revision: A revision from before the client's start, at which all copies were stored.
+        dependents: The dependents of deleted copies that still exist; None unless the machine has asked for them.
     """
 
     time_s: float
@@ -144,3 +175,6 @@ class LoadSample(NamedTuple):
     our_waited_s: float = 0.0
     our_delay_s: float = 0.0
     interrupted: str = ""
+    open_watches: int = 0
+    start_revision: int = 0
+    dependents: Sequence[Dependent] | None = None

@@ -46,8 +46,11 @@ _CONDITION_SUFFIX = BenchStatement.CONDITION_IS_FALSE.sentence.format(subject=""
 _PATTERN = re.compile(r"\s*([A-Za-z][\w.]*)\s*(>=|<=|==|!=|>|<)\s*([-+]?\d+(?:\.\d*)?(?:[eE][-+]?\d+)?)\s*")
 
 LATENCIES = ("mean", "p50", "p90", "p99", "p99.9", "p99.99", "max")
-FAULT_COUNTS = frozenset({"errors", "lost", "duplicates", "out_of_order", "wrong", "undelivered", "wrong_lists"})
-"""The metrics that a correct server keeps at 0 on any host. Doubts about a run apply to all others."""
+_CLIENT_FAULT_COUNTS = {"unanswered", "orphans", "lossy_incidents", "open_watches_max", "open_watches_growth"}
+FAULT_COUNTS = frozenset(
+    {"errors", "lost", "duplicates", "out_of_order", "wrong", "undelivered", "wrong_lists"} | _CLIENT_FAULT_COUNTS
+)
+"""The counts that a slow host does not raise for a correct server or client. Doubts about a run apply to all others."""
 SERIES_METRICS = {WRITES: "write", READS: "read", HEALTHY_EVENTS: "healthy", SLOW_EVENTS: "slow"}
 """The name of a series → the beginning of the names of its metrics, as in "write_p99_ms"."""
 
@@ -79,6 +82,10 @@ CLIENT_METRICS: dict[str, Metric] = {
     "deletes": Metric("changes that deleted an object", "", ""),
     "unselected": Metric("changes outside the client's selectors", "", ""),
     "recoveries": Metric("incidents after which it caught up", "", ""),
+    "lossy_incidents": Metric("incidents in which it lost changes", "", "less"),
+    "open_watches_max": Metric("most open watches", "", "less"),
+    "open_watches_growth": Metric("growth of the open watches", "", "less"),
+    "orphans": Metric("objects that outlive a deleted object", "", "less"),
     "queue_depth_max": Metric("most items that waited", "", "less"),
     "handled": Metric("items handled", "", ""),
     "busy_after_ms": Metric("work after the last event was read", "ms", "less"),

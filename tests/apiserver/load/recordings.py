@@ -20,7 +20,15 @@ import yaml
 from apiserver import ClientLoad, run_client_load
 from apiserver.load.client import process
 from apiserver.load.client.machine import LoadMachine, Phase
-from apiserver.load.client.samples import Change, CopyNames, FirstRequest, LoadSample, QueueReading, WatchState
+from apiserver.load.client.samples import (
+    Change,
+    CopyNames,
+    Dependent,
+    FirstRequest,
+    LoadSample,
+    QueueReading,
+    WatchState,
+)
 from apiserver.testing.operator.samples import ClientSample, ProcessState, ProcessUsage
 from kvcluster.bench import LoadError, Plan
 
@@ -30,6 +38,7 @@ EXAMPLES = Path(__file__).parents[3] / "examples"
 CRD = yaml.safe_load((EXAMPLES / "kopf_operator/site-crd.yaml").read_text())
 CRD["spec"]["versions"][0]["subresources"] = {"status": {}}
 SITE = {"apiVersion": "example.com/v1", "kind": "Site", "metadata": {"name": "blog"}, "spec": {"image": "nginx"}}
+RECORDED_METADATA = ("name", "namespace", "uid", "resourceVersion", "labels", "ownerReferences")
 NAMES = CopyNames("sites", "Site", "blog-")
 
 
@@ -38,6 +47,12 @@ def build_load(behavior: str, **settings: Any) -> ClientLoad:
     return ClientLoad(command=[sys.executable, CLIENT, behavior, "{port}"], **(defaults | settings))
 
 
+def build_mirror_load(quirk: str = "", **settings: Any) -> ClientLoad:
+    defaults = {"objects": 12, "rate": 6, "duration_s": 2, "change": "spec.servers=20,30", "timeout_s": 40}
+    return build_load("mirrors", env={"QUIRK": quirk}, **(defaults | settings))
+
+
+RESTART = {"objects": 24, "duration_s": 4, "incidents": ["restart@0.45"]}
 METRICS_URL = "http://127.0.0.1:{port}/metrics"
 SUBJECTS = {
     "writes": build_load("writes", rate=20, duration_s=1),
@@ -51,6 +66,16 @@ SUBJECTS = {
     "stuck": build_load("stuck", timeout_s=8),
     "tails": build_load("tails"),
     "polls": build_load("polls", timeout_s=12),
+    "skips": build_load("skips", rate=20, duration_s=1, incidents=["expire@0.2"]),
+    "relists": build_load("reads", rate=20, duration_s=1, incidents=["expire@0.2"]),
+    "mirrors": build_mirror_load(churn=0.5),
+    "mirrors-after-restart": build_mirror_load(**RESTART),
+    "forgets": build_mirror_load("forgets", **RESTART),
+    "misspells": build_mirror_load("misspells", churn=0.5),
+    "litters": build_mirror_load("litters", churn=0.5),
+    "leaks": build_mirror_load("leaks", churn=0.5),
+    "owns": build_mirror_load("owns", churn=0.5),
+    "resyncs": build_mirror_load("resyncs", objects=6, rate=2),
 }
 
 
@@ -92,7 +117,7 @@ def _encode(sample: LoadSample) -> dict[str, Any]:
         values = {each.name: getattr(request, each.name) for each in fields(RecordedRequest)}
         values["query"] = dict(request.query)
         values["body"] = request.json() if request.body else None
-        values["written"] = {"resourceVersion": request.written.get("resourceVersion", "")}
+        values["written"] = {key: value for key, value in request.written.items() if key in RECORDED_METADATA}
         requests.append(values)
     waits_s = {thread: wait_s for thread, wait_s in client.cpu_waits_s.items() if wait_s}
     client = client._replace(
@@ -118,6 +143,7 @@ def _decode(content: dict[str, Any]) -> LoadSample:
         watches=WatchState(*sample.watches),
         queue=sample.queue and QueueReading(*sample.queue),
         changes=[Change(*values) for values in sample.changes],
+        dependents=sample.dependents and [Dependent(*values) for values in sample.dependents],
     )
 
 
@@ -134,7 +160,8 @@ async def record(name: str) -> None:
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(process, "LoadMachine", RecordingMachine)
         try:
-            print(name, (await run_client_load(SUBJECTS[name])).stated_doubts)
+            result = await run_client_load(SUBJECTS[name])
+            print(name, result.stated_doubts, *result.claims, sep="\n  ")
         except LoadError as error:
             print(name, error)
     (DIRECTORY / f"{name}.json.xz").write_bytes(lzma.compress(json.dumps(steps).encode()))

@@ -12,6 +12,16 @@ marks      watches the Sites with the label state=new, and marks each as done
 finalizes  is like `writes`, and also adds a finalizer, which it removes when the Site is deleted
 exits      exits at its first event
 polls      only lists
+mirrors    applies a ConfigMap with the number of servers of each Site, and deletes it with the Site
+
+$QUIRK changes what `mirrors` does. The bugs affect only a few Sites.
+
+forgets    does not update the ConfigMaps that exist at its start
+misspells  sends an invalid update for one Site
+litters    does not delete the ConfigMap of one Site
+leaks      opens a watch for each event, and never closes it
+owns       no bug: sets an ownerReference, and deletes nothing
+resyncs    no bug: applies all ConfigMaps again every 0.8 s
 """
 
 import base64
@@ -31,12 +41,14 @@ from urllib.parse import urlsplit
 import yaml
 
 BEHAVIOR = sys.argv[1]
+QUIRK = os.environ.get("QUIRK")
+CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 SITES = "/apis/example.com/v1/namespaces/default/sites"
 
 kubeconfig = yaml.safe_load(Path(os.environ["KUBECONFIG"]).read_text())
 cluster, user = kubeconfig["clusters"][0]["cluster"], kubeconfig["users"][0]["user"]
 context = ssl.create_default_context(cadata=base64.b64decode(cluster["certificate-authority-data"]).decode())
-headers = {"Content-Type": "application/merge-patch+json"}
+headers = {}
 if "token" in user:
     headers["Authorization"] = f"Bearer {user['token']}"
 else:
@@ -46,9 +58,9 @@ else:
         context.load_cert_chain(pair.name)
 
 
-def send(method, path, body=None):
+def send(method, path, body=None, content_type="application/merge-patch+json"):
     connection = http.client.HTTPSConnection(urlsplit(cluster["server"]).netloc, context=context)
-    connection.request(method, path, body and json.dumps(body), headers)
+    connection.request(method, path, body and json.dumps(body), {**headers, "Content-Type": content_type})
     return connection.getresponse()
 
 
@@ -82,9 +94,41 @@ def write_once(sites):
         patch(site, {"status": {"seen": "at the start"}}, "/status")
 
 
+def mirror(site):
+    name = site["metadata"]["name"]
+    mirrored[name] = site
+    data = {"servers": str(site["spec"].get("servers"))}
+    if QUIRK == "misspells" and name == "blog-000001" and site["metadata"]["generation"] > 1:
+        data["no key"] = ""
+    metadata = {"name": name}
+    if QUIRK == "owns":
+        owner = {"apiVersion": "example.com/v1", "kind": "Site", "name": name, "uid": site["metadata"]["uid"]}
+        metadata["ownerReferences"] = [owner]
+    config_map = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data}
+    send("PATCH", f"{CONFIG_MAPS}/{name}?fieldManager=mirror", config_map, "application/apply-patch+yaml").read()
+
+
+def clean_up(name):
+    with lock:
+        mirrored.pop(name, None)
+    if QUIRK != "owns" and (QUIRK, name) != ("litters", "blog-000002"):
+        send("DELETE", f"{CONFIG_MAPS}/{name}").read()
+
+
+def resync():
+    while True:
+        time.sleep(0.8)
+        with lock:
+            for site in list(mirrored.values()):
+                mirror(site)
+
+
 def handle(site):
     metadata = site["metadata"]
-    if BEHAVIOR == "marks":
+    if BEHAVIOR == "mirrors":
+        with lock:
+            mirror(site)
+    elif BEHAVIOR == "marks":
         patch(site, {"metadata": {"labels": {"state": "done"}}})
     elif BEHAVIOR == "finalizes" and "deletionTimestamp" in metadata:
         patch(site, {"metadata": {"finalizers": None}})
@@ -97,7 +141,8 @@ def handle(site):
 def list_sites(query=""):
     listed = json.load(send("GET", SITES + query))
     for site in listed["items"]:
-        handle(site)
+        if QUIRK != "forgets" or send("GET", f"{CONFIG_MAPS}/{site['metadata']['name']}").status == 404:
+            handle(site)
     if BEHAVIOR == "dawdles":
         queue.submit(write_once, listed["items"])
     return listed["metadata"]["resourceVersion"]
@@ -105,6 +150,9 @@ def list_sites(query=""):
 
 queue = ThreadPoolExecutor(1)
 queued = started = 0
+mirrored, leaked, lock = {}, [], threading.Lock()
+if QUIRK == "resyncs":
+    threading.Thread(target=resync).start()
 if BEHAVIOR == "waits":
     threading.Thread(target=http.server.HTTPServer(("127.0.0.1", int(sys.argv[2])), Metrics).serve_forever).start()
 selector = "&labelSelector=state=new" if BEHAVIOR == "marks" else ""
@@ -128,6 +176,10 @@ while True:
             revision = event["object"]["metadata"]["resourceVersion"]
             if event["type"] != "DELETED":
                 handle(event["object"])
+            elif BEHAVIOR == "mirrors":
+                clean_up(event["object"]["metadata"]["name"])
+            if QUIRK == "leaks":
+                leaked.append(send("GET", f"{CONFIG_MAPS}?watch=true&fieldSelector=metadata.name=none"))
             if BEHAVIOR == "queues":
                 queue.submit(compute)
             if BEHAVIOR == "waits":

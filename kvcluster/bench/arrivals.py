@@ -99,17 +99,19 @@ class Arrivals(ABC):
             return
         recorder = self.recorder
         if outcome[0]:
-            recorder.fail(f"{outcome.details or 'no message'} (code {outcome.code})")
+            recorder.fail(f"{outcome.details or 'no message'} (code {outcome.code})", started_at)
         else:
             error = self.check(caller, outcome[2]) if self.check is not None else None
             if error is not None:
-                recorder.fail(error)
+                recorder.fail(error, started_at)
             else:
                 counts = recorder.counts
                 latency_us = int((now - started_at) * 1e6)
                 if latency_us >> PRECISION_BITS > 0:
                     latency_us &= -1 << (latency_us.bit_length() - PRECISION_BITS)
                 counts[latency_us] += 1
+                recorder.last_success = started_at
+                recorder.final_errors = 0
                 recorder.moved_bytes += sent_bytes + len(outcome[2])
         self.completed += 1
         if self.completed == self.limit:

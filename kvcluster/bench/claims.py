@@ -6,26 +6,31 @@ its claim without evidence, and does not remove the claim.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Protocol
 
-from kvcluster.bench.measurements import STOPPED_BY_USER, WatchResult
-from kvcluster.bench.model import Watchers
+from kvcluster.bench.measurements import READS, STOPPED_BY_USER, WRITES, Series, WatchResult
+from kvcluster.bench.model import Model, Watchers
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.support.claims import Claim, Statement
+
+MIN_FINAL_ERRORS = 3
+"""One or two errors at the end of a run are single errors that happen to be the last."""
+MAX_CHANCE = 1e-4
+"""A server that fails requests at random ends one run in 10,000 with a series of errors that is taken for an outage."""
 
 
 class BenchStatement(Statement):
     """All that a load test, a gate or a sweep can claim."""
 
     COMPLETES = "the operations complete until the end of the run", "operations"
-    DELIVERS = "each watcher gets each of its events once, in order and unchanged", "events"
+    DELIVERS = "each watcher gets each of its events once, in order and unchanged", "watchers"
     LISTS = "each list has the state of its revision", "lists"
     CONDITION_IS_FALSE = "{subject} is false", "runs"
     STARTS = "each of the {subject} runs starts", "runs"
     SUSTAINS = "the server sustains a step", "steps"
     SEARCH_ENDS = "the search ends at a step that fails, or at the highest load", "searches"
-    KEEPS_GUARANTEES = "no step breaks a guarantee of watches", "events and lists"
+    KEEPS_GUARANTEES = "no step breaks a guarantee of watches", "steps"
 
 
 class Run(Protocol):
@@ -38,6 +43,10 @@ class Run(Protocol):
     @property
     def errors(self) -> int: ...
     @property
+    def final_errors(self) -> int: ...
+    @property
+    def series(self) -> dict[str, Series]: ...
+    @property
     def watch(self) -> WatchResult | None: ...
     @property
     def interrupted(self) -> str | None: ...
@@ -48,67 +57,119 @@ class Run(Protocol):
 def find_claims(run: Run) -> list[Claim]:
     """Returns the claims of a run: that it completes, and for a watch test, that its events and its lists are right."""
     claims = [_claim_completion(run)]
+    if run.plan.workload not in WATCH_WORKLOADS:
+        return claims
     watch = run.watch or WatchResult()
-    groups: Sequence[Watchers] = ()
-    needs_events = needs_lists = False
-    if run.plan.workload in WATCH_WORKLOADS:
-        model = run.plan.build_model()
-        groups = model.watchers
-        has_syncs = model.protocol == "kubernetes" and any(group.since == "now" for group in groups)
-        # Without writers, a Kubernetes test measures only the time to sync.
-        needs_events = bool(groups) and not (has_syncs and not model.writers)
-        needs_lists = has_syncs or any(readers.request == "list" for readers in model.readers)
+    model = run.plan.build_model()
+    has_syncs = model.protocol == "kubernetes" and any(group.since == "now" for group in model.watchers)
+    # Without writers, a Kubernetes test measures only the time to sync.
+    needs_events = bool(model.watchers) and not (has_syncs and not model.writers)
+    needs_lists = has_syncs or any(readers.request == "list" for readers in model.readers)
 
-    wrong_events = watch.violations - watch.wrong_lists
-    if wrong_events:
-        claims.append(BenchStatement.DELIVERS.claim(right=watch.delivered, wrong=wrong_events))
-    elif needs_events:
-        claims.append(
-            BenchStatement.DELIVERS.claim(right=watch.delivered).with_doubt(_find_gap_in_events(groups, watch))
-        )
+    if needs_events or watch.violations > watch.wrong_lists:
+        claims.append(_claim_deliveries(model, watch))
     if needs_lists or watch.lists or watch.wrong_lists:
         gap = ""
         if watch.unconfirmed_lists:
             gap = f"{watch.unconfirmed_lists:,} lists have a revision above all writes, and the server's could not be read"
-        claims.append(BenchStatement.LISTS.claim(right=watch.lists, wrong=watch.wrong_lists).with_doubt(gap))
+        right = max(watch.lists - watch.wrong_lists - watch.unconfirmed_lists, 0)
+        claims.append(
+            BenchStatement.LISTS.claim(right=right, wrong=watch.wrong_lists, undecided=watch.unconfirmed_lists, gap=gap)
+        )
     return claims
 
 
 def _claim_completion(run: Run) -> Claim:
-    """Single errors are no violation: an overloaded server may reject requests. `--fail-if 'errors > 0'` forbids them."""
-    completed = run.operations
-    if run.watch is not None and run.watch.watchers:  # the operations are the events
-        completed += run.watch.puts + run.watch.lists
-    claim = BenchStatement.COMPLETES.claim(right=completed)
+    """Single errors are no units: an overloaded server may reject requests. `--fail-if 'errors > 0'` forbids them."""
+    # Each kind of request is judged by itself. Otherwise the many events of a few writes would outnumber the failed writes.
+    kinds = {name: run.series[name] for name in (WRITES, READS) if name in run.series}
+    if not kinds:
+        completed = run.operations
+        if run.watch is not None and run.watch.watchers:  # a test without writers has only the lists of its watchers
+            completed += run.watch.lists
+        kinds = {"operations": Series(operations=completed, errors=run.errors, final_errors=run.final_errors)}
+    claim = BenchStatement.COMPLETES.claim(right=sum(series.operations for series in kinds.values()))
 
     if run.interrupted == STOPPED_BY_USER or run.has_lost_worker:
         return claim.with_doubt(f"the run has ended early: {run.interrupted}")
     if run.interrupted:
-        return claim._replace(wrong=1, detail=run.interrupted)
+        return claim._replace(wrong=max(run.errors, 1), detail=run.interrupted)
     if run.errors and not run.operations:
         return claim._replace(wrong=run.errors, detail="there were errors, and no operation completed")
+
+    for name, series in kinds.items():
+        if series.errors > series.operations:
+            failed = series.errors
+            problem = f"most {name} failed: {failed:,} of {failed + series.operations:,}"
+        elif _ends_in_outage(series):
+            failed = series.final_errors
+            problem = f"none of the last {failed:,} {name} succeeded"
+        else:
+            continue
+        if run.watch is not None and run.watch.scenario is not None:
+            gap = f"{problem}, perhaps because of the incident or the failover; use a longer run"
+            return claim._replace(undecided=failed, gap=gap)
+        return claim._replace(wrong=failed, detail=problem)
+    if run.errors:
+        return claim._replace(
+            detail=f"errors that were tolerated: {run.errors:,} (--fail-if 'errors > 0' forbids them)"
+        )
     return claim
 
 
-def _find_gap_in_events(groups: Sequence[Watchers], watch: WatchResult) -> str:
-    """Returns why the events that were checked are not enough, or ""."""
-    if watch.unchecked:
-        return watch.unchecked
-    if not watch.expected:
-        return "no event was checked, because the test wrote no key that a watcher selects"
+def _ends_in_outage(series: Series) -> bool:
+    """Returns whether more operations have failed at the end than the earlier share of errors explains."""
+    if series.final_errors < MIN_FINAL_ERRORS:
+        return False
+    earlier_errors = series.errors - series.final_errors
+    share = earlier_errors / max(earlier_errors + series.operations, 1)
+    return share**series.final_errors < MAX_CHANCE
+
+
+def _claim_deliveries(model: Model, watch: WatchResult) -> Claim:
+    """A watcher that was due no event could not have missed one, so it is no unit."""
     results = {group.name: group for group in watch.groups}
-    for settings in groups:
+    right = undecided = 0
+    gap = ""
+    for settings in model.watchers:
         group = results.get(settings.name)
         if group is None:
-            return f"the watchers of the group {settings.name!r} have no result"
+            undecided += settings.count
+            gap = f"the watchers of the group {settings.name!r} have no result"
+            continue
+        tested = group.watchers - group.idle_watchers - group.wrong_watchers
+        starved = group.starved_watchers
+        if group.expected and not group.delivered:  # the events of the warm-up do not count
+            starved = tested
+        right += tested - starved
         # An announced gap is no violation. But a server that only announces gaps, or that ends each watch at once so that
         # the watchers list again, has not shown that it delivers events.
-        if group.expected and not group.delivered and not group.is_slow:
-            return (
-                f"the watchers of the group {group.name!r} received none of their {group.expected:,} events, "
-                "because compactions or relists skipped them all"
+        if starved and not _is_held_back(settings, model):
+            undecided += starved
+            gap = (
+                f"{starved:,} watchers of the group {group.name!r} received none of their events, "
+                "for example because compactions or relists skipped them all"
             )
-    return ""
+
+    wrong = sum(group.wrong_watchers for group in watch.groups)
+    detail = ""
+    if wrong_events := watch.violations - watch.wrong_lists:
+        wrong = max(wrong, 1)  # a message that cannot be decoded belongs to no known watcher
+        detail = f"events that break a guarantee: {wrong_events:,}"
+    claim = BenchStatement.DELIVERS.claim(right=right, wrong=wrong, undecided=undecided, gap=gap, detail=detail)
+    if watch.unchecked:
+        return claim.with_doubt(watch.unchecked)
+    if not watch.expected:
+        return claim.with_doubt("no event was checked, because the test wrote no key that a watcher selects")
+    if not watch.delivered:
+        return claim.with_doubt(gap or "no watcher received an event")
+    return claim
+
+
+def _is_held_back(group: Watchers, model: Model) -> bool:
+    """Returns whether the test itself keeps events from these watchers, for example until a compaction has removed them."""
+    actions = {incident.action for incident in model.incidents if incident.affects(group)}
+    return group.read_rate is not None or not group.connected or "slow" in actions or "disconnect" in actions
 
 
 def claim_starts(planned: int, started: int, error: str, *, is_stopped: bool) -> Claim:

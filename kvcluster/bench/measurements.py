@@ -102,10 +102,14 @@ class TimelineRow(Record):
 
 @dataclass(frozen=True, kw_only=True)
 class Series(Record):
-    """One kind of operation in a watch test, such as its writes, or the events of its slow watchers."""
+    """One kind of operation in a watch test, such as its writes, or the events of its slow watchers.
+
+    `final_errors` are those of the `errors` after which no operation has succeeded.
+    """
 
     operations: int = 0
     errors: int = 0
+    final_errors: int = 0
     latency_ms: Latency = Latency()
     timeline: list[TimelineRow] = field(default_factory=list)
 
@@ -210,11 +214,21 @@ class Violation(Record):
 
 @dataclass(frozen=True, kw_only=True)
 class GroupResult(Record):
-    """The deliveries to one group of watchers. `is_slow` means that the group is slow on purpose."""
+    """The deliveries to one group of watchers.
+
+    Attributes:
+        is_slow: Whether the group is slow on purpose.
+        wrong_watchers: The watchers with a violation.
+        starved_watchers: The other watchers that were due events, and received none.
+        idle_watchers: The other watchers that were due no event, or were never started.
+    """
 
     name: str
     watchers: int = 0
     is_slow: bool = False
+    wrong_watchers: int = 0
+    starved_watchers: int = 0
+    idle_watchers: int = 0
     delivered: int = 0
     expected: int = 0
     undelivered: int = 0

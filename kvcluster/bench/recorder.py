@@ -12,6 +12,7 @@ Upstream: etcd's pkg/report.
 
 from __future__ import annotations
 
+import math
 import time
 from array import array
 from bisect import bisect_right
@@ -80,6 +81,7 @@ class Recording:
     latency_growth: float
     histogram: str
     rows: list[Row]
+    final_errors: int = 0
     series: dict[str, Recording] = field(default_factory=dict)
 
 
@@ -90,6 +92,8 @@ class Recorder:
         counts: The operations of the current second, by latency in µs. Each tick replaces the object.
         untimed: The operations of the current second that have no latency, such as events from the history. They count only
             in the timeline.
+        last_success: When the request of the last success was due, on the caller's clock.
+        final_errors: The failures since that success, of requests that were due after it. A success sets it to 0.
         moved_bytes: The bytes transferred by all operations.
         trend: The latencies over time of an open loop, which sends for `sending_s`. None for a closed loop.
         headline: The series that also count in this recorder.
@@ -112,6 +116,8 @@ class Recorder:
         self.operations = 0
         """Operations in completed seconds."""
         self.errors = 0
+        self.last_success = -math.inf
+        self.final_errors = 0
         self.error_messages: Counter[str] = Counter()
         self.timeline: list[Row] = []
         self._begun_s = self._ticked_s = self._now()
@@ -140,8 +146,15 @@ class Recorder:
             latency_us &= -1 << (latency_us.bit_length() - PRECISION_BITS)
         self.counts[latency_us] += count
 
-    def fail(self, message: str) -> None:
-        """Counts a failed operation. At most MAX_ERROR_MESSAGES different messages are counted separately."""
+    def fail(self, message: str, due: float | None = None) -> None:
+        """Counts a failed operation. At most MAX_ERROR_MESSAGES different messages are counted separately.
+
+        Args:
+            due: For a request that the server has rejected: when it was due, on the clock of `last_success`.
+        """
+        # A request that was lost in a failover may time out long after later requests have succeeded.
+        if due is not None and due >= self.last_success:
+            self.final_errors += 1
         if self._parent is not None:
             self._parent.fail(message)
         self.errors += 1
@@ -203,6 +216,7 @@ class Recorder:
         return Recording(
             operations=self.operations,
             errors=self.errors,
+            final_errors=self.final_errors,
             error_messages=dict(self.error_messages),
             moved_bytes=self.moved_bytes,
             latency_growth=self.trend.growth() if self.trend else 0.0,
@@ -223,9 +237,13 @@ def _add_counts(total: defaultdict[int, int], counts: dict[int, int]) -> None:
 
 def merge(recordings: Sequence[Recording]) -> Series:
     """Merges the recordings of workers that ran at the same time, without their series."""
+    final_errors = 0
+    if all(recording.final_errors for recording in recordings if recording.operations):
+        final_errors = sum(recording.final_errors for recording in recordings)
     return Series(
         operations=sum(recording.operations for recording in recordings),
         errors=sum(recording.errors for recording in recordings),
+        final_errors=final_errors,
         latency_ms=Latency.of(merge_histograms(recordings)),
         timeline=_merge_rows([row for recording in recordings for row in recording.rows]),
     )

@@ -141,6 +141,7 @@ def _read_dataclass(wanted: Any, value: Any, path: str) -> Any:
 def _read_named_tuple(wanted: Any, value: Any, path: str) -> Any:
     _expect(isinstance(value, dict), "an object", value, path)
     annotations = _annotations_of(wanted)
+    value = {**wanted._field_defaults, **value}
     return wanted(*(_read(annotations[name], value.get(name), f"{path}.{name}") for name in wanted._fields))
 
 

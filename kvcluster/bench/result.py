@@ -45,6 +45,7 @@ class Result(Record):
         throughput: Operations per second over `duration_s`; for watches, delivered events per second.
         duration_s: The length of the measurement. In an open loop, it leaves out the delay that all requests have in common.
         errors: The number of failed operations.
+        final_errors: Those of them after which no operation has succeeded. A watch test counts them in each of its `series`.
         latency_ms: The latency of the operations; for watches, from a write to its delivery.
         latency_growth: The seconds that latency grew per second of an open loop. It is 0 if the server kept up.
         series: The kinds of operations that a watch test records apart: "writes", "reads", "healthy_events" and "slow_events".
@@ -69,6 +70,7 @@ class Result(Record):
     duration_s: float = 0.0
     mb_per_s: float = 0.0
     errors: int = 0
+    final_errors: int = 0
     error_messages: dict[str, int] = field(default_factory=dict)
     latency_ms: Latency = Latency()
     latency_growth: float = 0.0
@@ -227,6 +229,7 @@ def build_result(
         duration_s=round(duration_s, 6),
         mb_per_s=round(moved_bytes / duration_s / 1e6, 3) if duration_s else 0.0,
         errors=merged.errors,
+        final_errors=merged.final_errors,
         error_messages=dict(error_messages),
         latency_ms=merged.latency_ms,
         latency_growth=round(growth, 4),

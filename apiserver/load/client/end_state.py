@@ -115,7 +115,10 @@ class Backlog:
             elif is_reaction_due or attempt is Attempt.REJECTED:
                 verdicts[copy] = Verdict.WRONG
             elif attempt is Attempt.NO_EFFECT and last.value is not None:
-                verdicts[copy] = Verdict.UNDECIDED  # the user's field has no effect, or the client writes its old value
+                # Either the user's field has no effect, or the client writes its old value.
+                verdicts[copy] = Verdict.UNDECIDED
+            else:  # the client does not react to this kind of change
+                verdicts.pop(copy, None)
         return verdicts
 
     def is_terminating(self, copy: int) -> bool:

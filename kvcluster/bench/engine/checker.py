@@ -29,6 +29,7 @@ class Tally:
     Attributes:
         received: The due events that have arrived, each counted once. Changes by other clients are only in `foreign`.
         gaps: The number of watchers that have had an announced gap.
+        wrong_watchers: As in GroupResult, and so are `starved_watchers` and `idle_watchers`.
     """
 
     received: int = 0
@@ -40,6 +41,9 @@ class Tally:
     duplicates: int = 0
     out_of_order: int = 0
     wrong: int = 0
+    wrong_watchers: int = 0
+    starved_watchers: int = 0
+    idle_watchers: int = 0
 
     def add(self, other: Tally) -> None:
         for counter in fields(self):
@@ -61,6 +65,7 @@ def check_watchers(
     tallies: dict[tuple[range, int, bytes], Tally] = {}
     for watcher in watchers:
         if may_be_behind and not watcher.revision:
+            total.idle_watchers += 1
             continue
         record = watcher.record()
         identity = (watcher.keys, watcher.since, record.tobytes())
@@ -141,6 +146,14 @@ class _Replay:
             if key in self._watcher.keys and (revision, key) not in self._expiries_seen:
                 return key
         return self._history.key_at(revision)
+
+        if self.first is not None:
+            self.tally.wrong_watchers = 1
+        elif not self.tally.received:
+            if self.tally.compacted or self.tally.undelivered:
+                self.tally.starved_watchers = 1
+            else:
+                self.tally.idle_watchers = 1
 
     def _on_run(self, start: int, stop: int) -> None:
         revisions = self._history.tape_revisions[start:stop]

@@ -112,7 +112,7 @@ class Writer(ABC):
     def _on_failure(self, ticket: int, failure: Failure) -> None:
         if not failure.may_be_applied:
             self.log.revisions[ticket] = REJECTED
-        self.runner.fail(failure.message)
+        self.runner.fail(failure.message, self.log.stamps[ticket])
 
 
 class PutWriter(Writer):
@@ -290,6 +290,6 @@ class Reader:
         if error is None:
             self.runner.succeed([due_ns])
         else:
-            self.runner.fail(error)
+            self.runner.fail(error, due_ns)
         if listed is not None:
             self.lists.record("reader", self._data.select(key), sent_ns if self._settings.consistent else 0, listed)

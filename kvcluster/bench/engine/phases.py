@@ -130,6 +130,8 @@ class PhaseRunner:
             return
         self.in_flight -= len(due_times_ns)
         now_ns = self.last_ns = self._now_ns()
+        self._recorder.last_success = due_times_ns[-1]
+        self._recorder.final_errors = 0
         counts = self._recorder.counts
         for due_ns in due_times_ns:
             latency_us = (now_ns - due_ns) // 1000
@@ -144,13 +146,13 @@ class PhaseRunner:
         if not self.in_flight and not self._limit:
             self._finished.set()
 
-    def fail(self, message: str) -> None:
-        """Counts a request that has failed."""
+    def fail(self, message: str, due_ns: int | None = None) -> None:
+        """Counts a request that has failed. `due_ns` is when it was due, if the server has rejected it."""
         if self.is_abandoned:
             return
         self.in_flight -= 1
         self.failed += 1
-        self._recorder.fail(message)
+        self._recorder.fail(message, due_ns)
         if not self._limit or self._until_failure:
             self.finish()
         elif not self._rate:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from kvcluster.bench.claims import BenchStatement
+from kvcluster.bench.claims import BenchStatement, merge_claims
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.doubts import collect_doubts
 from kvcluster.bench.measurements import STOPPED_BY_USER
@@ -15,7 +15,7 @@ from kvcluster.bench.plan import Plan
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import History, find_bracket
 from kvcluster.bench.sweep.settings import Sweep, build_search, build_step_plan, parse_slo
-from kvcluster.bench.sweep.steps import Step, evaluate_step
+from kvcluster.bench.sweep.steps import Step, evaluate_step, find_lost_work
 from kvcluster.bench.workers import run_plan
 from kvcluster.support.claims import Claim, Outcome, derive_outcome
 from kvcluster.support.predicates import check_callback
@@ -91,10 +91,13 @@ class Curve:
 
         claims = [sustains, ends]
         watches = [step.result.watch for step in self.steps if step.result.watch is not None]
-        violations = sum(watch.violations for watch in watches)
-        if violations or any(watch.watchers for watch in watches):
-            checked = sum(watch.delivered + watch.lists for watch in watches)
-            claims.append(BenchStatement.KEEPS_GUARANTEES.claim(right=checked, wrong=violations))
+        if any(watch.watchers or watch.violations for watch in watches):
+            wrong = sum(1 for watch in watches if watch.violations)
+            # A step that overloads the server may end before its events are checked.
+            checked = [watch for watch in watches if (watch.delivered or watch.lists) and not watch.unchecked]
+            right = sum(1 for watch in checked if not watch.violations)
+            claims.append(BenchStatement.KEEPS_GUARANTEES.claim(right=right, wrong=wrong))
+        claims += merge_claims(claim for step in self.steps for claim in find_lost_work(step.result))
         return claims
 
     @property

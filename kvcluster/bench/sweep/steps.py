@@ -12,11 +12,11 @@ from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR
 from kvcluster.bench.plan import PlanError
-from kvcluster.bench.report.metrics import FailCondition, format_number, metrics_of
+from kvcluster.bench.report.metrics import FailCondition, format_number, is_about_condition, metrics_of
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
 from kvcluster.bench.sweep.settings import offered_rate
-from kvcluster.support.claims import Outcome
+from kvcluster.support.claims import Claim, Outcome
 
 MIN_SENT_SHARE = 0.95
 """The fraction of its requests that the generator must send. The rest allows for late timers at the end of a step."""
@@ -59,7 +59,7 @@ class Step:
 
 def evaluate_step(load: int, result: Result, slo: Sequence[FailCondition]) -> Step:
     """Returns the step with its verdict. Raises PlanError if the workload does not have a metric of the SLO."""
-    failures = _find_errors(result)
+    failures = _find_errors(result) + [explain_claim(claim) for claim in find_lost_work(result)]
     if not result.interrupted:
         failures += _find_backlog(result) + _find_slo_violations(result, slo)
     inconclusive_reason = _find_inconclusive_reason(result, slo, has_failed=bool(failures))
@@ -70,6 +70,13 @@ def evaluate_step(load: int, result: Result, slo: Sequence[FailCondition]) -> St
         achieved_rate=round(_achieved_rate(result), 1),
         result=result,
     )
+
+
+def find_lost_work(result: Result) -> list[Claim]:
+    """Returns the claims of a workload that have failed although all its operations completed. No load excuses that."""
+    if result.errors:
+        return []
+    return [claim for claim in result.stated_claims if claim.wrong and not is_about_condition(claim)]
 
 
 def _count_completed(result: Result) -> int:
@@ -117,7 +124,7 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
     planned = offered_rate(result.plan) * result.plan.duration_s
     if planned < 1:
         return "too short for one operation: raise --duration"
-    if result.watch and result.watch.violations:
+    if (result.watch and result.watch.violations) or find_lost_work(result):
         return None  # a retry must not hide a lost event
     if result.has_lost_worker:
         return "the generator has lost a worker"

@@ -66,6 +66,8 @@ SUBJECTS = {
     "stuck": build_load("stuck", timeout_s=8),
     "tails": build_load("tails"),
     "polls": build_load("polls", timeout_s=12),
+}
+MUTANTS_AND_TWINS = {
     "skips": build_load("skips", rate=20, duration_s=1, incidents=["expire@0.2"]),
     "relists": build_load("reads", rate=20, duration_s=1, incidents=["expire@0.2"]),
     "mirrors": build_mirror_load(churn=0.5),
@@ -77,6 +79,7 @@ SUBJECTS = {
     "owns": build_mirror_load("owns", churn=0.5),
     "resyncs": build_mirror_load("resyncs", objects=6, rate=2),
 }
+SUBJECTS |= MUTANTS_AND_TWINS
 
 
 @dataclass(frozen=True)

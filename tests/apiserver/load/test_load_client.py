@@ -219,9 +219,9 @@ def test_an_operator_in_its_pod_reacts_and_survives_both_incidents(tmp_path: Pat
 
     [result] = read_runs(tmp_path / "result.json")
     assert set(result.stated_doubts) <= {OUR_SIDE}  # as on a busy host
-    assert done.returncode == (3 if result.stated_doubts else 0), done.stderr
+    assert done.returncode == 0, done.stderr
     content = json.loads((tmp_path / "result.json").read_text())
-    assert content["outcome"] == ("inconclusive" if result.stated_doubts else "passed")
+    assert content["outcome"] == "passed"
     assert content["claims"][-1]["statement"] == "errors > 0 is false"
     assert "read an event from its socket" in done.stdout
     assert (result.operations, result.errors, result.series["reactions"].operations) == (20, 0, 20)

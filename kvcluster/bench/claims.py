@@ -57,9 +57,9 @@ class Run(Protocol):
 def find_claims(run: Run) -> list[Claim]:
     """Returns the claims of a run: that it completes, and for a watch test, that its events and its lists are right."""
     claims = [_claim_completion(run)]
-    if run.plan.workload not in WATCH_WORKLOADS:
-        return claims
     watch = run.watch or WatchResult()
+    if run.plan.workload not in WATCH_WORKLOADS and not watch.violations:
+        return claims
     model = run.plan.build_model()
     has_syncs = model.protocol == "kubernetes" and any(group.since == "now" for group in model.watchers)
     # Without writers, a Kubernetes test measures only the time to sync.

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.report.compare import Comparison, Row
 from kvcluster.bench.report.metrics import FailCondition, format_number, is_about_condition, judge, parse_condition
 from kvcluster.support.claims import Claim, Outcome
@@ -61,7 +62,7 @@ def find_gate_claims(comparison: Comparison, conditions: Sequence[GateCondition]
             if is_about_condition(claim):
                 continue
             if claim.violations:
-                claims.append(claim._replace(detail=f"{claim.violations:,} violations {place}: {claim.statement}"))
+                claims.append(claim._replace(detail=f"{place}: {explain_claim(claim)}"))
             elif claim.outcome is not Outcome.PASSED:
                 claims.append(claim)
     return claims

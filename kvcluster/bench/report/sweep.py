@@ -165,6 +165,7 @@ def build_sweep_text(report: SweepReport) -> str:
     for name, curve in report.curves:
         lines.append(f"  {name}: {format_knee(report, curve)}")
         lines += [f"    {line}" for line in _explain_knee(report, curve)]
+        lines += [f"    {claim}" for claim in curve.claims]
     return "\n".join([*lines, *describe_sweep_host(report)]) + "\n"
 
 

@@ -69,6 +69,10 @@ class FaultyStub(Stub):
         else:
             super()._apply(call, put)
 
+    def _watch(self, call: ServiceCall, payload: bytes) -> None:
+        if pb.WatchRequest.FromString(payload).HasField("create_request"):
+            super()._watch(call, payload)
+
     def _range(self, call: ServiceCall, payload: bytes) -> None:
         self._lists += 1
         kvs = [self._kvs[key] for key in sorted(self._kvs)]

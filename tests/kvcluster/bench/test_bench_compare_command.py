@@ -99,7 +99,12 @@ def test_doubts_excuse_no_fault_and_no_other_run(compare: Compare, runs: Runs, c
         (make_runs(1300, 1300), "throughput > +25%", 1, "+30.0%"),
         (make_runs(999, 999, errors=3), "errors > 10%", 1, "the median changed from 0 to 3"),
         (make_runs(999, 999) + make_runs(999, errors=3), "errors > 0", 1, "it is 3 in a run of after.json"),
-        (make_runs(999, 999, watch={"lost": 3}), "throughput < -10%", 1, "3 violations in a run of after.json"),
+        (
+            make_runs(999, 999, watch={"lost": 3}),
+            "throughput < -10%",
+            1,
+            "in a run of after.json: events that break a guarantee: 3",
+        ),
         (make_runs(999, 999), "lost > 0", 3, "a run has no lost"),
         (make_runs(500, 500), "throughput < -10", 2, "for a change, write 'throughput < -10%'"),
         (make_runs(500, 500), "speed < -10%", 2, "unknown metric 'speed'"),

@@ -118,7 +118,9 @@ def test_a_run_is_inconclusive_if_announced_gaps_cover_all_events():
 
     result = run(Compacting())
     assert (result.watch.compacted_events, result.watch.violations) == (40, 0)
-    assert result.outcome == "inconclusive" and "received none of their 40 events" in result.claims[-1].gap
+    assert (
+        result.outcome == "inconclusive" and "2 watchers of the group 'watchers' received none" in result.claims[-1].gap
+    )
 
 
 @pytest.mark.parametrize(("tells_revision", "outcome"), [(True, "failed"), (False, "inconclusive")])

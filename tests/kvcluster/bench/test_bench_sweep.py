@@ -39,7 +39,7 @@ def make_result(plan: Plan, *, p99_ms: float = 5.0, achieved: float = 1.0, **cha
     rate = plan.rate * achieved
     operations = round(rate * plan.duration_s)
     watch = {"watchers": 100, "puts": operations, "puts_per_s": rate, "lost": 0, "duplicates": 0, "out_of_order": 0}
-    groups = [GroupResult(name="watchers", delivered=operations, expected=operations)]
+    groups = [GroupResult(name="watchers", watchers=1, delivered=operations, expected=operations)]
     watch |= {"delivered": operations, "expected": operations, "lists": 1, "groups": groups}
     generator = EMPTY.generator.to_json()
     for block in (watch, generator):

@@ -246,12 +246,24 @@ class ClientRequests:
             if has_effect or not self._has_shown_values:
                 return len(changes)
 
-        # The values of a field come round again, so the oldest change that fits is the only certain one.
-        for position, change in enumerate(changes):
-            marks = [change.number or None, change.generation or None, change.value]
+        fitting = []
+        for change in changes:
+            marks = [change.value]
+            if has_effect:  # a new number or generation would have changed the object
+                marks += [change.number or None, change.generation or None]
             if any(mark is not None and _format_value(mark) in values for mark in marks):
-                return position + 1
-        return created
+                fitting.append(change)
+        if not fitting:
+            return created
+
+        # A 2 may be the value of the last change, and by chance the generation of an earlier one. Such a client is up to date.
+        last = changes[-1]
+        if fitting[-1] is last:
+            if last.value is None:
+                return len(changes)
+            fitting = [change for change in fitting if change.value == last.value]
+        # The values of a field come round again, so the oldest change that fits is the only certain one.
+        return changes.index(fitting[0]) + 1
 
     def _find_telling_values(self, resource: str, fields: Sequence[Field], *, is_copy: bool) -> set[str]:
         """Returns the values in a write that the client may have taken from a change."""

@@ -67,6 +67,19 @@ def test_a_timer_does_not_hide_a_lost_update_and_a_value_that_is_back_needs_no_w
     assert requests.backlog.judge() == {1: Verdict.RIGHT}
 
 
+def test_a_value_that_equals_a_generation_neither_invents_nor_hides_a_lost_update() -> None:
+    requests = begin()
+    requests.add_change(Change("update", 1, 1.0, generation=2, value=1))
+    requests.add_change(Change("update", 1, 2.0, generation=3, value=2))
+    write(requests, "2", 11)
+    assert requests.backlog.judge() == {1: Verdict.RIGHT}
+    requests.add_change(Change("update", 1, 3.0, generation=4, value=5))
+    write(requests, "5", 12)
+    requests.add_change(Change("update", 1, 4.0, generation=5, value=1))
+    write(requests, "5", 12)
+    assert requests.backlog.judge() == {1: Verdict.WRONG}
+
+
 def test_a_write_that_leaves_a_copy_as_we_have_stored_it_is_no_part_of_the_first_pass() -> None:
     requests = ClientRequests(build_load("writes"), NAMES)
     requests.start_revision = 10

@@ -140,13 +140,6 @@ class _Replay:
             detail = f"the watch has stayed at revision {self._passed}"
             self._report("undelivered", undelivered[0], self._find_missing_key(undelivered[0]), detail)
 
-    def _find_missing_key(self, revision: int) -> int | None:
-        """Returns the key of a missing event at this revision, or None if the change is that of another client."""
-        for key in self._history.expired_keys.get(revision, ()):
-            if key in self._watcher.keys and (revision, key) not in self._expiries_seen:
-                return key
-        return self._history.key_at(revision)
-
         if self.first is not None:
             self.tally.wrong_watchers = 1
         elif not self.tally.received:
@@ -154,6 +147,13 @@ class _Replay:
                 self.tally.starved_watchers = 1
             else:
                 self.tally.idle_watchers = 1
+
+    def _find_missing_key(self, revision: int) -> int | None:
+        """Returns the key of a missing event at this revision, or None if the change is that of another client."""
+        for key in self._history.expired_keys.get(revision, ()):
+            if key in self._watcher.keys and (revision, key) not in self._expiries_seen:
+                return key
+        return self._history.key_at(revision)
 
     def _on_run(self, start: int, stop: int) -> None:
         revisions = self._history.tape_revisions[start:stop]

@@ -23,6 +23,7 @@ from kvcluster.bench import FailCondition, GeneratorUsage, Result, evaluate_step
 from kvcluster.support.claims import Claim, Outcome, Statement
 
 NOT_FINISHED = "the client was not seen to finish its work; if it needs more time, raise --timeout"
+ONLY_REJECTIONS = "writes of the client were rejected, and a rejected write is no reaction"
 NO_WRITES = "The client tried no write after any change, so there is no claim about its reactions."
 NO_REACTIONS = (
     "No write of the client changed anything that belongs to a changed object, so there is no claim about its reactions. "
@@ -49,7 +50,7 @@ def add_claims(result: Result, machine: LoadMachine, incidents: int) -> Result:
     if reacts.total:
         claims.append(reacts)
     elif machine.requests.has_stray_rejections:
-        claims.append(reacts.with_doubt("writes of the client were rejected, and none was a reaction"))
+        claims.append(reacts.with_doubt(ONLY_REJECTIONS))
     else:
         notes.append(NO_REACTIONS if machine.requests.writes else NO_WRITES)
     if cleans_up.total:
@@ -122,6 +123,8 @@ def _claim_reactions(machine: LoadMachine) -> Claim:
         "the client's writes do not show whether it has seen the change; name a field that it acts on with --change, "
         "or describe its reaction with --reaction"
     )
+    if machine.requests.rejected and not machine.requests.untied:
+        gap = ONLY_REJECTIONS
     claim = _count_verdicts(LoadStatement.REACTS, verdicts, machine, gap)
     if claim.wrong:
         name = machine.names.name_of(_find_first_wrong(verdicts))

@@ -50,7 +50,8 @@ class Backlog:
         """Begins a measurement. What is known about the client stays."""
         self.pending: dict[int, list[Change]] = {}
         self._answered_copies: dict[int, None] = {}
-        self._attempts: dict[int, Attempt] = {}
+        self._attempts: dict[int, dict[str, Attempt]] = {}  # by copy and request, from the oldest on
+        self._attempted_copies: dict[int, None] = {}  # with a rejected or untied write after any change
         self._handled_values: dict[int, Any] = {}  # the value of the changed field that the client has last acted on
 
     def add_change(self, change: Change) -> None:
@@ -79,15 +80,27 @@ class Backlog:
         if not pending:
             del self.pending[copy]
 
-    def add_attempt(self, copy: int, attempt: Attempt, arrived_s: float) -> None:
-        """Takes any other write that belongs to a copy."""
+    def add_attempt(self, copy: int, attempt: Attempt, arrived_s: float, request: str) -> None:
+        """Takes any other write that belongs to a copy. `request` is the same for a write and its retry."""
         pending = self.pending.get(copy)
         if not pending or arrived_s < pending[-1].written_s:
             return
-        if attempt is Attempt.NO_EFFECT:  # it does not make up for an earlier attempt
-            self._attempts.setdefault(copy, attempt)
-        else:
-            self._attempts[copy] = attempt
+        if attempt is not Attempt.NO_EFFECT:
+            self._attempted_copies[copy] = None
+        attempts = self._attempts.setdefault(copy, {})
+        # A retry replaces a rejected write. But a write that has had its effect stays, even if the client repeats it from
+        # a stale cache and gets a conflict.
+        if attempts.get(request) is not Attempt.UNTIED:
+            attempts.pop(request, None)
+            attempts[request] = attempt
+
+    def _find_last_attempt(self, copy: int) -> Attempt | None:
+        """A write without an effect does not make up for another write, so it counts only if there is no other."""
+        attempts = self._attempts.get(copy, {})
+        for attempt in reversed(attempts.values()):
+            if attempt is not Attempt.NO_EFFECT:
+                return attempt
+        return Attempt.NO_EFFECT if attempts else None
 
     def list_unanswered(self) -> list[int]:
         """Returns the copies that differ from what the client has last reacted to."""
@@ -103,8 +116,14 @@ class Backlog:
     def judge(self) -> dict[int, Verdict]:
         """Returns for each copy whether its last change has had its reaction."""
         verdicts = dict.fromkeys(self._answered_copies, Verdict.RIGHT)
+        if "update" not in self._answered_verbs:
+            # Even if all values are back in the end, a client that has tried to react must have succeeded once.
+            for copy in self._attempted_copies:
+                if copy in self.pending:
+                    verdicts[copy] = Verdict.UNDECIDED
+
         for copy in self.list_unanswered():
-            pending, attempt = self.pending[copy], self._attempts.get(copy)
+            pending, attempt = self.pending[copy], self._find_last_attempt(copy)
             last = pending[-1]
             if last.verb == "delete":  # the earlier changes no longer matter
                 pending = [last]

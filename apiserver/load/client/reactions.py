@@ -157,7 +157,7 @@ class ClientRequests:
             self._written_copies.add(index)
         if not answered:
             self.untied += bool(earlier)
-            self.backlog.add_attempt(index, Attempt.UNTIED if has_effect else Attempt.NO_EFFECT, arrived_s)
+            self._add_attempt(request, index, Attempt.UNTIED if has_effect else Attempt.NO_EFFECT, arrived_s)
             return None
         self.backlog.add_reaction(index, answered)
         return earlier[0]
@@ -174,7 +174,10 @@ class ClientRequests:
         if is_harmless and request.verb == "create":  # unless the client has tried to store a new value in this way
             updates = [change for change in self._list_earlier_changes(index, arrived_s) if change.value is not None]
             is_harmless = not self._count_answered(request, updates, has_effect=False)
-        self.backlog.add_attempt(index, Attempt.NO_EFFECT if is_harmless else Attempt.REJECTED, arrived_s)
+        self._add_attempt(request, index, Attempt.NO_EFFECT if is_harmless else Attempt.REJECTED, arrived_s)
+
+    def _add_attempt(self, request: LoggedRequest, index: int, attempt: Attempt, arrived_s: float) -> None:
+        self.backlog.add_attempt(index, attempt, arrived_s, f"{request.verb} {request.resource_path} {request.name}")
 
     def _list_earlier_changes(self, index: int, arrived_s: float) -> list[Change]:
         return [change for change in self.backlog.pending.get(index, ()) if change.written_s <= arrived_s]

@@ -55,6 +55,32 @@ def test_a_change_of_our_annotation_need_have_no_effect(fields: dict[str, Any]) 
     assert requests.backlog.judge() == {}
 
 
+@pytest.mark.parametrize(("subresource", "verdicts"), [("", {}), ("status", {1: Verdict.WRONG})])
+def test_only_a_retry_of_the_same_write_makes_up_for_a_conflict(subresource: str, verdicts: dict[int, Verdict]) -> None:
+    requests = begin()
+    update(requests, None, None)
+    write(requests, "small", 10, status=409)
+    write(requests, "small", 10, subresource=subresource)
+    assert requests.backlog.judge() == verdicts
+
+
+def test_a_conflict_with_its_own_write_does_not_fail_a_client() -> None:
+    requests = begin()
+    update(requests, "small", "large")
+    write(requests, "a hash", 11)
+    write(requests, "a hash", 11, status=409)
+    assert requests.backlog.judge() == {1: Verdict.UNDECIDED}
+
+
+@pytest.mark.parametrize(("size", "status"), [("large", 403), ("a hash", 200)])
+def test_a_value_that_is_back_does_not_hide_that_no_attempt_was_a_reaction(size: str, status: int) -> None:
+    requests = begin()
+    update(requests, "small", "large")
+    write(requests, size, 11, status=status)
+    update(requests, "large", "small")
+    assert requests.backlog.judge() == {1: Verdict.UNDECIDED}
+
+
 @pytest.mark.parametrize("reaction", ["", "size"])
 def test_a_timer_does_not_hide_a_lost_update_and_a_value_that_is_back_needs_no_write(reaction: str) -> None:
     requests = begin(reaction=reaction)

@@ -47,7 +47,11 @@ class UnaryConnection(Protocol):
 
 
 class Arrivals(ABC):
-    """Base of both loops: counts responses and decides when the run stops."""
+    """Base of both loops: counts responses and decides when the run stops.
+
+    Attributes:
+        series: Set it to record the requests of these method paths apart.
+    """
 
     def __init__(
         self, connections: Sequence[UnaryConnection], source: Source, recorder: Recorder, check: Check | None
@@ -56,6 +60,9 @@ class Arrivals(ABC):
         self.source = source
         self.recorder = recorder
         self.check = check
+        self.series: dict[str, Recorder] = {}
+        self._waiting: dict[int, tuple[float, str]] = {}
+        """The start and the method path of each request in flight, by the number of its caller."""
         self.completed = 0
         """Responses since the last `begin`, errors included."""
         self.limit = 0
@@ -83,21 +90,25 @@ class Arrivals(ABC):
 
     def abandon(self) -> None:
         """Stops, and counts the requests that `finish` still waits for as errors."""
-        if not self.is_stopped:
-            for _ in range(self.in_flight):
-                self.recorder.fail(NO_RESPONSE)
-            self.stop()
+        if self.is_stopped:
+            return
+        for started_at, path in self._waiting.values():
+            recorder = self.series.get(path, self.recorder)
+            # A server that still works through its backlog has no outage.
+            recorder.fail(NO_RESPONSE, None if recorder.has_recent_success() else started_at)
+        self.stop()
 
     def stop(self) -> None:
         """Stops sending requests and counting responses."""
         self.is_stopped = True
         self.finished.set()
 
-    def count_response(self, caller: int, started_at: float, now: float, outcome: Outcome, sent_bytes: int) -> None:
+    def count_response(self, caller: int, now: float, outcome: Outcome, sent_bytes: int) -> None:
         """Records one response. Calls no helpers, because it is on the hot path."""
+        started_at, path = self._waiting.pop(caller)
         if self.is_stopped:
             return
-        recorder = self.recorder
+        recorder = self.series.get(path, self.recorder)
         if outcome[0]:
             recorder.fail(f"{outcome.details or 'no message'} (code {outcome.code})", started_at)
         else:
@@ -112,7 +123,7 @@ class Arrivals(ABC):
                 counts[latency_us] += 1
                 recorder.last_success = started_at
                 recorder.final_errors = 0
-                recorder.moved_bytes += sent_bytes + len(outcome[2])
+                self.recorder.moved_bytes += sent_bytes + len(outcome[2])
         self.completed += 1
         if self.completed == self.limit:
             self.stop()
@@ -141,13 +152,13 @@ class ClosedLoop(Arrivals):
         super().__init__(connections, source, recorder, check)
         self._clients = clients
         self._now = now
-        self._waiting_since: dict[int, float] = {}
 
     def finish(self) -> None:
         """Stops at once, unless a request has already waited longer than any other: that stall must be measured."""
         now = self._now()
-        if now - min(self._waiting_since.values(), default=now) > self.recorder.slowest_s():
-            self.in_flight = len(self._waiting_since)
+        oldest = min((started_at for started_at, _ in self._waiting.values()), default=now)
+        if now - oldest > self.recorder.slowest_s():
+            self.in_flight = len(self._waiting)
         super().finish()
 
     def start(self) -> None:
@@ -159,11 +170,11 @@ class ClosedLoop(Arrivals):
         source = self.source
         call_unary = connection.call_unary
         count_response = self.count_response
-        waiting_since = self._waiting_since
+        waiting = self._waiting
         sent_bytes = 0
 
         def done(outcome: Outcome) -> None:
-            count_response(caller, waiting_since.pop(caller), now(), outcome, sent_bytes)
+            count_response(caller, now(), outcome, sent_bytes)
             if self.is_finishing:
                 self.in_flight -= 1
                 if not self.in_flight:
@@ -175,7 +186,7 @@ class ClosedLoop(Arrivals):
             nonlocal sent_bytes
             path, payload = source(caller)
             sent_bytes = len(payload)
-            waiting_since[caller] = now()
+            waiting[caller] = (now(), path)
             call_unary(path, payload, done)
 
         send()
@@ -229,10 +240,11 @@ class OpenLoop(Arrivals):
     def _send(self, due: float) -> None:
         number = self._sent
         self._sent += 1
-        if self.in_flight >= self._max_in_flight:
-            self.recorder.fail(NOT_SENT)
-            return
         path, payload = self.source(number)
+        if self.in_flight >= self._max_in_flight:
+            self.series.get(path, self.recorder).fail(NOT_SENT)
+            return
+        self._waiting[number] = (due, path)
         self.in_flight += 1
         self.connections[number % len(self.connections)].call_unary(
             path, payload, partial(self._done, number, due, len(payload))
@@ -242,8 +254,10 @@ class OpenLoop(Arrivals):
         self.in_flight -= 1
         if number >= self._first_measured:
             now, trend = self._now(), self.recorder.trend
-            self.count_response(number, due, now, outcome, sent_bytes)
+            self.count_response(number, now, outcome, sent_bytes)
             if trend is not None and not outcome.code:
                 trend.add(due, now - due)
+        else:
+            del self._waiting[number]
         if self.is_finishing:
             self.finish()

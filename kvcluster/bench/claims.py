@@ -144,7 +144,7 @@ def _claim_deliveries(model: Model, watch: WatchResult) -> Claim:
         right += tested - starved
         # An announced gap is no violation. But a server that only announces gaps, or that ends each watch at once so that
         # the watchers list again, has not shown that it delivers events.
-        if starved and not _is_held_back(settings, model):
+        if starved and not _is_cut_off(settings, model):
             undecided += starved
             gap = (
                 f"{starved:,} watchers of the group {group.name!r} received none of their events, "
@@ -166,10 +166,21 @@ def _claim_deliveries(model: Model, watch: WatchResult) -> Claim:
     return claim
 
 
-def _is_held_back(group: Watchers, model: Model) -> bool:
-    """Returns whether the test itself keeps events from these watchers, for example until a compaction has removed them."""
-    actions = {incident.action for incident in model.incidents if incident.affects(group)}
-    return group.read_rate is not None or not group.connected or "slow" in actions or "disconnect" in actions
+def _is_cut_off(group: Watchers, model: Model) -> bool:
+    """Returns whether the test itself may leave a correct server no way to deliver an event to these watchers."""
+    incidents = [incident for incident in model.incidents if incident.affects(group)]
+    actions = {incident.action for incident in incidents}
+    read_rates = [incident.read_rate for incident in incidents if incident.action == "slow"]
+    if group.read_rate is not None:
+        read_rates.append(group.read_rate)
+
+    is_stalled = not group.connected or "disconnect" in actions or 0 in read_rates
+    if is_stalled and "catch-up" not in actions:
+        return True
+    # Watchers that are only delayed must get their events later, unless the test discards these meanwhile.
+    is_delayed = is_stalled or bool(read_rates)
+    has_compaction = any(incident.action == "compaction" for incident in model.incidents)
+    return is_delayed and (has_compaction or "relist" in actions)
 
 
 def claim_starts(planned: int, started: int, error: str, *, is_stopped: bool) -> Claim:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.records import Record, if_measured, renamed
 
-# The names of the series that a watch test records apart (Recorder.series, Result.series).
+# The names of the series that a watch test or `mixed` records apart (Recorder.series, Result.series).
 WRITES = "writes"
 READS = "reads"
 HEALTHY_EVENTS = "healthy_events"
@@ -102,7 +102,7 @@ class TimelineRow(Record):
 
 @dataclass(frozen=True, kw_only=True)
 class Series(Record):
-    """One kind of operation in a watch test, such as its writes, or the events of its slow watchers.
+    """One kind of operation in a run, such as its writes, or the events of its slow watchers.
 
     `final_errors` are those of the `errors` after which no operation has succeeded.
     """

@@ -150,7 +150,7 @@ class Recorder:
         """Counts a failed operation. At most MAX_ERROR_MESSAGES different messages are counted separately.
 
         Args:
-            due: For a request that the server has rejected: when it was due, on the clock of `last_success`.
+            due: For a request that the server has rejected or ignored: when it was due, on the clock of `last_success`.
         """
         # A request that was lost in a failover may time out long after later requests have succeeded.
         if due is not None and due >= self.last_success:
@@ -165,7 +165,15 @@ class Recorder:
 
     def slowest_s(self) -> float:
         """Returns the highest latency so far."""
-        return float(max([0, *self._totals, *self.counts])) / 1e6
+        latencies_us = [0, *self._totals, *self.counts]
+        for name, series in self._series.items():
+            if name in self.headline:
+                latencies_us.extend(series.counts)
+        return max(latencies_us) / 1e6
+
+    def has_recent_success(self) -> bool:
+        """Returns whether an operation has succeeded in the current second or in the one before it."""
+        return bool(self.counts or (self.timeline and self.timeline[-1].ops))
 
     def tick(self) -> None:
         """Flushes the counts since the last call to the totals and the timeline. Call it once a second."""

@@ -45,10 +45,10 @@ class Result(Record):
         throughput: Operations per second over `duration_s`; for watches, delivered events per second.
         duration_s: The length of the measurement. In an open loop, it leaves out the delay that all requests have in common.
         errors: The number of failed operations.
-        final_errors: Those of them after which no operation has succeeded. A watch test counts them in each of its `series`.
+        final_errors: Those of them after which no operation has succeeded. A run with `series` counts them in each of these.
         latency_ms: The latency of the operations; for watches, from a write to its delivery.
         latency_growth: The seconds that latency grew per second of an open loop. It is 0 if the server kept up.
-        series: The kinds of operations that a watch test records apart: "writes", "reads", "healthy_events" and "slow_events".
+        series: The kinds of operations that are recorded apart: "writes", "reads", "healthy_events" and "slow_events".
         servers: The processes in `plan.server_pids`.
         server_metrics: What the servers reported at /metrics during the run.
         watch: The deliveries of a watch test, otherwise None.
@@ -100,12 +100,12 @@ class Result(Record):
 
     @property
     def write_latency_ms(self) -> Latency | None:
-        """The latency of the writes of a watch test, or None."""
+        """The latency of the writes of a watch test or of `mixed`, or None."""
         return self.series[WRITES].latency_ms if WRITES in self.series else None
 
     @property
     def read_latency_ms(self) -> Latency | None:
-        """The latency of the reads of a watch test, or None."""
+        """The latency of the reads of a watch test or of `mixed`, or None."""
         return self.series[READS].latency_ms if READS in self.series else None
 
     @property

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from random import Random
 
+from kvcluster.bench.measurements import READS, WRITES
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.range import build_range_request, fill_requests
 from kvcluster.bench.workloads.unary import PUT, RANGE, Unary, draw_keys, put_template
@@ -24,4 +25,4 @@ def make(context: WorkerContext) -> BenchWorkload:
         key, range_request = next(keys_and_ranges)
         return (RANGE, range_request) if random() < plan.read_ratio else (PUT, template.fill(key))
 
-    return Unary(context, "requests", source, fill=fill_requests(plan))
+    return Unary(context, "requests", source, fill=fill_requests(plan), series={PUT: WRITES, RANGE: READS})

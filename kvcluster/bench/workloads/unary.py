@@ -7,7 +7,7 @@ message for an invalid response, or None.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from itertools import count
 from random import Random
@@ -34,7 +34,12 @@ FILL_AHEAD = 256
 
 
 class Unary(BenchWorkload):
-    """A workload of unary requests. `fill` holds the puts that worker 0 sends once before the run."""
+    """A workload of unary requests.
+
+    Args:
+        fill: The puts that worker 0 sends once before the run.
+        series: For a workload with several kinds of requests: the name of the series of each method path.
+    """
 
     is_timed = True
 
@@ -46,12 +51,17 @@ class Unary(BenchWorkload):
         *,
         check: Check | None = None,
         fill: Iterable[bytes] = (),
+        series: Mapping[str, str] | None = None,
     ) -> None:
         self.unit = unit
         self._context = context
         self._source = source
         self._check = check
         self._fill = fill
+        self._series = {}
+        if series:
+            context.recorder.headline = tuple(series.values())
+            self._series = {path: context.recorder.series(name) for path, name in series.items()}
         self._channels: list[BenchChannel] = []
         self._arrivals: Arrivals | None = None
         self._limit = 0
@@ -87,6 +97,7 @@ class Unary(BenchWorkload):
         self._arrivals = arrivals
         for channel, connection in zip(self._channels, connections, strict=True):
             channel.channel.on_lost = partial(arrivals.on_connection_lost, connection)
+        arrivals.series = self._series
         arrivals.on_dead = context.interrupt
         arrivals.begin(self._limit)
         arrivals.start()

@@ -14,6 +14,7 @@ from kvcluster.wire.method import ServiceCall
 from tests.kvcluster.bench.stub import Queue, Stub, in_virtual_time, run_workers
 
 PUTS = Plan(workload="put", rate=50, duration_s=2, warm_up_s=0)
+MIXED = Plan(workload="mixed", rate=50, duration_s=2, warm_up_s=0, read_ratio=0.8, key_space_size=1)
 WATCHES = Plan(
     workload="watch", duration_s=2, warm_up_s=0, model=Model(writers=(Writers(rate=50),), watchers=(Watchers(count=5),))
 )
@@ -32,6 +33,7 @@ class Bug:
 
     Attributes:
         rejected_puts: The numbers of the puts that fail, from 1 on.
+        ignored_puts: The numbers of the puts that get no response.
         lost_revision: An event that one watcher does not get.
         repeated_revision: An event that one watcher gets twice.
         starves: Whether one watcher gets no event, and is told in the end that they were all compacted.
@@ -41,6 +43,7 @@ class Bug:
     """
 
     rejected_puts: Container[int] = ()
+    ignored_puts: Container[int] = ()
     lost_revision: int = 0
     repeated_revision: int = 0
     starves: bool = False
@@ -66,7 +69,7 @@ class FaultyStub(Stub):
         self._puts += 1
         if self._puts in self._bug.rejected_puts:
             call.fail(codes.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")
-        else:
+        elif self._puts not in self._bug.ignored_puts:
             super()._apply(call, put)
 
     def _watch(self, call: ServiceCall, payload: bytes) -> None:

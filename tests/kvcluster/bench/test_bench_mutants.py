@@ -10,12 +10,13 @@ import pytest
 from kvcluster.bench import LoadError, Plan
 from kvcluster.bench.claims import BenchStatement, claim_starts
 from kvcluster.bench.measurements import ScenarioResult
+from kvcluster.bench.model import Incident, Watchers
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.report import parse_condition
 from kvcluster.support.claims import Claim, Outcome, Statement
 from tests.claim_mutants import Mutant, check_mutants, each_claim
-from tests.kvcluster.bench.faulty_stub import LISTS, PUTS, WATCHES, Bug, FaultyStub, run_once, sweep
-from tests.kvcluster.bench.stub import in_virtual_time
+from tests.kvcluster.bench.faulty_stub import LISTS, MIXED, PUTS, WATCHES, Bug, FaultyStub, run_once, sweep
+from tests.kvcluster.bench.stub import Queue, Stub, in_virtual_time, run_workers
 
 GATE = "max_ms > 100"
 RUNS = 3
@@ -84,6 +85,50 @@ def test_single_errors_and_an_outage_that_ends_are_printed_and_pass(plan: Plan, 
     assert result.outcome is Outcome.PASSED
     assert f"errors that were tolerated: {len(rejected)}" in str(result.claims[0])
     assert parse_condition("errors > 0").claim(result).outcome is Outcome.FAILED
+
+
+@pytest.mark.parametrize("rate", [50, 0], ids=["open", "closed"])
+def test_the_reads_of_a_mixed_run_do_not_hide_its_failed_puts(rate: float):
+    plan = replace(MIXED, rate=rate, duration_s=0, total=100)
+    result = run_once(plan, Bug(rejected_puts=range(2, FOR_EVER)))  # the first put prepares the key
+    assert result.outcome is Outcome.FAILED
+    assert "most writes failed" in result.claims[0].detail
+    assert result.operations + result.errors == 100
+    assert run_once(plan, Bug(rejected_puts=[5])).outcome is Outcome.PASSED
+
+
+@pytest.mark.parametrize(("plan", "first"), [(PUTS, 80), (MIXED, 15)], ids=["put", "mixed"])
+def test_a_server_that_stops_responding_to_puts_fails_but_one_that_loses_a_few_passes(plan: Plan, first: int):
+    assert run_once(plan, Bug(ignored_puts=range(first, FOR_EVER))).outcome is Outcome.FAILED
+    assert run_once(plan, Bug(ignored_puts=range(3, 7))).outcome is Outcome.PASSED
+
+
+def test_a_backlog_that_outlasts_the_timeout_is_no_outage():
+    stub = Stub(Queue(0.001, capacity=15))
+    result = in_virtual_time(stub, run_workers(replace(PUTS, timeout_s=3)))
+    assert result.errors > 0
+    assert result.outcome is Outcome.PASSED
+
+
+@pytest.mark.parametrize(
+    ("read_rate", "actions", "outcome"),
+    [
+        (100, [], Outcome.INCONCLUSIVE),
+        (None, ["slow", "catch-up"], Outcome.INCONCLUSIVE),
+        (None, ["disconnect", "catch-up"], Outcome.INCONCLUSIVE),
+        (None, ["compaction"], Outcome.INCONCLUSIVE),
+        (0, [], Outcome.PASSED),
+        (None, ["disconnect"], Outcome.PASSED),
+        (None, ["disconnect", "compaction", "catch-up"], Outcome.PASSED),
+    ],
+)
+def test_a_watcher_without_events_is_undecided_unless_the_test_gave_it_no_chance(
+    read_rate: float | None, actions: list[str], outcome: Outcome
+):
+    incidents = tuple(Incident(at="0%", action=action) for action in actions)
+    model = replace(WATCHES.model, watchers=(Watchers(count=5, read_rate=read_rate),), incidents=incidents)
+    result = replace(run_once(WATCHES, Bug(starves=True)), plan=replace(WATCHES, model=model))
+    assert result.outcome is outcome
 
 
 def test_errors_during_an_incident_fail_no_run_but_too_many_pass_none():

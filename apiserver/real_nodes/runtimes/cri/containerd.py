@@ -11,6 +11,7 @@ import json
 import logging
 import os
 import re
+import shlex
 import subprocess
 import tarfile
 import tomllib
@@ -39,6 +40,7 @@ from apiserver.real_nodes.runtimes.node_network import (
     open_http_proxy,
 )
 from apiserver.real_nodes.runtimes.requirements import find_busybox, find_cni_plugin_dir, search_path
+from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.process.own_dir import make_own_dir
 from kvcluster.support.process.private_dir import PrivateDir, hide_from_pods
 from kvcluster.support.timing import unpatched
@@ -80,6 +82,15 @@ unprivileged users if /var/lib contains mounts, such as those of Docker and buil
 
 _MOUNT_IMAGE = 'mountpoint -q "$2" || ctr --address "$0" --namespace k8s.io images mount "$1" "$2"'
 
+_NO_CGROUP_MODULE = "apiserver.real_nodes.runtimes.isolation.no_cgroup"
+_ROOTLESS_RUNC = """#!/bin/sh
+case " $* " in
+  *" create --bundle "*) {remove_cgroup} "$@" || exit ;;
+esac
+exec runc "$@"
+"""
+"""The script that a rootless containerd calls instead of runc. Only the creation of a container has to start Python."""
+
 _CONFIG = """
 version = 2
 root = "{directory}/root"
@@ -91,7 +102,6 @@ state = "/run/containerd"
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "{pause}"
   restrict_oom_score_adj = true
-  disable_cgroup = {is_rootless}
   disable_apparmor = {is_rootless}
   enable_unprivileged_ports = true
   [plugins."io.containerd.grpc.v1.cri".cni]
@@ -101,6 +111,8 @@ state = "/run/containerd"
     snapshotter = "overlayfs"
     [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
       runtime_type = "io.containerd.runc.v2"
+      [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+        BinaryName = "{runc}"
   [plugins."io.containerd.grpc.v1.cri".registry]
     config_path = "{directory}/certs.d"
 """
@@ -266,6 +278,7 @@ class Containerd:
             "socket": self.socket,
             "pause": PAUSE_IMAGE,
             "plugins": find_cni_plugin_dir(),
+            "runc": self._write_rootless_runc() if self._is_rootless else "runc",
         }
         (self._directory / "config.toml").write_text(
             _CONFIG.format(**values, is_rootless=str(self._is_rootless).lower())
@@ -279,6 +292,13 @@ class Containerd:
         bridge = {"type": "bridge", "bridge": "pods0", "isGateway": True, "hairpinMode": True, "ipam": ipam}
         network = {"cniVersion": "1.0.0", "name": "pods", "plugins": [bridge]}
         (self._directory / "cni/10-pods.conflist").write_text(json.dumps(network))
+
+    def _write_rootless_runc(self) -> Path:
+        remove_cgroup = python_command(_NO_CGROUP_MODULE, is_isolated=True, python=self._node.python)
+        script = self._directory / "rootless-runc"
+        script.write_text(_ROOTLESS_RUNC.format(remove_cgroup=shlex.join(remove_cgroup)))
+        script.chmod(0o755)
+        return script
 
     async def _run(self, proxy: str) -> RunningProcess:
         env = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}

@@ -96,7 +96,7 @@ class NodeNamespace:
         self.address = str(self.pod_cidr[1])
         self._runs_images = runs_images
         self._user = os.getuid() if user is None else user
-        self._python = python
+        self.python = python
         self._free_addresses = (str(address) for address in pod_cidr.hosts() if address not in NODE_RANGE)
         next(self._free_addresses)
         self._node_addresses = deque(map(str, NODE_RANGE.hosts()))
@@ -140,12 +140,12 @@ class NodeNamespace:
         command = [*_NEW_NAMESPACES, *(_OWN_MOUNTS if self._runs_images else [])]
         if user == os.getuid() == 0 and _can_create_namespaces():
             if not self._runs_images:  # Nodes that run images use cgroups, which need real root.
-                command = python_command(_USER_NAMESPACE_MODULE, *command, is_isolated=True, python=self._python)
+                command = python_command(_USER_NAMESPACE_MODULE, *command, is_isolated=True, python=self.python)
         else:
             command += ["--map-root-user", *(["--map-auto"] if self._runs_images else [])]
         if user != os.getuid():
             command = ["setpriv", f"--reuid={user}", f"--regid={_primary_group(user)}", "--clear-groups", *command]
-        return [*command, *python_command(_INIT_MODULE, is_isolated=True, python=self._python)]
+        return [*command, *python_command(_INIT_MODULE, is_isolated=True, python=self.python)]
 
     async def close(self) -> None:
         """Stops the node, and waits until all its processes have exited."""

@@ -8,10 +8,11 @@ from __future__ import annotations
 import json
 from base64 import b64decode
 from collections.abc import Callable, Sequence
+from fnmatch import fnmatchcase
 
 from apiserver.client import Object
 from apiserver.nodes.pods import Find, validate_image_name
-from apiserver.nodes.runtime import PullSecret, Runtime, RuntimeFailure
+from apiserver.nodes.runtime import PullSecret, Runtime, RuntimeFailure, full_name
 from kvcluster.support.timing.clock import Clock
 
 RecordEvent = Callable[[str, str, str], object]
@@ -66,17 +67,28 @@ async def pull_secrets(pod: Object, image: str, find: Find) -> Sequence[PullSecr
     for reference in pod["spec"].get("imagePullSecrets") or ():
         secret = await find("secrets", pod["metadata"]["namespace"], reference["name"])
         secrets += [
-            credential
-            for registry, credential in _credentials(secret or {}).items()
-            if (registry.partition("://")[2] or registry).partition("/")[0] == registry_of(image)
+            credential for registry, credential in _credentials(secret or {}).items() if _applies_to(registry, image)
         ]
     return secrets
 
 
-def registry_of(image: str) -> str:
-    """Returns the registry host of an image name. The default is Docker Hub."""
-    first, _, rest = image.partition("/")
-    return first if rest and (first == "localhost" or "." in first or ":" in first) else "index.docker.io"
+def _applies_to(registry: str, image: str) -> bool:
+    """Returns whether a key of a pull secret, such as "*.example.com/team", covers an image.
+
+    Upstream: pkg/credentialprovider.
+    """
+    host, _, path = registry.removeprefix("https://").removeprefix("http://").partition("/")
+    if path.startswith(("v1/", "v2/")):  # the version of the API, as in "https://index.docker.io/v1/"
+        path = path.partition("/")[2]
+    if host == "index.docker.io":
+        host = "docker.io"
+    image_host, _, image_path = full_name(image).partition("/")
+
+    # A wildcard stands for one label of the host name, and never for the port.
+    pattern, _, port = host.partition(":")
+    name, _, image_port = image_host.partition(":")
+    is_same_host = pattern.count(".") == name.count(".") and fnmatchcase(name, pattern)
+    return (host == image_host or (is_same_host and port == image_port)) and image_path.startswith(path)
 
 
 def _credentials(secret: Object) -> dict[str, PullSecret]:

@@ -114,6 +114,27 @@ async def test_only_the_pull_secrets_of_the_registry_are_used():
 
 
 @pytest.mark.parametrize(
+    ("registry", "image", "is_used"),
+    [
+        ("https://index.docker.io/v1/", "docker.io/team/web:1", True),
+        ("docker.io", "team/web:1", True),
+        ("*.reg.test", "eu.reg.test/web", True),
+        ("*.test", "eu.reg.test/web", False),
+        ("reg.*", "reg.test:5000/web", False),
+        ("reg.test/team", "reg.test/team/web", True),
+        ("reg.test/team", "reg.test/other/web", False),
+    ],
+)
+async def test_a_pull_secret_is_matched_by_host_port_and_path(registry: str, image: str, is_used: bool):
+    async def find_secret(resource: str, namespace: str, name: str) -> Object | None:
+        logins = {"auths": {registry: {"username": "ann", "password": "pw"}}}
+        return {"data": {".dockerconfigjson": b64encode(json.dumps(logins).encode()).decode()}}
+
+    pod = {**POD, "spec": {"imagePullSecrets": [{"name": "logins"}]}}
+    assert bool(await pull_secrets(pod, image, find_secret)) == is_used
+
+
+@pytest.mark.parametrize(
     "logins", [{"auths": None}, {"auths": {"reg.test": {"auth": "/w=="}}}, {"auths": {"reg.test": 5}}]
 )
 async def test_invalid_pull_secrets_are_skipped(logins: Object):

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import gzip
+import os
 import shutil
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,9 +14,19 @@ from pathlib import Path
 import pytest
 
 from apiserver.real_nodes.runtimes.cri import ImageArchives
+from apiserver.real_nodes.runtimes.host import architecture
 from apiserver.real_nodes.runtimes.requirements import missing_packages
 from tests.apiserver.cli import charts
 from tests.apiserver.cli.stand_in import Kind
+from tests.apiserver.real_nodes.ordinary_user import OrdinaryKind
+from tests.apiserver.real_nodes.registry import (
+    AUTHORITY,
+    HOST,
+    PASSWORD,
+    USER,
+    run_registry,
+    write_multi_platform_image,
+)
 from tests.apiserver.real_nodes.runtimes.containers import write_busybox
 from tests.ports import free_ports
 from tests.processes import run_process
@@ -25,12 +37,13 @@ pytestmark = [
     pytest.mark.skipif(bool(missing_packages("cri")), reason=f"not installed: {' '.join(missing_packages('cri'))}"),
 ]
 needs_podman = pytest.mark.skipif(shutil.which("podman") is None, reason="not installed: podman")
+needs_registry = pytest.mark.skipif(shutil.which("docker-registry") is None, reason="not installed: docker-registry")
+needs_root = pytest.mark.skipif(os.getuid() != 0, reason="these tests do not run as root")
 
 
 @contextmanager
-def running_kind(home: Path) -> Iterator[Kind]:
+def running_kind(kind: Kind) -> Iterator[Kind]:
     """Yields the stand-in, with a cluster that runs images."""
-    kind = Kind(home)
     try:
         create_cluster(kind)
         yield kind
@@ -38,21 +51,33 @@ def running_kind(home: Path) -> Iterator[Kind]:
         kind("delete clusters --all")
 
 
-@pytest.fixture(scope="module")
-def kind(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kind]:
+@pytest.fixture(
+    scope="module",
+    params=[
+        pytest.param(OrdinaryKind, id="ordinary user"),
+        pytest.param(Kind, id="root", marks=[pytest.mark.slow, needs_root]),
+    ],
+)
+def kind(request: pytest.FixtureRequest) -> Iterator[Kind]:
     """The tests that share this cluster give their images and pods different names."""
-    with running_kind(tmp_path_factory.mktemp("home")) as kind:
-        yield kind
+    # Only root can delete the files that belong to subordinate IDs.
+    with tempfile.TemporaryDirectory(dir="/tmp", ignore_cleanup_errors=True) as directory:
+        os.chmod(directory, 0o755)
+        with running_kind(request.param(Path(directory))) as kind:
+            yield kind
 
 
 @pytest.fixture
 def own_kind(tmp_path: Path) -> Iterator[Kind]:
-    with running_kind(tmp_path) as kind:
+    with running_kind(Kind(tmp_path)) as kind:
         yield kind
 
 
 def create_cluster(kind: Kind) -> None:
-    succeed(kind("create cluster", KVCLUSTER_KIND_OPTIONS="--runtime cri --allow-host-namespaces"))
+    authority = kind.home / "registry-ca.pem"
+    authority.write_bytes(AUTHORITY.certificate)
+    options = "--runtime cri --allow-host-namespaces"
+    succeed(kind("create cluster", KVCLUSTER_KIND_OPTIONS=options, SSL_CERT_FILE=str(authority)))
 
 
 def succeed(result: subprocess.CompletedProcess[str]) -> None:
@@ -77,6 +102,44 @@ def run_pod(kind: Kind, name: str, image: str, flags: str = "") -> str:
     kind.kubectl(f"run {name} --image={image} --restart=Never {flags}")
     kind.kubectl(f"wait pod/{name} --for=jsonpath={{.status.phase}}=Succeeded --timeout={WAIT_S}s")
     return kind.kubectl(f"logs {name}").strip()
+
+
+def read_pull_error(kind: Kind, pod: str) -> str:
+    """Waits until the pull of a pod's image has failed, and returns the description of the pod."""
+    kind.kubectl(
+        f"wait pod/{pod} --for=jsonpath={{.status.containerStatuses[0].state.waiting.message}} --timeout={WAIT_S}s"
+    )
+    return kind.kubectl(f"describe pod/{pod}")
+
+
+@needs_registry
+def test_images_are_pulled_with_tls_tokens_and_pull_secrets(kind: Kind, tmp_path: Path) -> None:
+    def using(secret: str) -> str:
+        return '--overrides={"spec":{"imagePullSecrets":[{"name":"' + secret + '"}]}}'
+
+    with run_registry(tmp_path) as port:
+        server = f"{HOST}:{port}"
+        for name, password in (("right", PASSWORD), ("wrong", "guess")):
+            login = f"--docker-server={server} --docker-username={USER} --docker-password={password}"
+            kind.kubectl(f"create secret docker-registry {name} {login}")
+
+        kind.kubectl(f"run no-secret --image={server}/private:1 --restart=Never")
+        kind.kubectl(f"run wrong-secret --image={server}/private:1 --restart=Never {using('wrong')}")
+        kind.kubectl(
+            f"run wrong-host --image=127.0.1:{port}/public:1"
+        )  # the same server, by a name that is not certified
+        assert "insufficient_scope" in read_pull_error(kind, "no-secret")
+        assert "401 Unauthorized" in read_pull_error(kind, "wrong-secret")
+        assert "x509" in read_pull_error(kind, "wrong-host")
+
+        assert run_pod(kind, "private", f"{server}/private:1", using("right")) == architecture()
+        assert run_pod(kind, "public", f"{server}/public:1") == architecture()
+
+
+def test_an_archive_for_several_platforms_is_loaded(kind: Kind) -> None:
+    write_multi_platform_image(kind.home / "platforms.tar", "platforms:1")
+    succeed(kind("load image-archive platforms.tar"))
+    assert run_pod(kind, "platforms", "platforms:1") == architecture()
 
 
 def test_a_flag_allows_host_namespaces(kind: Kind) -> None:
@@ -127,7 +190,8 @@ def test_pods_run_the_image_that_was_last_loaded_into_their_cluster(own_kind: Ki
 
 
 @needs_podman
-def test_images_of_podman_are_loaded_under_the_names_that_the_user_gives(kind: Kind) -> None:
+def test_images_of_podman_are_loaded_under_the_names_that_the_user_gives(own_kind: Kind) -> None:
+    kind = own_kind  # podman and the stand-in must have the same user
     variables = use_private_podman(kind)
     for name in ("web", "shop"):
         archive = write_image(kind, f"localhost/{name}:1", name)  # the name that `podman build --tag web:1` gives
@@ -146,7 +210,7 @@ def test_images_of_podman_are_loaded_under_the_names_that_the_user_gives(kind: K
 
 
 @needs_podman
-@pytest.mark.skipif(shutil.which("docker-registry") is None, reason="not installed: docker-registry")
+@needs_registry
 def test_images_are_pulled_from_a_registry_on_localhost(kind: Kind) -> None:
     variables = use_private_podman(kind)
     (port,) = free_ports(1)

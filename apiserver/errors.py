@@ -111,6 +111,10 @@ class AssumedOutcomeWarning(UserWarning):
     """
 
 
+class UnusableHostError(ValueError):
+    """Real nodes cannot run pods on this host, so they are not started again. The message has the cause and the remedy."""
+
+
 class ServerUnreachableError(Exception):
     """The server did not respond: the connection was refused, reset or closed, or it timed out.
 

@@ -72,7 +72,6 @@ def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
     from apiserver.cluster.runtimes import check_runtime
     from apiserver.nodes.runtime import RuntimeFailure
     from apiserver.real_nodes.node_host import run_container
-    from apiserver.real_nodes.runtimes.node_network import NamespacesRejectedError
     from kvcluster.cli.running import run_command
 
     ports = dict(map(_parse_port, port))
@@ -85,7 +84,7 @@ def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
         check_runtime("cri")
         return await run_container(name, write, command=command or (), ports=ports)
 
-    sys.exit(run_command(start, RuntimeFailure, NamespacesRejectedError, ValueError, OSError, prog="apiserver"))
+    sys.exit(run_command(start, RuntimeFailure, ValueError, OSError, prog="apiserver"))
 
 
 @app.command(name="list")

@@ -16,7 +16,7 @@ from apiserver.client import Client, is_ready, wait_for
 from apiserver.cluster.control import NodeControl, serve_control
 from apiserver.cluster.free_nodes import find_free_nodes
 from apiserver.cluster.runtimes import check_runtime, parse_extra_mounts
-from apiserver.errors import ignoring
+from apiserver.errors import UnusableHostError, ignoring
 from apiserver.features.delays import Delays
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
 from kvcluster.cli.running import UsageError
@@ -153,6 +153,8 @@ async def _run(running: Coroutine[Any, Any, None], registered: Coroutine[Any, An
     registering.add_done_callback(lambda _: name_lock.close())
     try:
         await running
+    except UnusableHostError as cause:
+        raise UsageError(str(cause)) from cause
     finally:
         registering.cancel()
 

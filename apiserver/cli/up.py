@@ -30,7 +30,7 @@ from apiserver.cluster.data_version import choose_version
 from apiserver.cluster.hooks import CreateDashboard
 from apiserver.cluster.kubeconfig import find_free_kubeconfig, write_kubeconfig
 from apiserver.cluster.processes import ProcessFailed, SupervisedCluster
-from apiserver.cluster.readiness import STALL_S, wait_devices, wait_nodes
+from apiserver.cluster.readiness import STALL_S, wait_devices, wait_nodes, wait_unless_failed
 from apiserver.cluster.runtimes import access_control_for
 from apiserver.cluster.system_pods import keep_system_pods
 from apiserver.config import ApiServerConfig, check_observer
@@ -83,13 +83,13 @@ class RunningCluster(NamedTuple):
 
     async def wait_failed(self) -> BaseException:
         """Waits until a component has failed permanently, and returns its error."""
-        if isinstance(self.cluster, SupervisedCluster):
-            return ProcessFailed(await self.cluster.wait_failed())
-        assert self.cluster.failed is not None
-        await asyncio.wait([self.cluster.failed])
-        error = self.cluster.failed.exception()
-        assert error is not None
-        return error
+        return await _wait_failed(self.cluster)
+
+
+async def _wait_failed(cluster: LocalBackend | SupervisedCluster) -> BaseException:
+    if isinstance(cluster, SupervisedCluster):
+        return ProcessFailed(await cluster.wait_failed())
+    return await cluster.wait_failed()
 
 
 def _is_free(host: str, port: int) -> bool:
@@ -228,7 +228,8 @@ async def _bring_up(
         name_lock.close()
         client, names = cluster.client(), options.node_names
         # Wait for the nodes first, so that pods are spread over all of them.
-        await _wait_ready("nodes", wait_nodes(client, options.node_count, options.controllers, names=names))
+        nodes_ready = wait_nodes(client, options.node_count, options.controllers, names=names)
+        await _wait_ready("nodes", wait_unless_failed(nodes_ready, _wait_failed(cluster)))
         await _wait_ready("devices", wait_devices(client, options.node_count, DeviceSource(options.devices), names))
         if prepare is not None:
             await prepare(client)

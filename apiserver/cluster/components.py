@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Protocol
 
 from apiserver.client import TimerClock
+from apiserver.errors import UnusableHostError
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
 from kvcluster.support.process.tasks import cancel_tasks, run_in_task
 from kvcluster.support.timing.clock import backoff_s
@@ -44,6 +45,8 @@ async def keep_running(name: str, run: Callable[[], Awaitable[None]], clock: Tim
         try:
             await run_in_task(run())
             return
+        except UnusableHostError:  # only the user can change the host
+            raise
         except callback_errors() as error:
             report_failed_check(error)
             failures = 1 if clock.monotonic_s() - started_s >= BACKOFF_RESET_S else failures + 1

@@ -30,7 +30,7 @@ from apiserver.cluster.data_version import record_version
 from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime, parse_extra_mounts
 from apiserver.cluster.store_access import HOST, StoreAccess
 from apiserver.config import ApiServerConfig, Cloud
-from apiserver.errors import StatusError
+from apiserver.errors import StatusError, UnusableHostError
 from apiserver.nodes.simulated import DeviceSource
 from apiserver.nodes.simulated.assumptions import Assumptions
 from apiserver.objects.meta import decode_json
@@ -311,6 +311,8 @@ class SupervisedCluster:
                 try:
                     await self._wait_exited(child)
                 except ProcessFailed:
+                    if name == "nodes" and child.exit_code == USAGE_EXIT_CODE:  # its flags were validated here
+                        raise UnusableHostError(child.tail(1).removeprefix("apiserver: ")) from None
                     if should_run.is_set():
                         raise
                 finally:

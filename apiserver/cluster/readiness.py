@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager
 
 from apiserver.client import (
@@ -18,6 +18,7 @@ from apiserver.client import (
 )
 from apiserver.controllers import Controller, choose_controllers
 from apiserver.nodes.simulated import DeviceSource
+from kvcluster.support.process.tasks import cancel_tasks
 
 STALL_S = 60.0
 """How long to wait without progress before giving up. In total, thousands of nodes may take minutes.
@@ -53,6 +54,18 @@ async def stall_timeout(
             yield report_progress
         finally:
             timer.cancel()
+
+
+async def wait_unless_failed(readiness: Awaitable[object], failure: Awaitable[BaseException]) -> None:
+    """Waits for `readiness`. If `failure` returns the error of a component first, that error is raised."""
+    ready, failed = asyncio.ensure_future(readiness), asyncio.ensure_future(failure)
+    try:
+        await asyncio.wait([ready, failed], return_when=asyncio.FIRST_COMPLETED)
+        if not ready.done():
+            raise failed.result()
+        ready.result()
+    finally:
+        await cancel_tasks([ready, failed])
 
 
 async def wait_nodes(

@@ -13,11 +13,19 @@ from typing import NamedTuple
 from uuid import uuid4
 
 from apiserver.client import LoopClock
+from apiserver.errors import UnusableHostError
 from apiserver.nodes.reports.log_query import LogQuery
 from apiserver.nodes.runtime import ContainerConfig, PortMapping, Runtime, RuntimeFailure, SandboxConfig
+from apiserver.real_nodes.host_check import explain_rejected_namespaces, explain_runtime_failure
 from apiserver.real_nodes.kubelet import read_log
 from apiserver.real_nodes.runtimes.cri import Containerd, CriRuntime, ImageArchives, lock_dir
-from apiserver.real_nodes.runtimes.node_network import BareNode, NodeNamespace, open_namespace, open_node
+from apiserver.real_nodes.runtimes.node_network import (
+    BareNode,
+    NamespacesRejectedError,
+    NodeNamespace,
+    open_namespace,
+    open_node,
+)
 from apiserver.real_nodes.runtimes.process import ProcessRuntime
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.timing.clock import Clock, SystemClock
@@ -26,6 +34,8 @@ log = logging.getLogger(__name__)
 
 NAME = "container"
 """The name of the container, pod and node in `run_container`."""
+TRIAL = "Trial"
+"""The name of the pod and node in `_try_sandbox`. No node of a cluster has a capital letter in its name."""
 
 OpenRuntime = Callable[[str, str], AbstractAsyncContextManager[Runtime]]
 """Opens the runtime of a node, given the node's name and address."""
@@ -51,7 +61,7 @@ async def open_node_host(
 
     `runtime` is an internal runtime name (see `RUNTIMES` in cluster/runtimes.py). `clock` is the clock of the kubelets.
     `allow_host_namespaces` is for CriRuntime; the runtime `process` never shares them with a pod.
-    Raises NamespacesRejectedError or RuntimeFailure.
+    Raises UnusableHostError if the containerd of the runtime `cri` cannot start a sandbox.
     """
     kind, _, socket = runtime.partition(":")
     if kind == "process":
@@ -73,14 +83,27 @@ async def open_node_host(
             await bare_node.close()
     else:
         with lock_dir() as directory, PrivateDir() as sockets:
-            node = await open_namespace(runs_images=True)
+            try:
+                node = await open_namespace(runs_images=True)
+            except NamespacesRejectedError as error:
+                raise UnusableHostError(explain_rejected_namespaces(str(error))) from error
             try:
                 containerd = Containerd(node, directory, Path(sockets), ImageArchives(), is_rootless=os.getuid() != 0)
-                await containerd.start()
+                try:
+                    await containerd.start()
+                    await _try_sandbox(containerd.runtime(TRIAL, node.address), sockets)
+                except RuntimeFailure as error:
+                    raise UnusableHostError(explain_runtime_failure(error.message, directory)) from error
                 runtime_of = partial(containerd.runtime, allow_host_namespaces=allow_host_namespaces)
                 yield NodeHost(node, lambda name, address: opened(runtime_of(name, address)), directory)
             finally:
                 await node.close()
+
+
+async def _try_sandbox(runtime: CriRuntime, log_dir: str) -> None:
+    """Starts and removes a sandbox. containerd reports that it is ready even if runc or the CNI plugins cannot work."""
+    async with opened(runtime):
+        await runtime.run_sandbox(SandboxConfig(TRIAL, "default", uuid4().hex, TRIAL, log_dir))
 
 
 @asynccontextmanager
@@ -123,7 +146,7 @@ async def run_container(
 
     Raises:
         RuntimeFailure: The container runtime has failed.
-        NamespacesRejectedError: The host does not allow Linux namespaces.
+        UnusableHostError: The host cannot run containers.
     """
     with PrivateDir() as logs:
         async with (

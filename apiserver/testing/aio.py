@@ -32,6 +32,7 @@ from apiserver.cluster.builtin_components import ComponentSettings
 from apiserver.cluster.components import Components
 from apiserver.cluster.control_plane import ControlPlane, Front
 from apiserver.cluster.kubeconfig import build_kubeconfig
+from apiserver.cluster.readiness import wait_unless_failed
 from apiserver.cluster.runtimes import (
     access_control_for,
     add_implied_controllers,
@@ -866,8 +867,21 @@ class LocalBackend:
 
         Raises:
             TimeoutError: No further node became ready within `timeout_s`.
+            ValueError: Real nodes cannot run pods on this host.
         """
-        await self._started_plane.builtin.wait_ready(self.client(user_agent="test/kvcluster"), timeout_s)
+        readiness = self._started_plane.builtin.wait_ready(self.client(user_agent="test/kvcluster"), timeout_s)
+        if self._settings.runtime == "simulated":
+            await readiness
+        else:
+            await wait_unless_failed(readiness, self.wait_failed())
+
+    async def wait_failed(self) -> BaseException:
+        """Waits until a component has failed permanently, and returns its error."""
+        assert self.failed is not None
+        await asyncio.wait([self.failed])
+        error = self.failed.exception()
+        assert error is not None
+        return error
 
     # -- commands ------------------------------------------------------------------------------------------------------
 

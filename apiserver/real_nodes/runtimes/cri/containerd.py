@@ -53,6 +53,8 @@ START_S = 20.0
 
 It allows for a busy host, and is how long a user waits for that error.
 """
+POLL_S = 0.05
+"""The interval of the checks during the start, which takes containerd about a tenth of a second."""
 RESTART_S = 1.0
 """The delay before containerd is started again. It only prevents a hot loop; the containers are unmanaged meanwhile."""
 
@@ -228,11 +230,13 @@ class Containerd:
                 while not await self._is_responding():
                     if running.exited.done():
                         raise RuntimeFailure("", f"containerd has exited: {self._last_log_line()}")
+                    await unpatched.sleep(POLL_S)
         except TimeoutError:
             raise RuntimeFailure(
                 "", f"containerd did not respond within {START_S:g} s: {self._last_log_line()}"
             ) from None
         await self._load_pause(busybox)
+        await self._wait_for_pause()
         self._supervisor_task = asyncio.create_task(self._keep_running(running, proxy))
 
     async def _remove_imported_images(self) -> None:
@@ -318,6 +322,9 @@ class Containerd:
         return (self._directory / "log").read_text(errors="replace").strip().rpartition("\n")[2]
 
     async def _is_responding(self) -> bool:
+        # ctr would wait ten seconds for a missing socket, even if containerd has exited.
+        if not await asyncio.to_thread(os.path.exists, self.socket):
+            return False
         try:
             await self._ctr("version")
         except RuntimeFailure:
@@ -345,6 +352,26 @@ class Containerd:
         command = ["/busybox", "sh", "-c", "trap '' CHLD; exec /busybox sleep infinity"]
         write_archive(file, PAUSE_IMAGE, layer.getvalue(), command)
         await self._ctr("images", "import", str(file))
+
+    async def _wait_for_pause(self) -> None:
+        """Waits until CRI has the pause image. CRI starts after containerd's own API, and learns of images through events."""
+        runtime = CriRuntime(self.socket, "")
+        problem = "it does not find the pause image"
+        try:
+            async with asyncio.timeout(START_S):
+                while True:
+                    try:
+                        if await runtime.find_image(PAUSE_IMAGE) is not None:
+                            return
+                    except RuntimeFailure as error:
+                        if "not initialized" not in error.message:
+                            raise
+                        problem = error.message
+                    await unpatched.sleep(POLL_S)
+        except TimeoutError:
+            raise RuntimeFailure("", f"containerd is not ready after {START_S:g} s: {problem}") from None
+        finally:
+            await runtime.close()
 
     async def mount_image(self, image: str, directory: str) -> None:
         """Mounts an image's files read-only in the node. Idempotent. Deleting the directory unmounts them."""

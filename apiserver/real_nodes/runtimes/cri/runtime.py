@@ -140,6 +140,7 @@ class CriRuntime:
         self._memory_limits = MemoryLimits(network, self._kill) if network is not None else None
         self._host_ports: dict[str, HostPorts] = {}
         self._channel: Channel | None = None
+        self._watching: asyncio.Task[None] | None = None
         self._opening = asyncio.Lock()
         self._has_events = False
         self._addresses: dict[str, str] = {}
@@ -153,8 +154,9 @@ class CriRuntime:
         self._watching = asyncio.create_task(self._watch())
 
     async def close(self) -> None:
-        self._watching.cancel()
-        await asyncio.gather(self._watching, return_exceptions=True)
+        if self._watching is not None:
+            self._watching.cancel()
+            await asyncio.gather(self._watching, return_exceptions=True)
         if self._memory_limits is not None:
             self._memory_limits.close()
         for host_ports in self._host_ports.values():

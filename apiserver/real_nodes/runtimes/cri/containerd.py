@@ -87,11 +87,12 @@ _MOUNT_IMAGE = 'mountpoint -q "$2" || ctr --address "$0" --namespace k8s.io imag
 _NO_CGROUP_MODULE = "apiserver.real_nodes.runtimes.isolation.no_cgroup"
 _ROOTLESS_RUNC = """#!/bin/sh
 case " $* " in
-  *" create --bundle "*) {remove_cgroup} "$@" || exit ;;
+  *" create --bundle "* | *" kill --all "*" 9 ") {no_cgroup} "$@" || exit ;;
+  *" ps --format json "*) exec {no_cgroup} "$@" ;;
 esac
 exec runc "$@"
 """
-"""The script that a rootless containerd calls instead of runc. Only the creation of a container has to start Python."""
+"""The script that a rootless containerd calls instead of runc. Frequent calls, such as exec, do not start Python."""
 
 _CONFIG = """
 version = 2
@@ -298,9 +299,9 @@ class Containerd:
         (self._directory / "cni/10-pods.conflist").write_text(json.dumps(network))
 
     def _write_rootless_runc(self) -> Path:
-        remove_cgroup = python_command(_NO_CGROUP_MODULE, is_isolated=True, python=self._node.python)
+        no_cgroup = python_command(_NO_CGROUP_MODULE, is_isolated=True, python=self._node.python)
         script = self._directory / "rootless-runc"
-        script.write_text(_ROOTLESS_RUNC.format(remove_cgroup=shlex.join(remove_cgroup)))
+        script.write_text(_ROOTLESS_RUNC.format(no_cgroup=shlex.join(no_cgroup)))
         script.chmod(0o755)
         return script
 

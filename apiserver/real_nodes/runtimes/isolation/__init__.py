@@ -9,7 +9,7 @@ rootfs        the root file system of a container
 mounts        tmpfs volumes, and mounts that the host adds while containers run
 seccomp       isolates keyrings, rlimits and priorities
 owners        makes chown to unmapped users a no-op
-no_cgroup     lets a rootless runc create containers without cgroups
+no_cgroup     lets a rootless runc work without cgroups
 usage         CPU time and memory of workloads
 
 The closest counterpart elsewhere is runc's libcontainer.

@@ -39,6 +39,20 @@ async def test_containers_survive_a_crash_of_containerd(user, containerds, pods_
     assert (await pods.end(container)).exit_code == 137  # so the runtime receives events again
 
 
+async def test_without_cgroups_a_container_leaves_no_process_in_a_shared_pid_namespace(pods_of_variant):
+    pods = pods_of_variant
+    await pods.open(shares_pid_namespace=True)
+    neighbor = await pods.start("sleep", "1000", name="neighbor")
+    container = await pods.start("sh", "-c", "setsid sleep 1000 & echo $! ready; wait")
+    await pods.ready(container)
+    child = pods.log()[0].split()[-2]
+
+    await pods.runtime.stop_container(container, grace_s=0)
+
+    waiting = await pods.runtime.exec(neighbor, ["sh", "-c", f"while [ -e /proc/{child}/root ]; do sleep 0.05; done"])
+    assert await waiting.wait() == 0
+
+
 @pytest.mark.parametrize(
     ("message", "is_repeated"), [("failed to kill container: ttrpc: closed", True), ("permission denied", False)]
 )

@@ -390,8 +390,8 @@ class Runtime(Protocol):
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Connects from the node to a TCP port of the pod, as probes do. Raises OSError.
 
-        `host` overrides the pod's address. `from_inside` connects from the pod's own network, as port-forward does,
-        which also reaches servers that listen only on 127.0.0.1.
+        `host` overrides the pod's address. `from_inside` connects to localhost in the pod, as port-forward does.
+        If nothing listens there, it may be the first read that raises the error.
         """
 
     async def stats(self) -> dict[str, ResourceUsage]:

@@ -113,12 +113,16 @@ class KubeletPodAccess:
         return self._measured
 
     async def forward_ports(self, request: web.BaseRequest, pod: PodWorker) -> web.StreamResponse:
+        # The API server's tunnel (streaming/ports.py) stands for the pod network. So unlike port-forward, a webhook call
+        # or a proxy request must not reach a server that listens only on localhost.
+        is_tunnel = request.headers.get("Upgrade", "").lower() == "tcp"
+
         async def connect(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
             sandbox = pod.state_machine.sandbox
             if sandbox is None:
                 raise ConnectionRefusedError("the pod is not running")
             try:
-                return await self._runtime.connect(sandbox.id, port)
+                return await self._runtime.connect(sandbox.id, port, from_inside=not is_tunnel)
             except RuntimeFailure as failure:
                 raise ConnectionRefusedError(failure.message) from failure
 

@@ -212,12 +212,13 @@ class CommandStreams:
 
 
 async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connects to a port of the pod through the streaming server. The connection closes at once if nothing listens."""
+    """Connects to a port of the pod through the streaming server. If nothing listens, reading raises OSError."""
     headers = {"port": str(port), "requestid": "0"}
-    session.open({**headers, "streamtype": "error"})
+    _, errors = session.open({**headers, "streamtype": "error"})
     stream_id, received = session.open({**headers, "streamtype": "data"})
     near, far = socket.socketpair()
     reader, writer = await asyncio.open_connection(sock=far)
+    near_reader, near_writer = await asyncio.open_connection(sock=near)
 
     async def send() -> None:
         while data := await reader.read(CHUNK_BYTES):
@@ -225,9 +226,13 @@ async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.S
         session.half_close(stream_id)
 
     async def receive() -> None:
-        while data := await received.read(CHUNK_BYTES):
+        data = await received.read(CHUNK_BYTES)
+        if not data and (message := await errors.read()):
+            near_reader.set_exception(ConnectionError(message.decode(errors="replace")))
+        while data:
             writer.write(data)
             await writer.drain()
+            data = await received.read(CHUNK_BYTES)
         writer.write_eof()
 
     async def relay() -> None:
@@ -240,4 +245,4 @@ async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.S
             session.close()
 
     session.work = asyncio.create_task(relay())
-    return await asyncio.open_connection(sock=near)
+    return near_reader, near_writer

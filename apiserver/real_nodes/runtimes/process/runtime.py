@@ -401,12 +401,9 @@ class ProcessRuntime:
         self, sandbox_id: str, port: int, host: str = "", *, from_inside: bool = False
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         address = self._pod(sandbox_id).sandbox.ip or self._address
-        if not from_inside:
-            return await self._node.connect(host or address, port)
-        try:
+        if from_inside and isinstance(self._node, NodeNamespace):  # Without namespaces, localhost is the user's own.
             return await self._node.connect(host or "127.0.0.1", port, pod=sandbox_id)
-        except ConnectionRefusedError:
-            return await self._node.connect(address, port, pod=sandbox_id)
+        return await self._node.connect(host or address, port)
 
     async def stats(self) -> dict[str, ResourceUsage]:
         used = await self._node.read_usage()

@@ -262,6 +262,16 @@ async def test_connections_can_come_from_the_node_or_from_inside_a_pod(pods):
     assert await reader.read() == b"hi"
     writer.close()
 
+    async def read_closed_port() -> None:
+        reader, writer = await pods.runtime.connect(pods.sandbox.id, 82, from_inside=True)
+        try:
+            await reader.read()
+        finally:
+            writer.close()
+
+    with pytest.raises(ConnectionError):
+        await read_closed_port()
+
 
 SERVE_BOTH = """
 import socket

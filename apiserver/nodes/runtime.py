@@ -348,6 +348,12 @@ class Runtime(Protocol):
         resolved.
         """
 
+    async def set_group(self, volume: str, group: int, sub_path: str = "") -> bool:
+        """Gives a directory of a volume a group, as containers number it. New files in the directory inherit the group.
+
+        Returns False if the runtime cannot assign that group. Raises OSError, for example for a symlink in `sub_path`.
+        """
+
     async def remove_dir(self, path: str) -> None:
         """Removes a directory of the node recursively, including files that containers have written as other users."""
 

@@ -89,6 +89,30 @@ def make_dir(volume: str, path: str) -> str:
         return resolved
 
 
+def set_group(volume: str, group: int, path: str = "") -> bool:
+    """Gives a directory of a volume a group and the setgid bit, so that new files in it inherit the group.
+
+    It follows no symlinks in `path`, and changes nothing inside the directory. Raises OSError.
+
+    Returns:
+        False if this process is not root in its user namespace, or if that namespace lacks the group.
+    """
+    if os.geteuid() != 0:
+        return False
+    with open_beneath(volume, path) as descriptor:
+        mode = os.fstat(descriptor).st_mode
+        if not stat.S_ISDIR(mode):
+            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), path)
+        try:
+            os.chown(path_of(descriptor), -1, group)
+        except OSError as error:
+            if error.errno == errno.EINVAL:
+                return False
+            raise
+        os.chmod(path_of(descriptor), stat.S_IMODE(mode) | stat.S_ISGID)
+    return True
+
+
 def _create_if_missing(name: str, parent: int, *, is_file: bool, mode: int | None) -> None:
     """Creates a file or directory, unless it already exists."""
     try:

@@ -21,10 +21,10 @@ from apiserver.nodes.pods.volume_files import File
 DATA = "..data"
 
 
-def write_files(directory: Path, files: Mapping[str, File], group: int = -1) -> bool:
+def write_files(directory: Path, files: Mapping[str, File]) -> bool:
     """Replaces the files of the directory. Names may contain "/". Returns whether anything has changed. Raises OSError.
 
-    `group` is the group that owns the files, which only root may choose. With -1, it is this process's group.
+    If the directory has the setgid bit, the files get its group.
     """
     directory.mkdir(parents=True, exist_ok=True)
     data = directory / DATA
@@ -32,7 +32,7 @@ def write_files(directory: Path, files: Mapping[str, File], group: int = -1) -> 
         return False
     timestamped = Path(mkdtemp(prefix=time.strftime("..%Y_%m_%d_%H_%M_%S.", time.gmtime()), dir=directory))
     try:
-        _write(timestamped, files, group)
+        _write(timestamped, files)
         replacement = directory / "..data_tmp"
         replacement.unlink(missing_ok=True)
         replacement.symlink_to(timestamped.name)
@@ -45,14 +45,13 @@ def write_files(directory: Path, files: Mapping[str, File], group: int = -1) -> 
     return True
 
 
-def _write(timestamped: Path, files: Mapping[str, File], group: int) -> None:
-    timestamped.chmod(0o755)
+def _write(timestamped: Path, files: Mapping[str, File]) -> None:
     for name, file in files.items():
         path = timestamped / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(file.content)
-        os.chown(path, -1, group)
         path.chmod(file.mode)
+    timestamped.chmod(0o755)  # This comes last, because it clears the inherited setgid bit.
 
 
 def _read(data: Path) -> dict[str, File]:

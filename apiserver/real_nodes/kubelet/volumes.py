@@ -64,7 +64,7 @@ class Volumes:
         client: Requests service account tokens.
         sources: The objects whose content becomes files.
         on_change: Called when `refresh` must rewrite files.
-        runtime: Mounts tmpfs volumes.
+        runtime: Mounts tmpfs volumes, and assigns the pod's fsGroup.
         files: The node's file system, which has the hostPath and local volumes.
 
     Attributes:
@@ -96,6 +96,7 @@ class Volumes:
         self._files = files
         self._node_paths: dict[str, PurePosixPath] = {}  # of the hostPath and local volumes, by name
         self._memory_options: dict[str, str] = {}
+        self._groups: dict[str, int] = {}  # the fsGroup of the emptyDir volumes that have got it, by name
         self._tokens: dict[tuple[str, int], tuple[str, float]] = {}
         self._renewal: TimerHandle | None = None
         self._uid = ""
@@ -144,7 +145,10 @@ class Volumes:
             if name in self._memory_options:  # Only the runtime sees the contents of a tmpfs.
                 relative = await self._runtime.mount_memory(path, self._memory_options[name], sub_path)
             else:
+                is_new = not os.path.lexists(f"{path}/{sub_path}")  # noqa: ASYNC240 - a local directory
                 relative = make_dir(path, sub_path)
+                if is_new and name in self._groups:  # Only root and members of the group can set the setgid bit.
+                    await self._runtime.set_group(path, self._groups[name], relative)
         except (OSError, RuntimeFailure) as error:
             cause = format_os_error(error) if isinstance(error, OSError) else error.message
             raise _sub_path_failure(name, cause) from error
@@ -182,7 +186,7 @@ class Volumes:
     async def _set_up_in_pod_dir(self, downward: DownwardApiSource, volume: Object) -> Path:
         path = self._directory / volume["name"]
         group = (downward.pod["spec"].get("securityContext") or {}).get("fsGroup")
-        own_group = group if group is not None and os.getuid() == 0 else -1
+        path.mkdir(parents=True, exist_ok=True)
         if _has_files(volume):
             self._uid = downward.pod["metadata"]["uid"]
             self.updated.add(volume["name"])
@@ -193,22 +197,22 @@ class Volumes:
             async def issue(source: Object) -> str:
                 return await self._token(downward.pod, source)
 
+            has_group = group is not None and await self._runtime.set_group(str(path), group)
             files = await build_files(downward, volume, find, issue)
             if group is not None:
-                files = _make_group_readable(files, world_readable=own_group < 0)
-            write_files(path, files, own_group)
-        elif "image" in volume:
-            path.mkdir(parents=True, exist_ok=True)
+                files = _make_group_readable(files, world_readable=not has_group)
+            write_files(path, files)
         elif "emptyDir" in volume:
-            path.mkdir(parents=True, exist_ok=True)
-            os.chown(path, -1, own_group)
-            mode = 0o777 if own_group < 0 else 0o2777
-            path.chmod(mode)
+            path.chmod(0o777)
+            ownership = "mode=777,gid=0"
+            if group is not None and await self._runtime.set_group(str(path), group):
+                self._groups[volume["name"]] = group
+                ownership = f"mode=2777,gid={group}"
             if volume["emptyDir"].get("medium") == "Memory":
-                size, group = _memory_size(downward, volume["emptyDir"]), max(own_group, 0)
-                self._memory_options[volume["name"]] = options = f"size={size},mode={mode:o},gid={group}"
+                size = _memory_size(downward, volume["emptyDir"])
+                self._memory_options[volume["name"]] = options = f"size={size},{ownership}"
                 await self._runtime.mount_memory(str(path), options)
-        else:
+        elif "image" not in volume:
             kind = next((kind for kind in volume if kind != "name"), "")
             raise VolumeError(f"volumes of type {kind} are not supported")
         return path

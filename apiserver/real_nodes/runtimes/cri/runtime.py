@@ -38,7 +38,7 @@ from apiserver.real_nodes.runtimes.cri.streams import (
 )
 from apiserver.real_nodes.runtimes.cri.sub_paths import SubPathMounts
 from apiserver.real_nodes.runtimes.node_network import HostPorts, MemoryLimits, NodeNamespace
-from apiserver.sandbox.safe_open import make_dir
+from apiserver.sandbox.safe_open import make_dir, set_group
 from kvcluster import pb
 from kvcluster.client import Channel, open_channel, parse_endpoints
 from kvcluster.support.errors import KvClusterError
@@ -323,6 +323,11 @@ class CriRuntime:
             return await self._network.resolve(directory, sub_path)
         except OSError as error:
             raise RuntimeFailure("CreateContainerError", f'subPath "{sub_path}": {error.strerror}') from error
+
+    async def set_group(self, volume: str, group: int, sub_path: str = "") -> bool:
+        if self._network is not None:
+            return await self._network.set_group(volume, group, sub_path)
+        return set_group(volume, group, sub_path)
 
     async def remove_dir(self, path: str) -> None:
         if self._network is not None:

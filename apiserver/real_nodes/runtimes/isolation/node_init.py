@@ -36,7 +36,7 @@ from apiserver.real_nodes.runtimes.isolation.mounts import (
 )
 from apiserver.real_nodes.runtimes.isolation.usage import read_layer_bytes, read_private_memory, read_usage
 from apiserver.sandbox import kernel, netlink
-from apiserver.sandbox.safe_open import resolve_beneath
+from apiserver.sandbox.safe_open import resolve_beneath, set_group
 
 BRIDGE = "pods0"
 MAX_MESSAGE_BYTES = 65536
@@ -87,6 +87,9 @@ class NodeInit:
 
     def do_resolve(self, volume: str, path: str) -> str:
         return resolve_beneath(volume, path)
+
+    def do_set_group(self, volume: str, group: int, sub_path: str) -> bool:
+        return set_group(volume, group, sub_path)
 
     def do_bind(self, volume: str, sub_path: str, target: str) -> None:
         """Creates a bind mount (see `bind`). Deleting the target unmounts it."""

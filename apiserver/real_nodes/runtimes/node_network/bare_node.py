@@ -24,7 +24,7 @@ from apiserver.real_nodes.runtimes.isolation.launch import AllowedPaths, Process
 from apiserver.real_nodes.runtimes.isolation.rootfs import Volume
 from apiserver.real_nodes.runtimes.isolation.usage import read_private_memory, read_usage
 from apiserver.real_nodes.runtimes.node_network.namespace import RunningProcess, StdioFds, finish_start
-from apiserver.sandbox.safe_open import make_dir, open_beneath, path_of
+from apiserver.sandbox.safe_open import make_dir, open_beneath, path_of, set_group
 from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.process.private_dir import PrivateDir, private_paths, remove_dir
 
@@ -104,6 +104,9 @@ class BareNode:
     async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
         """Mounts nothing: the directory stays on the disk."""
         return make_dir(directory, sub_path)
+
+    async def set_group(self, volume: str, group: int, sub_path: str = "") -> bool:
+        return set_group(volume, group, sub_path)
 
     async def remove_dir(self, path: str) -> None:
         await asyncio.to_thread(remove_dir, path)

@@ -262,6 +262,10 @@ class NodeNamespace:
         """Bind-mounts a path in a volume at `target`, until `target` is deleted. Only for nodes that run images."""
         await self._request("bind", volume, sub_path, target)
 
+    async def set_group(self, volume: str, group: int, sub_path: str = "") -> bool:
+        """Implements `Runtime.set_group`. Unlike this process, the init process may assign the user's subordinate IDs."""
+        return bool(await self._request("set_group", volume, group, sub_path))
+
     async def remove_dir(self, path: str) -> None:
         """Removes a directory, including files that containers have written as other users."""
         if not await asyncio.to_thread(remove_dir, path) and self._runs_images:

@@ -223,6 +223,9 @@ class ProcessRuntime:
         )
         raise RuntimeFailure("CreateContainerError", message)
 
+    async def set_group(self, volume: str, group: int, sub_path: str = "") -> bool:
+        return await self._node.set_group(volume, group, sub_path)
+
     async def remove_dir(self, path: str) -> None:
         await self._node.remove_dir(path)
 

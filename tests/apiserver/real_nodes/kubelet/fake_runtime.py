@@ -17,6 +17,7 @@ from apiserver.nodes.runtime import (
     Sandbox,
     SandboxConfig,
 )
+from apiserver.sandbox.safe_open import set_group
 from kvcluster.support.process.private_dir import remove_dir
 
 
@@ -143,6 +144,9 @@ class FakeRuntime:
     async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str:
         self._call("mount_image", image)
         return sub_path
+
+    async def set_group(self, volume: str, group: int, sub_path: str = "") -> bool:
+        return set_group(volume, group, sub_path)
 
     async def remove_dir(self, path: str) -> None:
         remove_dir(path)

@@ -15,7 +15,7 @@ from apiserver.config import ExtraMount
 from apiserver.errors import service_unavailable
 from apiserver.nodes.pods.atomic_writer import File, write_files
 from apiserver.nodes.pods.volume_files import Sources
-from apiserver.sandbox.safe_open import make_dir
+from apiserver.sandbox.safe_open import make_dir, set_group
 from tests.apiserver.real_nodes.kubelet.conftest import bound_pod, event_messages, state_of
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("default_version")]
@@ -298,3 +298,14 @@ async def test_a_pvc_mounts_the_directory_of_its_persistent_volume(
     await client.patch("persistentvolumes", "disk", {"spec": {"claimRef": own}})
     await eventually(lambda: "running" in state_of(api), step_s=0.1)
     assert mounted(runtime)["/data"] == tmp_path / "node/files/disk"
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="these tests do not run as root")
+def test_the_group_of_a_pod_is_not_applied_through_a_symlink(tmp_path):
+    volume = tmp_path / "volume"
+    volume.mkdir()
+    (volume / "link").symlink_to(tmp_path)
+    assert set_group(str(volume), 999)
+    with pytest.raises(OSError, match="is a symlink"):
+        set_group(str(volume), 999, "link")
+    assert tmp_path.stat().st_gid != 999

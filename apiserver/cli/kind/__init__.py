@@ -8,6 +8,7 @@
     kubeconfig.py   adds a cluster to the user's kubeconfig, and removes it
     server.py       the process of a cluster
     objects.py      makes the nodes and the initial objects look like those of kind
+    container_logs.py   saves the logs of containers for `export logs`
 
 Upstream: kind v0.31.0. Where kind has a message for the same event, the stand-in prints that message, because scripts read it.
 """

@@ -304,7 +304,7 @@ def export_kubeconfig(clusters: Clusters, name: str, kubeconfig: str, internal: 
 @_name_option()
 @click.pass_obj
 def export_logs(clusters: Clusters, output_dir: str, name: str) -> None:
-    """Write the cluster's log, its assumptions and the output of `apiserver why` to OUTPUT_DIR or a temporary directory."""
+    """Write all logs, the assumptions and the output of `apiserver why` to OUTPUT_DIR or a temporary directory."""
     log = clusters.find_log(name)
     if log is None:
         raise KindError(f'unknown cluster "{name}"')
@@ -318,6 +318,13 @@ def export_logs(clusters: Clusters, output_dir: str, name: str) -> None:
     write_private_file(directory / "why.txt", _diagnose(cluster))
     if assumptions := _describe_assumptions(cluster, has_log=True, is_complete=True):
         write_private_file(directory / "assumptions.txt", f"{assumptions}\n")
+    if cluster is not None and cluster.runtime != "simulated":
+        from apiserver.cli.kind.container_logs import export_container_logs  # noqa: PLC0415 - the client is slow to load
+
+        with _write_kubeconfig(cluster) as path:
+            problems = asyncio.run(export_container_logs(path, directory))
+        for problem in problems:
+            _say(f" • WARNING: {problem}")
 
 
 def _describe_assumptions(cluster: ClusterInfo | None, *, has_log: bool, is_complete: bool = False) -> str:
@@ -430,12 +437,20 @@ def _find_load_target(clusters: Clusters, name: str, nodes: Sequence[str]) -> Cl
 
 def _read_image_names(archives: Sequence[str]) -> list[str]:
     """Returns the names of the images in these archives. Raises KindError."""
-    from apiserver.real_nodes.runtimes.cri.archives import ArchiveError, read_names  # noqa: PLC0415 - slow to load
+    from apiserver.real_nodes.runtimes.cri.archives import (  # noqa: PLC0415 - slow to load
+        ArchiveError,
+        read_names,
+        spool_pipe,
+    )
 
+    names = []
     try:
-        return [image for archive in archives for image in read_names(Path(archive))]
+        for archive in archives:
+            with spool_pipe(Path(archive)) as seekable:
+                names += read_names(seekable)
     except ArchiveError as error:
         raise KindError(f"failed to load image: {error}") from error
+    return names
 
 
 def _load_names(cluster: ClusterInfo, nodes: Sequence[str], images: Sequence[str]) -> None:
@@ -466,11 +481,13 @@ def _load_names(cluster: ClusterInfo, nodes: Sequence[str], images: Sequence[str
 def _import_archive(cluster: ClusterInfo, archive: Path, aliases: Sequence[str] = ()) -> None:
     """Imports an archive into the cluster's containerd. All nodes share that containerd, so all get the images."""
     from apiserver.real_nodes.runtimes.cri import ArchiveError, import_archive  # noqa: PLC0415 - gRPC is slow to load
+    from apiserver.real_nodes.runtimes.cri.archives import spool_pipe  # noqa: PLC0415 - as above
 
     if not cluster.containerd_dir:
         raise KindError("with --runtime-socket, load images with the tools of that container runtime")
     try:
-        names = import_archive(Path(cluster.containerd_dir), archive, aliases)
+        with spool_pipe(archive) as seekable:
+            names = import_archive(Path(cluster.containerd_dir), seekable, aliases)
     except ArchiveError as error:
         raise KindError(f"failed to load image: {error}") from error
     _say(f"Loaded into all nodes: {', '.join(names)}")

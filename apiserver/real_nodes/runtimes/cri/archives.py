@@ -14,7 +14,8 @@ import subprocess
 import tarfile
 import tempfile
 import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
@@ -22,6 +23,7 @@ from urllib.parse import quote, unquote
 from apiserver.nodes.runtime import full_name
 from apiserver.real_nodes.runtimes.host import architecture
 from kvcluster.support.process.own_dir import check_own_dir, make_own_dir
+from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.user_files import open_file
 
 Commands = Callable[[str, Path, Path], list[list[str]]]
@@ -81,6 +83,10 @@ class ImageArchives:
 
     def add(self, file: Path) -> list[str]:
         """Stores a copy of the archive for each image in it. Returns the image names. Raises ArchiveError and OSError."""
+        with spool_pipe(file) as seekable:
+            return self._add_seekable(seekable)
+
+    def _add_seekable(self, file: Path) -> list[str]:
         names = [full_name(name) for name in read_names(file)]
         make_own_dir(self._directory, checks_parents=True, way_out=WAY_OUT)
         for name in names:
@@ -96,6 +102,22 @@ class ImageArchives:
         check_own_dir(self._directory, checks_parents=True, way_out=WAY_OUT)  # nodes run these images
         archives = [(path, path.stat()) for path in sorted(self._directory.glob("*" + _SUFFIX))]
         return [StoredImage(unquote(path.stem), stat.st_size, stat.st_mtime) for path, stat in archives]
+
+
+@contextmanager
+def spool_pipe(file: Path) -> Iterator[Path]:
+    """Yields the file, or a temporary copy if it is a pipe. An archive is read twice, because its index may come last."""
+    if not file.is_fifo():
+        yield file
+        return
+    with PrivateDir() as private:
+        copy = Path(private, "image.tar")
+        with open(file, "rb") as source, open(copy, "wb") as target:
+            shutil.copyfileobj(source, target)
+        try:
+            yield copy
+        except ArchiveError as error:  # The user does not know the copy.
+            raise ArchiveError(str(error).replace(str(copy), str(file))) from error
 
 
 def read_names(file: Path) -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
@@ -47,6 +48,12 @@ class RealNodes(Protocol):
 
     async def run(self) -> None:
         """Registers the nodes and runs their pods until it is cancelled."""
+
+    async def forward_port(self, opened: socket.socket, name: str, port: int) -> None:
+        """Forwards a listening TCP or UDP socket of the host to a port of the node `name`, until the nodes stop.
+
+        Call it when the node is registered. Raises ValueError if the nodes have no network of their own.
+        """
 
     async def kill(self, name: str) -> None:
         """Kills a node's kubelet and pods at once, like a power failure. Raises ValueError if it is not running."""

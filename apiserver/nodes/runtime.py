@@ -92,7 +92,10 @@ class SandboxConfig(NamedTuple):
 
 
 class Sandbox(NamedTuple):
-    """An existing sandbox. `ip` is "" with host_network. `is_ready` is False after stop_sandbox or a failure."""
+    """An existing sandbox. `ip` is "" with host_network. `is_ready` is False after stop_sandbox or a failure.
+
+    In the result of `run_sandbox`, `port_problems` has a message for each hostPort that could not be opened on the host.
+    """
 
     id: str
     name: str
@@ -104,6 +107,7 @@ class Sandbox(NamedTuple):
     attempt: int = 0
     labels: Mapping[str, str] = MappingProxyType({})
     annotations: Mapping[str, str] = MappingProxyType({})
+    port_problems: Sequence[str] = ()
 
 
 # Containers ---------------------------------------------------------------------------------------------------------

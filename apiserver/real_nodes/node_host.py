@@ -160,6 +160,8 @@ async def run_container(
             ]
             pulled_image = await runtime.pull_image(image)
             sandbox = await runtime.run_sandbox(SandboxConfig(NAME, "default", uuid4().hex, NAME, logs, ports=mappings))
+            if sandbox.port_problems:  # Without a cluster, nothing else leads to the container.
+                raise RuntimeFailure("CreatePodSandboxError", "; ".join(sandbox.port_problems))
             config = ContainerConfig(NAME, pulled_image, "log", args=command)
             container = await runtime.create_container(sandbox.id, config)
             exited = asyncio.create_task(_wait_exited(runtime, container))

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from contextvars import copy_context
@@ -23,12 +24,13 @@ from apiserver.controllers import ControllerManager, LocalVolumeController, as_r
 from apiserver.controllers.clouds import UNINITIALIZED, LocalCloud, LocalInstanceController, cloud_controllers
 from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.pods import ClusterDns
+from apiserver.protocols.forwarding import forward
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.real_nodes.node_files import PROVISIONED_VOLUMES
 from apiserver.real_nodes.node_host import NodeHost
 from apiserver.real_nodes.node_host import open_node_host as open_real_host
 from apiserver.real_nodes.proxy import ServiceNetwork, ServiceProxy
-from apiserver.real_nodes.runtimes.node_network import NodeNamespace
+from apiserver.real_nodes.runtimes.node_network import BareNode, NodeNamespace
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import track_cancellation
 
@@ -90,6 +92,8 @@ class RealNodes:
         self._paused: dict[str, asyncio.Event] = {}  # set when the kubelet may start again
         self._kubelet_tasks: dict[str, asyncio.Task[None]] = {}
         self._start: Callable[[str], None] | None = None
+        self._network: NodeNamespace | BareNode | None = None
+        self._addresses: dict[str, str] = {}  # by node name; a node gets another one when it restarts
         self.kubelets: dict[str, Kubelet] = {}  # the running kubelets, by node name
         self.limitations = ""  # describes the limitations of this host
         self.containerd_dir: Path | None = None
@@ -108,7 +112,7 @@ class RealNodes:
                     await node_host.network.remove_dir(private)
 
     async def _run(self, node_host: NodeHost, directory: Path) -> None:
-        network = node_host.network
+        self._network = network = node_host.network
         context = copy_context()  # has the cluster's features, unlike the task of a user who starts a node
 
         def start(name: str) -> None:
@@ -166,6 +170,7 @@ class RealNodes:
         dns = ClusterDns(SERVICES.dns_address if has_services else "", SERVICES.domain)
         is_cancelled = track_cancellation()
         async with node_host.network.node_address() as address, node_host.open_runtime(name, address) as runtime:
+            self._addresses[name] = address
             identity = NodeIdentity(name, address, self._host, taints=(taint,))
             while True:
                 self.kubelets[name] = kubelet = Kubelet(
@@ -187,6 +192,25 @@ class RealNodes:
                     await self._paused[name].wait()
                 else:
                     await self._clock.sleep(RESTART_S)
+
+    async def forward_port(self, opened: socket.socket, name: str, port: int) -> None:
+        """Forwards a listening TCP or UDP socket of the host to a port of the node `name`, until the nodes stop.
+
+        Call it when the node is registered. Raises ValueError if the nodes have no network of their own.
+        """
+        network = self._network
+        if not isinstance(network, NodeNamespace):
+            raise ValueError("the nodes have no network of their own on this host, or with --runtime-socket")
+
+        async def connect(node: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+            return await network.connect(self._addresses[node], port)
+
+        def connect_datagrams(node: str, port: int) -> socket.socket:
+            return network.connect_datagrams(self._addresses[node], port)
+
+        network.servers.append(await forward(opened, name, port, connect, connect_datagrams))
+        if opened.getsockname() in (("127.0.0.1", port), ("0.0.0.0", port)):
+            network.mapped_ports.add(("127.0.0.1", port, "TCP" if opened.type == socket.SOCK_STREAM else "UDP"))
 
     async def kill(self, name: str) -> None:
         """Kills a node's kubelet and pods at once, like a power failure. Raises ValueError if it is not running."""

@@ -19,6 +19,7 @@ from kvcluster.support.process.callers import BlockingCaller
 from kvcluster.support.process.loop_thread import LoopThread
 
 if TYPE_CHECKING:
+    from apiserver.cluster.hooks import RealNodes
     from apiserver.nodes.simulated import PodRule
 
 View = TypeVar("View", bound=LocalCluster)
@@ -54,10 +55,9 @@ def copy_pod_rules(kube: LocalCluster) -> list[PodRule]:
     return [copy(rule) for rule in fleet.rules.active]
 
 
-def find_containerd_dir(cluster: LocalBackend) -> Path | None:
-    """Returns the state directory of the containerd that a running cluster has started, or None if it has none."""
-    nodes = cluster._started_plane.builtin.real_nodes
-    return None if nodes is None else nodes.containerd_dir
+def find_real_nodes(cluster: LocalBackend) -> RealNodes | None:
+    """Returns the nodes of a running cluster, or None if they are simulated."""
+    return cluster._started_plane.builtin.real_nodes
 
 
 def set_store_tick(kube: LocalCluster, tick_ms: int) -> None:

@@ -12,6 +12,7 @@ import os
 import re
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from ipaddress import ip_address
 from typing import Any, NamedTuple
 
 import yaml
@@ -24,6 +25,9 @@ DEFAULT_NAME = "kind"
 CONTROL_PLANE, WORKER = "control-plane", "worker"
 OPTIONS_VARIABLE = "KVCLUSTER_KIND_OPTIONS"
 NAME_PATTERN = "^[a-z0-9.-]+$"
+KUBEADM_VERSIONS = ("kubeadm.k8s.io/v1beta3", "kubeadm.k8s.io/v1beta4")
+INIT, JOIN = "InitConfiguration", "JoinConfiguration"
+"""The documents with which kubeadm sets up the first node of the control plane, and all other nodes."""
 
 FIELDS: Mapping[str, Mapping[str, type]] = {
     "Cluster": {
@@ -36,6 +40,7 @@ FIELDS: Mapping[str, Mapping[str, type]] = {
         "kubeadmConfigPatches": list, "kubeadmConfigPatchesJSON6902": list,
     },
     "Mount": {"hostPath": str, "containerPath": str, "readOnly": str, "selinuxRelabel": str, "propagation": str},
+    "PortMapping": {"containerPort": str, "hostPort": str, "listenAddress": str, "protocol": str},
     "Networking": {
         "ipFamily": str, "apiServerPort": str, "apiServerAddress": str, "podSubnet": str, "serviceSubnet": str,
         "disableDefaultCNI": str, "kubeProxyMode": str, "dnsSearch": list,
@@ -57,13 +62,13 @@ class Unsupported(NamedTuple):
 _NO_KUBEADM = Unsupported(f"kubeadm does not run; use `labels` for nodes, and {OPTIONS_VARIABLE} for the API server")
 _NO_CONTAINERD = Unsupported("containerd is not configurable; a registry on localhost needs no configuration")
 UNSUPPORTED = {
-    "kubeadmConfigPatches": _NO_KUBEADM,
+    "kubeadmConfigPatches": Unsupported(f"a patch may set only node-labels; use {OPTIONS_VARIABLE} for the API server"),
     "kubeadmConfigPatchesJSON6902": _NO_KUBEADM,
     "containerdConfigPatches": _NO_CONTAINERD,
     "containerdConfigPatchesJSON6902": _NO_CONTAINERD,
     "extraMounts": Unsupported("simulated nodes have no files, unlike those of --runtime process or cri"),
     "propagation": Unsupported("what pods mount never reaches the host", ("None", "HostToContainer")),
-    "extraPortMappings": Unsupported("the nodes are no containers"),
+    "extraPortMappings": Unsupported("simulated nodes have no ports, unlike those of --runtime process or cri"),
     "ipFamily": Unsupported("nodes and pods have only IPv4 addresses", ("ipv4",)),
     "podSubnet": Unsupported("the nodes choose the addresses of pods", ("10.244.0.0/16",)),
     "disableDefaultCNI": Unsupported("no other network plugin can run", ("false",)),
@@ -84,6 +89,29 @@ class Mount(NamedTuple):
     read_only: bool
 
 
+class PortMapping(NamedTuple):
+    """An entry of a node's `extraPortMappings`. A `host_port` of 0 stands for any free port."""
+
+    address: str
+    host_port: int
+    container_port: int
+    protocol: str
+
+
+class _Patch(NamedTuple):
+    """An entry of `kubeadmConfigPatches`.
+
+    Attributes:
+        kind: The document that it changes; "" if it sets no labels.
+        labels: The value of the kubelet's flag node-labels.
+        is_supported: Whether it sets nothing else.
+    """
+
+    kind: str
+    labels: dict[str, str]
+    is_supported: bool
+
+
 class Node(NamedTuple):
     """A node of the config file, with the name that kind gives its container."""
 
@@ -92,6 +120,7 @@ class Node(NamedTuple):
     image: str
     labels: Mapping[str, str]
     mounts: Sequence[Mount]
+    ports: Sequence[PortMapping]
 
 
 class ClusterConfig(NamedTuple):
@@ -122,6 +151,7 @@ def read_config(content: bytes | None, name: str, image: str) -> ClusterConfig:
 
     nodes = []
     all_mounts = []
+    all_patches = []
     counts: Counter[str] = Counter()
     for index, entry in enumerate(entries):
         role = entry.get("role", CONTROL_PLANE)
@@ -130,10 +160,17 @@ def read_config(content: bytes | None, name: str, image: str) -> ClusterConfig:
         counts[role] += 1
         number = str(counts[role]) if counts[role] > 1 else ""
         labels = _check_strings(entry, "labels")
+        patches = [*_read_patches(cluster), *_read_patches(entry)]
+        all_patches += patches
+        own_kind = INIT if role == CONTROL_PLANE and counts[role] == 1 else JOIN
+        for patch in patches:
+            if patch.kind == own_kind:
+                labels = patch.labels  # kind passes `labels` in the same flag, so a patch replaces them.
+        ports = [_read_port(_check_fields(port, "PortMapping")) for port in entry.get("extraPortMappings", ())]
         mount_entries = [_check_fields(mount, "Mount") for mount in entry.get("extraMounts", ())]
         all_mounts += mount_entries
         mounts = [_read_mount(mount) for mount in mount_entries]
-        nodes.append(Node(f"{name}-{role}{number}", role, image or entry.get("image", ""), labels, mounts))
+        nodes.append(Node(f"{name}-{role}{number}", role, image or entry.get("image", ""), labels, mounts, ports))
     if not counts[CONTROL_PLANE]:
         raise KindError(f"must have at least one {CONTROL_PLANE} node")
 
@@ -142,6 +179,8 @@ def read_config(content: bytes | None, name: str, image: str) -> ClusterConfig:
         for field, value in fields.items():
             if field in UNSUPPORTED and value not in UNSUPPORTED[field].harmless and field not in unsupported:
                 unsupported.append(field)
+    if all_patches and all(patch.is_supported for patch in all_patches):
+        unsupported.remove("kubeadmConfigPatches")
     return ClusterConfig(name, nodes, _build_flags(cluster, networking), unsupported)
 
 
@@ -204,6 +243,62 @@ def _read_mount(fields: Mapping[str, str]) -> Mount:
     if read_only is None:
         raise KindError("unable to decode config: field readOnly must be true or false")
     return Mount(os.path.abspath(fields["hostPath"]), fields["containerPath"], read_only)
+
+
+def _read_port(fields: Mapping[str, str]) -> PortMapping:
+    """The default address is 127.0.0.1, although kind listens on all addresses."""
+    host_port, container_port = fields.get("hostPort", "0"), fields.get("containerPort", "0")
+    if host_port == "-1":  # in kind, both -1 and 0 mean any free port
+        host_port = "0"
+    for number, lowest in ((host_port, 0), (container_port, 1)):
+        if not re.fullmatch("[0-9]{1,5}", number) or not lowest <= int(number) <= 65535:
+            raise KindError(f"extraPortMappings: invalid port number: {number}")
+    protocol = fields.get("protocol", "TCP").upper()
+    if protocol not in ("TCP", "UDP", "SCTP"):
+        raise KindError(f"extraPortMappings: unknown protocol: {fields['protocol']}")
+    try:
+        address = ip_address(fields.get("listenAddress", "127.0.0.1"))
+    except ValueError as error:
+        raise KindError(f"extraPortMappings: {error}") from None
+    return PortMapping(str(address), int(host_port), int(container_port), protocol)
+
+
+def _read_patches(fields: Mapping[str, Any]) -> list[_Patch]:
+    """Reads the kubeadmConfigPatches of the cluster or of a node."""
+    patches = []
+    for text in fields.get("kubeadmConfigPatches", ()):
+        if not isinstance(text, str):
+            raise KindError("unable to decode config: each entry of kubeadmConfigPatches must be a string")
+        try:
+            documents = [document for document in yaml.load_all(text, _StringLoader) if document]
+        except (yaml.YAMLError, RecursionError) as error:
+            raise KindError(f"unable to decode kubeadmConfigPatches: {' '.join(str(error).split())}") from None
+        patches += [_read_patch(document) for document in documents]
+    return patches
+
+
+def _read_patch(document: object) -> _Patch:
+    without_labels = _Patch("", {}, is_supported=False)
+    match document:
+        case {"kind": kind, "nodeRegistration": {"kubeletExtraArgs": flags, **other_settings}, **other_fields}:
+            version = other_fields.pop("apiVersion", KUBEADM_VERSIONS[0])
+        case _:
+            return without_labels
+    if kind not in (INIT, JOIN) or version not in KUBEADM_VERSIONS:
+        return without_labels
+
+    match flags:  # They are a mapping in v1beta3, and a list in v1beta4.
+        case {"node-labels": str(value)} | [{"name": "node-labels", "value": str(value)}]:
+            pairs = filter(None, value.split(","))
+        case _:
+            return without_labels
+    labels = {}
+    for pair in pairs:
+        key, separator, label = pair.partition("=")
+        if not separator:
+            raise KindError(f'kubeadmConfigPatches: "{pair}" in node-labels must have the form KEY=VALUE')
+        labels[key.strip()] = label.strip()
+    return _Patch(kind, labels, is_supported=len(flags) == 1 and not other_settings and not other_fields)
 
 
 def _build_flags(cluster: Mapping[str, Any], networking: Mapping[str, Any]) -> list[str]:

@@ -19,6 +19,7 @@ import_aiohttp()  # before another module imports it
 import asyncio
 import json
 import os
+import socket
 import sys
 from functools import partial
 
@@ -44,7 +45,8 @@ from apiserver.cluster.kubeconfig import build_kubeconfig
 from apiserver.cluster.runtimes import build_extra_mount
 from apiserver.config import ExtraMount
 from apiserver.features import RELEASES
-from apiserver.testing.access import find_containerd_dir
+from apiserver.protocols.forwarding import open_port
+from apiserver.testing.access import find_real_nodes
 from apiserver.testing.aio import LocalBackend
 from kvcluster.cli.click_flags import option, with_flags
 from kvcluster.support.process.child import open_log
@@ -75,9 +77,8 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
     """Runs the cluster until SIGTERM. Its flags are those for the config file, followed by the user's own options."""
     order: Order = context.obj
     config = order.config
-    has_mounts = options.runtime.kind != "simulated" and "extraMounts" not in ignored
-    if has_mounts:
-        config = config._replace(unsupported=[field for field in config.unsupported if field != "extraMounts"])
+    honoured = set() if options.runtime.kind == "simulated" else {"extraMounts", "extraPortMappings"} - set(ignored)
+    config = config._replace(unsupported=[field for field in config.unsupported if field not in honoured])
     check_supported(config, ignored)
     for field in config.unsupported:
         echo(f" • Ignoring {field}: {UNSUPPORTED[field].reason}", file=sys.stderr)
@@ -87,7 +88,8 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
     names = tuple(node.name for node in config.nodes)
     options = options._replace(nodes=len(names), node_names=names, json=True, server=server)
     objects.check_nodes(config)
-    if has_mounts:
+    ports = _open_ports(config) if "extraPortMappings" in honoured else []
+    if "extraMounts" in honoured:
         options = options._replace(node_mounts=_prepare_mounts(config))
 
     async def report(running: RunningCluster) -> int:
@@ -101,14 +103,44 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
                 echo(" • WARNING: Timed out waiting for Ready", file=sys.stderr)
         kubeconfig = rename_entries(build_kubeconfig(running.cluster.url, running.cluster.credentials), config.name)
         info = ClusterInfo(list(names), kubeconfig, RELEASES[server.version], options.runtime.kind)
-        if options.runtime.kind == "cri":
-            assert isinstance(running.cluster, LocalBackend)  # --processes is not available
-            info = info._replace(containerd_dir=str(find_containerd_dir(running.cluster) or ""))
+        assert isinstance(running.cluster, LocalBackend)  # --processes is not available
+        if (nodes := find_real_nodes(running.cluster)) is not None:
+            info = info._replace(containerd_dir=str(nodes.containerd_dir or ""))
+            try:
+                for opened, node, port in ports:
+                    await nodes.forward_port(opened, node, port)
+            except ValueError as error:
+                return fail(f"extraPortMappings: {error}", 2)
         echo(json.dumps(info), flush=True)
         raise await running.wait_failed()
 
     prepare = partial(objects.imitate_kind, config=config, options=options)
     return run_cluster(options, log_level, report, is_version_given=True, prepare=prepare)
+
+
+def _open_ports(config: ClusterConfig) -> list[tuple[socket.socket, str, int]]:
+    """Opens the host's side of all extraPortMappings. Returns each socket with the node and the port that it leads to."""
+    ports = []
+    for node in config.nodes:
+        for address, host_port, container_port, protocol in node.ports:
+            subject = f"extraPortMappings of {node.name}"
+            if protocol == "SCTP" or ":" in address:
+                raise KindError(f"{subject}: only TCP and UDP ports of IPv4 addresses can be forwarded")
+            try:
+                opened = open_port(address, host_port, protocol)
+            except OSError as error:
+                remedy = "Choose another hostPort or listenAddress"
+                if isinstance(error, PermissionError):
+                    remedy = (
+                        f"Choose a higher hostPort, or run: sudo sysctl net.ipv4.ip_unprivileged_port_start={host_port}"
+                    )
+                raise KindError(
+                    f"{subject}: cannot listen on {address}:{host_port}: {error.strerror}. {remedy}"
+                ) from None
+            if not host_port:  # There is no `docker port` that could tell the user.
+                echo(f" • {address}:{opened.getsockname()[1]} leads to {node.name}:{container_port}", file=sys.stderr)
+            ports.append((opened, node.name, container_port))
+    return ports
 
 
 def _prepare_mounts(config: ClusterConfig) -> tuple[ExtraMount, ...]:

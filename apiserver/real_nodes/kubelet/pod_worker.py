@@ -239,7 +239,11 @@ class PodWorker:
                 await self._prepare_devices()
             case "run_sandbox":
                 dns = self._context.dns
-                await runtime.run_sandbox(sandbox_config(pod, action.attempt, self.logs, dns, read_resolver()))
+                sandbox = await runtime.run_sandbox(
+                    sandbox_config(pod, action.attempt, self.logs, dns, read_resolver())
+                )
+                for problem in sandbox.port_problems:
+                    self._record("Warning", "PortNotOpened", problem)
             case "pull":
                 return await self._pull(action)
             case "start":

@@ -65,7 +65,8 @@ class NodePortForwarder:
             if forwarding not in wanted:
                 servers.pop(forwarding).close()
         for forwarding in wanted:
-            if forwarding not in servers:
+            is_mapped = (HOST, forwarding.node_port, forwarding.protocol) in self._node.mapped_ports
+            if forwarding not in servers and not is_mapped:
                 try:
                     servers[forwarding] = await self._open_port(forwarding)
                 except OSError as error:

@@ -65,6 +65,10 @@ CLAIM_AND_POD = """
 """
 
 
+def build_patch(kind: str, flags: str) -> str:
+    return f"kubeadmConfigPatches: ['{{kind: {kind}Configuration, nodeRegistration: {{kubeletExtraArgs: {flags}}}}}']"
+
+
 @pytest.fixture
 def kind(tmp_path: Path) -> Iterator[Kind]:
     kind = Kind(tmp_path)
@@ -288,6 +292,13 @@ networking: {apiServerPort: 6444, serviceSubnet: 10.97.0.0/16, ipFamily: ipv4, d
             "propagation",
         ),
         (HEADER + "networking: {disableDefaultCNI: true}", "--ignore-field disableDefaultCNI"),
+        (HEADER + "nodes: [{extraPortMappings: [{containerPort: 80}]}]", "simulated nodes have no ports"),
+        (HEADER + "nodes: [{extraPortMappings: [{containerPort: 65536}]}]", "invalid port number: 65536"),
+        (HEADER + "nodes: [{extraPortMappings: [{containerPort: 80, protocol: http}]}]", "unknown protocol"),
+        (HEADER + "kubeadmConfigPatches: ['kind: ClusterConfiguration']", "only node-labels"),
+        (HEADER + build_patch("Init", "{node-labels: a=b, max-pods: 5}"), "only node-labels"),
+        (HEADER + build_patch("Init", "{node-labels: a=b}, taints: []"), "only node-labels"),
+        (HEADER + build_patch("Init", "{node-labels: a}"), "KEY=VALUE"),
     ],
 )
 def test_a_config_that_cannot_be_honoured_is_rejected(content: str, message: str) -> None:
@@ -370,3 +381,11 @@ def test_a_prepared_process_exits_silently_if_the_command_dies(capfd: pytest.Cap
     child.close_lifeline()
     with child.stdout:
         assert (child.stdout.read(), child.join(), capfd.readouterr().err) == (b"", 1, "")
+
+
+def test_a_patch_labels_the_nodes_that_read_its_document() -> None:
+    init = build_patch("Init", '{node-labels: "ingress-ready=true,disk="}')
+    join = build_patch("Join", "[{name: node-labels, value: joined=yes}]")
+    config = read_config(f"{HEADER}{join}\nnodes: [{{{init}}}, {{role: worker, {init}}}]".encode(), "", "")
+    assert [node.labels for node in config.nodes] == [{"ingress-ready": "true", "disk": ""}, {"joined": "yes"}]
+    assert not config.unsupported

@@ -279,6 +279,7 @@ class CriRuntime:
             raise
         if host_ports is not None:
             self._host_ports[sandbox.id] = host_ports
+            sandbox = sandbox._replace(port_problems=tuple(host_ports.problems))
         return sandbox
 
     async def stop_sandbox(self, sandbox_id: str) -> None:

@@ -24,7 +24,8 @@ class HostPorts:
     network, where other pods reach it at the node's address. If pods of several nodes use the same port, the first one
     gets it on the host.
 
-    Ports are opened before the pod starts, because it must not start if one is in use. That raises RuntimeFailure.
+    Ports are opened before the pod starts, because it must not start if one is in use in the node's network. That raises
+    RuntimeFailure. The port on the host is only a convenience: if it cannot be opened, `problems` gets a message.
     """
 
     def __init__(self, ports: Sequence[PortMapping], node: NodeNamespace | BareNode, address: str) -> None:
@@ -32,6 +33,7 @@ class HostPorts:
         self._opened: list[tuple[PortMapping, socket.socket]] = []
         self._servers: list[asyncio.Server | asyncio.BaseTransport] = []
         self._held: set[tuple[str, int, str]] = set()
+        self.problems: list[str] = []
         for port in ports:
             if port.protocol == "SCTP":
                 continue
@@ -48,10 +50,14 @@ class HostPorts:
         network = node if isinstance(node, NodeNamespace) else None
         if network is None or str(host_ip) != self._address:
             key = str(host_ip), port.host_port, port.protocol
-            if network is None or key not in node.host_ports:
-                self._opened.append((port, open_port(*key)))
-                node.host_ports.add(key)
-                self._held.add(key)
+            if network is None or key not in network.host_ports | network.mapped_ports:
+                try:
+                    self._opened.append((port, open_port(*key)))
+                except OSError as error:
+                    self.problems.append(f"Port {port.host_port} of {host_ip} cannot be opened: {error.strerror}")
+                else:
+                    node.host_ports.add(key)
+                    self._held.add(key)
         if not port.host_ip or host_ip.is_unspecified:
             host_ip = ip_address(self._address)
         if network is not None and (host_ip.is_loopback or str(host_ip) == self._address):

@@ -88,8 +88,10 @@ class NodeNamespace:
         pod_cidr: IPv4Network = POD_CIDR,
     ) -> None:
         self.limitations = ""  # a message for users about what does not work on the host
-        self.servers: list[asyncio.Server] = []  # closed with the node
+        self.servers: list[asyncio.Server | asyncio.BaseTransport] = []  # closed with the node
         self.host_ports: set[tuple[str, int, str]] = set()  # open on the host: (address, port, protocol)
+        # The ports of the host that already lead to the same port of a node (RealNodes.forward_port), in the same form.
+        self.mapped_ports: set[tuple[str, int, str]] = set()
         # The API server's ports if it runs on the host, or None while they are unknown.
         self.api_ports: frozenset[int] | None = None
         self.pod_cidr = pod_cidr

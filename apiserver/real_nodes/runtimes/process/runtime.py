@@ -164,7 +164,7 @@ class ProcessRuntime:
                 raise RuntimeFailure(
                     "CreatePodSandboxError", f"cannot start the pod's pause process: {error}"
                 ) from error
-        return sandbox
+        return sandbox._replace(port_problems=tuple(host_ports.problems))
 
     async def _start_pause_process(self, pod: _Pod) -> None:
         null = os.open(os.devnull, os.O_RDWR)

@@ -287,9 +287,12 @@ connection.send(connection.recv(9) + b" back")
 
 async def test_host_ports_lead_to_the_pod(pods):
     (port,) = free_ports(1)
-    in_use = pytest.raises(RuntimeFailure, match=f"host port {port}: address already in use$")
-    with socket.create_server(("127.0.0.1", port)), in_use:
+    with socket.create_server(("127.0.0.1", port)):
         await pods.open(ports=[PortMapping(80, port)])
+    assert pods.sandbox.port_problems == (f"Port {port} of 127.0.0.1 cannot be opened: Address already in use",)
+    with pytest.raises(RuntimeFailure, match=f"host port {port}: address already in use$"):  # in the node
+        await pods.open(ports=[PortMapping(80, port)])
+    await pods.runtime.remove_sandbox(pods.sandbox.id)
     await pods.open(ports=[PortMapping(80, port), PortMapping(80, port, "UDP")])
     await pods.ready(await pods.start("python3", "-S", "-c", SERVE_BOTH))
     with socket.socket(type=socket.SOCK_DGRAM) as client:

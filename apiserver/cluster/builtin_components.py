@@ -33,8 +33,8 @@ from apiserver.controllers import Controller, ControllerContext, choose_controll
 from apiserver.controllers.catalog import CLOUD_AGENT, Factory, as_restarted
 from apiserver.controllers.controller import Resumption
 from apiserver.features import using_features
+from apiserver.nodes.reports.assumptions import AssumptionRecord, Assumptions
 from apiserver.nodes.simulated import DeviceSource, NodeSpec
-from apiserver.nodes.simulated.assumptions import AssumptionRecord, Assumptions
 from apiserver.nodes.simulated.node_specs import idle_after_start_s
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
@@ -97,7 +97,7 @@ class ComponentState(NamedTuple):
         dormant: The components for which the store has no work.
         initial_nodes: The UID of each Node of the initial state, by name.
         root_ca: The certificate that the store has in each namespace, if its publisher is dormant.
-        assumptions: What the simulated nodes have assumed so far.
+        assumptions: What the nodes have assumed so far.
         assumes_usage: Whether a simulated container uses what it requests, unless a rule or an annotation sets its usage.
             Otherwise it has no metrics, as in the copies that `explore` makes.
     """
@@ -134,7 +134,7 @@ class BuiltinComponents:
     """The simulated nodes; None while they are dormant. `find_nodes` wakes them."""
     real_nodes: RealNodes | None = field(default=None, init=False)
     assumptions: AssumptionRecord = field(default_factory=AssumptionRecord, init=False)
-    """What the simulated nodes have assumed. It is kept here, so that it outlives a restart of the nodes."""
+    """What the nodes have assumed. It is kept here, so that it outlives a restart of the nodes."""
     gate: ObserverGate | None = field(default=None, init=False)
     """With `delays="observed"`, it makes the components wait for the client under test."""
     _manager: ControllerManager | None = field(default=None, init=False)
@@ -388,6 +388,7 @@ class BuiltinComponents:
             extra_mounts=self.settings.extra_mounts,
             allow_host_namespaces=self.settings.allow_host_namespaces,
             is_restored=self._is_restored,
+            assumptions=self.assumptions,
         )
         return self.real_nodes
 

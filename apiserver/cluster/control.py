@@ -6,7 +6,7 @@
                                              down: such as ["m0 is paused"]; lostQuorum: a message, or "";
                                              mayBeSlow: whether that message rests only on timeouts;
                                              downComponents: such as ["component scheduler was killed"]
-    GET  /kvcluster/assumptions              what the simulated nodes have assumed (`Assumptions.to_json`)
+    GET  /kvcluster/assumptions              what the nodes have assumed (`Assumptions.to_json`)
     POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a store member, a node, or a device of
                                              a simulated node, such as "node-0/gpu-3". "leader" and "follower" are
                                              store members, and the response has the member's name
@@ -32,7 +32,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from apiserver.errors import StatusError, bad_request, method_not_allowed, no_such_resource, service_unavailable
-from apiserver.nodes.simulated.assumptions import AssumptionRecord, Assumptions
+from apiserver.nodes.reports.assumptions import AssumptionRecord, Assumptions
 from apiserver.objects.meta import decode_json, encode
 from apiserver.protocols.method_calls import ApiMethod, call_method
 from apiserver.server.auth import LOOPBACK_USER
@@ -132,7 +132,7 @@ class Control(ABC):
         """Returns the status of the store's members."""
 
     async def read_assumptions(self) -> Assumptions:
-        """Returns what the cluster's simulated nodes have assumed. Raises NotFound if it does not manage the nodes."""
+        """Returns what the cluster's nodes have assumed. Raises NotFound if it does not manage the nodes."""
         raise no_such_resource()
 
     @property
@@ -186,7 +186,7 @@ class LocalControl(Control):
         store: The embedded store; None if the store is external.
         clock: The virtual clock; None with the real clock.
         find_nodes: Returns the currently running nodes, or None if there are none.
-        assumptions: What the simulated nodes have assumed.
+        assumptions: What the nodes have assumed.
     """
 
     def __init__(
@@ -245,9 +245,7 @@ class NodeControl(Control):
         return ()
 
     async def read_assumptions(self) -> Assumptions:
-        from apiserver.nodes.simulated import Fleet  # noqa: PLC0415 - API server processes need no nodes
-
-        return self._nodes.assumptions.read() if isinstance(self._nodes, Fleet) else Assumptions()
+        return Assumptions() if self._nodes is None else self._nodes.assumptions.read()
 
     async def change(self, name: str, verb: str) -> None:
         from apiserver.nodes.simulated import Fleet  # noqa: PLC0415 - API server processes need no nodes

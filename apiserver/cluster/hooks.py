@@ -10,6 +10,7 @@ from typing import Protocol
 from apiserver.client import Client, TimerClock
 from apiserver.config import ExtraMount
 from apiserver.features import FeatureSet
+from apiserver.nodes.reports.assumptions import AssumptionRecord
 
 
 class Dashboard(Protocol):
@@ -41,10 +42,12 @@ class RealNodes(Protocol):
     Attributes:
         limitations: The features that the nodes lack on this host, such as Services; "" if there are none.
         containerd_dir: The state directory of the containerd that the nodes have started; None if they have not.
+        assumptions: What the nodes have assumed about containers.
     """
 
     limitations: str
     containerd_dir: Path | None
+    assumptions: AssumptionRecord
 
     async def run(self) -> None:
         """Registers the nodes and runs their pods until it is cancelled."""
@@ -80,6 +83,7 @@ class CreateRealNodes(Protocol):
         extra_mounts: Sequence[ExtraMount],
         allow_host_namespaces: bool,
         is_restored: bool,
+        assumptions: AssumptionRecord,
     ) -> RealNodes:
         """Returns `count` nodes that do not run yet.
 

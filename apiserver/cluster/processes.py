@@ -31,8 +31,8 @@ from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, che
 from apiserver.cluster.store_access import HOST, StoreAccess
 from apiserver.config import ApiServerConfig, Cloud
 from apiserver.errors import StatusError, UnusableHostError
+from apiserver.nodes.reports.assumptions import Assumptions
 from apiserver.nodes.simulated import DeviceSource
-from apiserver.nodes.simulated.assumptions import Assumptions
 from apiserver.objects.meta import decode_json
 from apiserver.server import Credentials
 from apiserver.server.auth import LOOPBACK_USER

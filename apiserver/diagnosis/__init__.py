@@ -15,7 +15,7 @@ ineffective     warnings about Services, NetworkPolicies, PDBs and DaemonSets th
 readiness       the states of pods and workloads, in kubectl's terms
 crashes         how a container crashed: its exit code, or the binary that could not be started
 crash_logs      adds the last log line of a crashed container to its problem
-assumptions     fetches and formats the record of what simulated nodes have assumed
+assumptions     fetches and formats the record of what nodes have assumed
 dependents      objects whose target is missing, such as a Service without pods
 known_objects   an index over a set of listed objects
 unserved_kinds  explains a removed API version, or a kind whose CRD is missing

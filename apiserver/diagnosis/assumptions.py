@@ -1,10 +1,10 @@
-"""Fetches and formats the record of what simulated nodes have assumed (nodes/simulated/assumptions.py)."""
+"""Fetches and formats the record of what nodes have assumed (nodes/reports/assumptions.py)."""
 
 from __future__ import annotations
 
 from apiserver.client import Client
 from apiserver.errors import ServerUnreachableError, StatusError
-from apiserver.nodes.simulated.assumptions import Assumption, Assumptions, Outcome, name_program
+from apiserver.nodes.reports.assumptions import Assumption, Assumptions, Outcome, name_program
 from kvcluster.support.terminal import sanitize_line
 from kvcluster.support.timing.timeouts import response_timeout
 
@@ -13,6 +13,7 @@ MAX_LINES = 20
 TIMEOUT_S = 5.0
 """The timeout of the request. The cluster may hang after a failure, and the report should not wait for it."""
 HEADING = "Only assumed, because simulated pods run nothing (--runtime cri runs real images):"
+REAL_NODES_HEADING = "Only assumed to work, because the nodes are not machines:"
 _PREDICATES = {
     Outcome.UNKNOWN: "has an unknown outcome, so the pod has failed (see --assume-success)",
     Outcome.COMPLETES: "succeeds",
@@ -40,10 +41,15 @@ def describe_assumptions(assumptions: Assumptions, *, max_lines: int | None = MA
         max_lines: How many assumptions to list, those about pods that run to completion first. None lists all.
     """
     listed = sorted(assumptions.pods, key=_rank)[:max_lines]
+    heading = HEADING
     lines = []
     for assumption in listed:
         subject = f"pod {assumption.namespace}/{assumptions.pods[assumption]}, container {assumption.container}"
-        lines.append(f"{subject}: {name_program(assumption)} {_PREDICATES[assumption.outcome]}")
+        if assumption.outcome is Outcome.NEEDS_NO_MACHINE:
+            heading = REAL_NODES_HEADING  # The nodes of one record are all real or all simulated.
+            lines.append(f"{subject}: {assumption.detail}")
+        else:
+            lines.append(f"{subject}: {name_program(assumption)} {_PREDICATES[assumption.outcome]}")
     if unlisted := len(assumptions.pods) - len(listed):
         lines.append(f"and {unlisted} more")
     if dropped := sum(assumptions.dropped.values()):
@@ -52,7 +58,7 @@ def describe_assumptions(assumptions: Assumptions, *, max_lines: int | None = MA
         lines.append(f"perhaps more: {assumptions.gap}")
     if not lines:
         return ""
-    return "\n  ".join([HEADING, *map(sanitize_line, lines)])
+    return "\n  ".join([heading, *map(sanitize_line, lines)])
 
 
 def _rank(assumption: Assumption) -> tuple[int, bool]:

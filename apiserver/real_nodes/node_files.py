@@ -120,6 +120,10 @@ class NodeFiles:
         for directory in (self._files, self.drivers):
             directory.mkdir(mode=0o755, exist_ok=True)
 
+    def list_extra_mounts(self) -> list[PurePosixPath]:
+        """Returns the paths of the node at which it has files of the host."""
+        return list(self._extra_mounts)
+
     def resolve(self, path: str | PurePosixPath) -> PurePosixPath:
         """Returns the absolute path on the node without symlinks and "..". Its last components may be missing."""
         resolved = _ROOT

@@ -18,12 +18,13 @@ from contextvars import copy_context
 from functools import partial
 from pathlib import Path
 
-from apiserver.client import Client, LoopClock, TimerClock
+from apiserver.client import Client, LoopClock, Object, TimerClock
 from apiserver.config import ExtraMount
 from apiserver.controllers import ControllerManager, LocalVolumeController, as_restarted
 from apiserver.controllers.clouds import UNINITIALIZED, LocalCloud, LocalInstanceController, cloud_controllers
 from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.pods import ClusterDns
+from apiserver.nodes.reports.assumptions import AssumptionRecord
 from apiserver.protocols.forwarding import forward
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.real_nodes.node_files import PROVISIONED_VOLUMES
@@ -58,6 +59,7 @@ class RealNodes:
         extra_mounts: The paths of the host that hostPath volumes can reach.
         allow_host_namespaces: Whether the runtime `cri` starts pods with hostPID or hostIPC.
         is_restored: Whether the cluster has had nodes before. Its default StorageClass is then not created again.
+        assumptions: The record to which the nodes add what they assume. The default is a new one.
         open_node_host: Replaces the function that opens the nodes' network and runtimes, for tests.
     """
 
@@ -75,6 +77,7 @@ class RealNodes:
         extra_mounts: Sequence[ExtraMount] = (),
         allow_host_namespaces: bool = False,
         is_restored: bool = False,
+        assumptions: AssumptionRecord | None = None,
         open_node_host: Callable[[str, TimerClock], AbstractAsyncContextManager[NodeHost]] | None = None,
     ) -> None:
         self._open_node_host = open_node_host or partial(open_real_host, allow_host_namespaces=allow_host_namespaces)
@@ -94,6 +97,7 @@ class RealNodes:
         self._start: Callable[[str], None] | None = None
         self._network: NodeNamespace | BareNode | None = None
         self._addresses: dict[str, str] = {}  # by node name; a node gets another one when it restarts
+        self.assumptions = assumptions or AssumptionRecord()
         self.kubelets: dict[str, Kubelet] = {}  # the running kubelets, by node name
         self.limitations = ""  # describes the limitations of this host
         self.containerd_dir: Path | None = None
@@ -174,7 +178,15 @@ class RealNodes:
             identity = NodeIdentity(name, address, self._host, taints=(taint,))
             while True:
                 self.kubelets[name] = kubelet = Kubelet(
-                    self._client, runtime, identity, directory, self._clock, dns=dns, extra_mounts=self._extra_mounts
+                    self._client,
+                    runtime,
+                    identity,
+                    directory,
+                    self._clock,
+                    dns=dns,
+                    extra_mounts=self._extra_mounts,
+                    assumptions=self.assumptions,
+                    list_network_pods=self._list_active_pods,
                 )
                 self._kubelet_tasks[name] = running = asyncio.create_task(kubelet.run())
                 try:
@@ -192,6 +204,9 @@ class RealNodes:
                     await self._paused[name].wait()
                 else:
                     await self._clock.sleep(RESTART_S)
+
+    def _list_active_pods(self) -> list[Object]:
+        return [pod for kubelet in self.kubelets.values() for pod in kubelet.list_active_pods()]
 
     async def forward_port(self, opened: socket.socket, name: str, port: int) -> None:
         """Forwards a listening TCP or UDP socket of the host to a port of the node `name`, until the nodes stop.

@@ -59,8 +59,8 @@ from apiserver.controllers import Controller, choose_controllers
 from apiserver.errors import not_found
 from apiserver.features import KubernetesVersion
 from apiserver.features.delays import OBSERVER_TIMEOUT_S, Delays
+from apiserver.nodes.reports.assumptions import Assumptions
 from apiserver.nodes.simulated import Devices, DeviceSource
-from apiserver.nodes.simulated.assumptions import Assumptions
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server import Credentials, InProcessTransport, Listener
@@ -798,7 +798,7 @@ class LocalBackend:
         return self._plane.nodes
 
     def read_assumptions(self) -> Assumptions:
-        """Returns what the simulated nodes have assumed about containers, including those of deleted pods."""
+        """Returns what the nodes have assumed about containers, including those of deleted pods."""
         return self._started_plane.builtin.assumptions.read()
 
     def describe_seen_states(self) -> str:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 from apiserver.client import Client
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.errors import AssumedOutcomeWarning
-from apiserver.nodes.simulated.assumptions import Outcome
+from apiserver.nodes.reports.assumptions import Outcome
 from apiserver.server import Credentials
 from apiserver.server.auth import LOOPBACK_USER, User
 from apiserver.server.fault_injection import ApiFaults

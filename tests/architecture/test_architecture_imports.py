@@ -104,7 +104,7 @@ SETTINGS_AND_INITIAL_OBJECTS = {
     "nodes.registration", "nodes.reports", "nodes.reports.node_conditions", "nodes.reports.pod_conditions",
     "nodes.simulated", "nodes.simulated.addresses", "nodes.simulated.device_presets", "nodes.simulated.devices",
     "nodes.simulated.node_objects", "nodes.simulated.node_specs",
-    "nodes.simulated.assumptions",  # the record is part of each snapshot
+    "nodes.reports.assumptions",  # the record is part of each snapshot
 }  # fmt: skip
 
 

@@ -337,8 +337,6 @@ def _describe_assumptions(cluster: ClusterInfo | None, *, has_log: bool, is_comp
     """
     if cluster is None:
         return "The cluster does not run, so what its nodes may have assumed is unknown." if has_log else ""
-    if cluster.runtime != "simulated":
-        return ""
 
     from apiserver.client import Client, HttpTransport, load_kubeconfig  # noqa: PLC0415 - aiohttp is slow to load
     from apiserver.diagnosis import assumptions  # noqa: PLC0415 - as above

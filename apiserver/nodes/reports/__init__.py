@@ -5,6 +5,7 @@ node_conditions  node conditions
 device_claims    checks that a pod may use its ResourceClaims
 log_query        the options and errors of log requests
 admit            kubelet admission of pods and resizes
+assumptions      the record of what was assumed about containers
 restarts         restart conditions and backoff
 resizing         the conditions and events of in-place resizes
 

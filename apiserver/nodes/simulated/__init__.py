@@ -14,7 +14,6 @@ pod_runs          tracks the pods that have pending work
 pod_run           a fake container runtime for one pod
 pacing            keeps a pod in each state until clients can see it
 behaviors         container behavior, from images (image_names), commands (command_outcomes), annotations and rules
-assumptions       the record of what was assumed about containers
 container_inputs  what the cluster holds for a command: variables, files (mounted_files) and Services (service_hosts)
 shell             interprets commands and shell scripts, without running anything
 node_images       the images that a node has, for `imagePullPolicy: Never`

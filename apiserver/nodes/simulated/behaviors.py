@@ -4,7 +4,7 @@
 
 An unknown command runs forever if the pod's restartPolicy is Always. Otherwise the pod is meant to complete, like that
 of a Job, and the command succeeds after one second. Unknown init containers succeed at once. A Behavior
-names such an assumed outcome, which the node records (assumptions.py).
+names such an assumed outcome, which the node records (reports/assumptions.py).
 
 A node that may not assume success fails a pod that is meant to complete, if the exit code of a main container or an init
 container is unknown. It still assumes the outcome of sidecars, of servers, and of the init containers of servers.
@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Object
 from apiserver.nodes.pods import ActionFailure, validate_image_name
+from apiserver.nodes.reports.assumptions import Assumption, Outcome, name_program
 from apiserver.nodes.runtime import short_name
 from apiserver.nodes.simulated.annotations import (
     COMPLETE_AFTER,
@@ -34,7 +35,6 @@ from apiserver.nodes.simulated.annotations import (
     is_exit_code,
     seconds_of,
 )
-from apiserver.nodes.simulated.assumptions import Assumption, Outcome, name_program
 from apiserver.nodes.simulated.command_outcomes import (
     COMMAND,
     ENDLESS,

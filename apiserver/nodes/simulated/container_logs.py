@@ -23,9 +23,9 @@ from math import inf
 from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock
+from apiserver.nodes.reports.assumptions import Outcome, build_assumption
 from apiserver.nodes.reports.log_query import LogQuery, RejectedError, waiting_error
 from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE
-from apiserver.nodes.simulated.assumptions import Outcome, build_assumption
 from apiserver.nodes.simulated.behaviors import Behavior, explain_unknown_outcome
 from apiserver.nodes.simulated.command_outcomes import COMMAND, NO_INPUTS, Inputs, predict_output
 from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output

@@ -35,9 +35,9 @@ from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
 from apiserver.nodes.pods import ActionFailure, Sources
 from apiserver.nodes.registration import NODES
 from apiserver.nodes.reports.admit import find_forbidden_sysctl, find_rejection
+from apiserver.nodes.reports.assumptions import AssumptionRecord
 from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.nodes.simulated.addresses import MAX_NODES
-from apiserver.nodes.simulated.assumptions import AssumptionRecord
 from apiserver.nodes.simulated.attachments import Attachments
 from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.container_inputs import ContainerInputs

@@ -46,16 +46,16 @@ from apiserver.nodes.pods import (
     find_port,
 )
 from apiserver.nodes.reports.admit import ResizeRejection
-from apiserver.nodes.reports.pod_conditions import preserve_timestamps
-from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
-from apiserver.nodes.simulated.addresses import AddressesExhaustedError
-from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
-from apiserver.nodes.simulated.assumptions import (
+from apiserver.nodes.reports.assumptions import (
     Assumption,
     AssumptionRecord,
     Outcome,
     build_assumption,
 )
+from apiserver.nodes.reports.pod_conditions import preserve_timestamps
+from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
+from apiserver.nodes.simulated.addresses import AddressesExhaustedError
+from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
 from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, explain_unknown_outcome, validate_annotations
 from apiserver.nodes.simulated.command_outcomes import (
     START_ERROR,

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -34,6 +34,7 @@ from apiserver.client import (
 from apiserver.config import ExtraMount
 from apiserver.nodes.pods import MIN_GRACE_S, ActionFailure, ClusterDns, HostInfo, Sources
 from apiserver.nodes.reports.admit import find_rejection, find_resize_rejection
+from apiserver.nodes.reports.assumptions import AssumptionRecord
 from apiserver.nodes.reports.resizing import resize_rank
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects.meta import format_time
@@ -43,6 +44,7 @@ from apiserver.real_nodes.devices import DeviceManager
 from apiserver.real_nodes.kubelet.configs import find_unsupported
 from apiserver.real_nodes.kubelet.host_facts import MAX_PODS, read_capacity
 from apiserver.real_nodes.kubelet.log_files import MAX_FILE_BYTES, rotate
+from apiserver.real_nodes.kubelet.machine_needs import list_unmet_needs
 from apiserver.real_nodes.kubelet.node_agent import NodeAgent, NodeIdentity
 from apiserver.real_nodes.kubelet.pod_worker import PodWorker, PodWorkerContext
 from apiserver.real_nodes.kubelet.runtime_view import PodContents, RuntimeView
@@ -69,6 +71,8 @@ class Kubelet:
         extra_mounts: The paths of the host that hostPath volumes can reach.
         capacity: Resource quantities that override those of the host.
         max_log_bytes: The size at which a log file is rotated (containerLogMaxSize).
+        assumptions: The record for containers that need more of a machine than the node has.
+        list_network_pods: Returns the active pods of all nodes that share this node's network namespace.
     """
 
     def __init__(
@@ -83,6 +87,8 @@ class Kubelet:
         extra_mounts: Sequence[ExtraMount] = (),
         capacity: Mapping[str, str] | None = None,
         max_log_bytes: int = MAX_FILE_BYTES,
+        assumptions: AssumptionRecord | None = None,
+        list_network_pods: Callable[[], Sequence[Object]] = tuple,
     ) -> None:
         self.workers: dict[str, PodWorker] = {}  # by pod UID
         self.registered = asyncio.Event()  # set when the Node exists
@@ -95,6 +101,8 @@ class Kubelet:
         self._dns = dns or ClusterDns()
         self._capacity = capacity or {}
         self._max_log_bytes = max_log_bytes
+        self._assumptions = assumptions or AssumptionRecord()
+        self._list_network_pods = list_network_pods
         self._contents: dict[str, PodContents] = {}
         self._mirrors: set[str] = set()  # The UIDs of mirror pods, which never run, even if they lose their annotation.
 
@@ -138,7 +146,7 @@ class Kubelet:
         identity = self._identity._replace(
             annotations={**self._identity.annotations, **annotations}, port=port.number if port else 0
         )
-        devices = DeviceManager(self._client, self._clock, identity.name, self._files, self._active_pods)
+        devices = DeviceManager(self._client, self._clock, identity.name, self._files, self.list_active_pods)
         agent = NodeAgent(self._client, self.runtime, self._clock, recorder, identity, capacity, devices.capacity)
 
         def report_devices(uids: set[str]) -> None:
@@ -202,13 +210,22 @@ class Kubelet:
             rejection = find_unsupported(pod) or find_rejection(pod, self._other_pods(uid), self._allocatable())
             if rejection is not None:
                 worker.state_machine.reject(ActionFailure(*rejection))
+            else:
+                self._warn_of_unmet_needs(pod)
         self.workers[uid] = worker
         worker.on_runtime_change(self._contents.get(uid) or PodContents([], []))
+
+    def _warn_of_unmet_needs(self, pod: Object) -> None:
+        for assumption in list_unmet_needs(pod, self._list_network_pods(), self._files.list_extra_mounts()):
+            self._assumptions.add(assumption, pod["metadata"]["name"])
+            message = f"Container {assumption.container} may not work: {assumption.detail}"
+            self._context.recorder.event(pod, "Warning", "NodeIsNotAMachine", message)
 
     def _allocatable(self) -> dict[str, str]:
         return {**self._context.allocatable, **self._context.devices.capacity()[1]}
 
-    def _active_pods(self) -> list[Object]:
+    def list_active_pods(self) -> list[Object]:
+        """Returns the pods of the node that have not terminated."""
         return [worker.state_machine.pod for worker in self.workers.values() if not worker.state_machine.is_over]
 
     def _other_pods(self, uid: str) -> list[Object]:

@@ -9,8 +9,8 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.client import Object
 from apiserver.diagnosis.assumptions import describe_assumptions
-from apiserver.nodes.simulated import assumptions
-from apiserver.nodes.simulated.assumptions import Assumptions, Outcome
+from apiserver.nodes.reports import assumptions
+from apiserver.nodes.reports.assumptions import Assumptions, Outcome
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.aio import fail_unknown_outcomes
 from tests.builders import container, deployment, job, pod

@@ -1,4 +1,4 @@
-"""The record of what simulated nodes have assumed about containers, because they cannot run them.
+"""The record of what nodes have assumed about containers: simulated nodes cannot run them, and real nodes are not machines.
 
 A node adds an assumption at the moment when it acts on it, so the record outlives the pod. Tests and commands read the
 record from the cluster, or from `GET /kvcluster/assumptions`; apiserver/diagnosis/assumptions.py formats it.
@@ -36,6 +36,8 @@ class Outcome(StrEnum):
     """The script fails if its unknown programs succeed, as `./migrate; exit 1` does."""
     KEEPS_RUNNING = "keeps-running"
     """The container is assumed to be a server."""
+    NEEDS_NO_MACHINE = "needs-no-machine"
+    """A real node runs the container, although it asks for something that only a machine has, such as the node's /proc."""
 
 
 class Assumption(NamedTuple):
@@ -48,6 +50,7 @@ class Assumption(NamedTuple):
         image: Its image.
         command: Its command and args as the spec has them, in one line; "" if it runs the entrypoint of its image.
         outcome: What was assumed.
+        detail: For NEEDS_NO_MACHINE, what the container does not get, as a clause.
     """
 
     namespace: str
@@ -56,6 +59,7 @@ class Assumption(NamedTuple):
     image: str
     command: str
     outcome: Outcome
+    detail: str = ""
 
     @property
     def is_plain_server(self) -> bool:

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import gzip
+import json
 import os
+import re
 import shutil
+import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -16,6 +20,7 @@ import pytest
 from apiserver.real_nodes.runtimes.cri import ImageArchives
 from apiserver.real_nodes.runtimes.host import architecture
 from apiserver.real_nodes.runtimes.requirements import missing_packages
+from tests import builders
 from tests.apiserver.cli import charts
 from tests.apiserver.cli.stand_in import Kind
 from tests.apiserver.real_nodes.ordinary_user import OrdinaryKind
@@ -29,7 +34,7 @@ from tests.apiserver.real_nodes.registry import (
 )
 from tests.apiserver.real_nodes.runtimes.containers import write_busybox
 from tests.ports import free_ports
-from tests.processes import run_process
+from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 
 pytestmark = [
@@ -42,13 +47,19 @@ needs_root = pytest.mark.skipif(os.getuid() != 0, reason="these tests do not run
 
 
 @contextmanager
-def running_kind(kind: Kind) -> Iterator[Kind]:
+def running_kind(kind: Kind, config: str = "") -> Iterator[Kind]:
     """Yields the stand-in, with a cluster that runs images."""
     try:
-        create_cluster(kind)
+        create_cluster(kind, config)
         yield kind
     finally:
         kind("delete clusters --all")
+
+
+@pytest.fixture(scope="module")
+def mapped_port() -> int:
+    """The port of the host that leads to port 80 of the control plane's node."""
+    return free_ports(1)[0]
 
 
 @pytest.fixture(
@@ -58,12 +69,19 @@ def running_kind(kind: Kind) -> Iterator[Kind]:
         pytest.param(Kind, id="root", marks=[pytest.mark.slow, needs_root]),
     ],
 )
-def kind(request: pytest.FixtureRequest) -> Iterator[Kind]:
+def kind(request: pytest.FixtureRequest, mapped_port: int) -> Iterator[Kind]:
     """The tests that share this cluster give their images and pods different names."""
+    ingress_node = {
+        "extraPortMappings": [{"containerPort": 80, "hostPort": mapped_port}],
+        "kubeadmConfigPatches": [
+            "{kind: InitConfiguration, nodeRegistration: {kubeletExtraArgs: {node-labels: ingress=ready}}}"
+        ],
+    }
+    config = {"kind": "Cluster", "apiVersion": "kind.x-k8s.io/v1alpha4", "nodes": [ingress_node, {"role": "worker"}]}
     # Only root can delete the files that belong to subordinate IDs.
     with tempfile.TemporaryDirectory(dir="/tmp", ignore_cleanup_errors=True) as directory:
         os.chmod(directory, 0o755)
-        with running_kind(request.param(Path(directory))) as kind:
+        with running_kind(request.param(Path(directory)), json.dumps(config)) as kind:
             yield kind
 
 
@@ -73,11 +91,12 @@ def own_kind(tmp_path: Path) -> Iterator[Kind]:
         yield kind
 
 
-def create_cluster(kind: Kind) -> None:
+def create_cluster(kind: Kind, config: str = "") -> None:
     authority = kind.home / "registry-ca.pem"
     authority.write_bytes(AUTHORITY.certificate)
     options = "--runtime cri --allow-host-namespaces"
-    succeed(kind("create cluster", KVCLUSTER_KIND_OPTIONS=options, SSL_CERT_FILE=str(authority)))
+    command = "create cluster --config=-" if config else "create cluster"
+    succeed(kind(command, config, KVCLUSTER_KIND_OPTIONS=options, SSL_CERT_FILE=str(authority)))
 
 
 def succeed(result: subprocess.CompletedProcess[str]) -> None:
@@ -147,6 +166,108 @@ def test_a_flag_allows_host_namespaces(kind: Kind) -> None:
     succeed(kind("load image-archive image.tar"))
     overrides = '{"spec":{"hostPID":true,"hostIPC":true}}'
     assert run_pod(kind, "exporter", "exporter:1", f"--overrides={overrides}") == "started"
+
+
+@pytest.fixture(scope="module")
+def server_pod(kind: Kind) -> None:
+    """The pod "server", which has hostPort 80, and serves port 81 only on localhost. Its image comes through a pipe."""
+    write_busybox(kind.home / "piped.tar", "piped:1")
+    os.mkfifo(kind.home / "pipe")
+    with run_process(["cp", str(kind.home / "piped.tar"), str(kind.home / "pipe")]):
+        succeed(kind("load image-archive pipe"))
+    kind.kubectl("create secret generic key --from-literal=key=x")
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        container = builders.container("web", "piped:1") | {
+            "command": ["sh", "-c", "echo serving; httpd -h /etc -p 127.0.0.1:81; exec httpd -f -h /etc"],
+            "ports": [{"containerPort": 80, "hostPort": 80}, {"containerPort": 82, "hostPort": taken.getsockname()[1]}],
+            "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 1},
+            "volumeMounts": [
+                {"name": "key", "mountPath": "/tls"},
+                {"name": "data", "mountPath": "/data", "subPath": "a"},
+            ],
+        }
+        pod = builders.pod(
+            "server",
+            initContainers=[builders.container("prepare", "piped:1") | {"command": ["sh", "-c", "echo prepared"]}],
+            containers=[container],
+            volumes=[
+                {"name": "key", "secret": {"secretName": "key", "defaultMode": 0o600}},
+                {"name": "data", "emptyDir": {}},
+            ],
+            securityContext={"fsGroup": 999},
+            nodeSelector={"ingress": "ready"},
+            tolerations=[{"operator": "Exists"}],
+        )
+        kind.kubectl("create -f -", json.dumps(pod))
+        kind.kubectl(f"wait pod/server --for=condition=Ready --timeout={WAIT_S}s")
+
+
+def fetch_hostname(port: int) -> str:
+    with closing(HTTPConnection("127.0.0.1", port, timeout=WAIT_S)) as connection:
+        connection.request("GET", "/hostname")
+        return connection.getresponse().read().decode().strip()
+
+
+def wait_for_event(kind: Kind, pod: str, reason: str) -> None:
+    arguments = f"get events --watch --output=name --field-selector=involvedObject.name={pod},reason={reason}"
+    command = [*kubectl_command(kind.kubeconfig), *arguments.split(), f"--request-timeout={WAIT_S}s"]
+    with run_process(command, stdout=subprocess.PIPE, text=True) as watch:
+        assert watch.stdout is not None
+        assert watch.stdout.readline()
+
+
+@pytest.mark.usefixtures("server_pod")
+def test_a_mapped_port_leads_to_a_host_port(kind: Kind, mapped_port: int) -> None:
+    assert fetch_hostname(mapped_port) == "server"
+    wait_for_event(kind, "server", "PortNotOpened")
+
+
+@pytest.mark.usefixtures("server_pod")
+def test_only_port_forward_reaches_localhost_in_a_pod(kind: Kind) -> None:
+    kubectl = kubectl_command(kind.kubeconfig)
+    with run_process([*kubectl, "port-forward", "server", ":81"], stdout=subprocess.PIPE, text=True) as forward:
+        assert forward.stdout is not None
+        (port,) = re.findall(r":(\d+) ->", forward.stdout.readline())
+        assert fetch_hostname(int(port)) == "server"
+    for port, exit_code in ((80, 0), (81, 1)):
+        proxied = kind.run([*kubectl, "get", f"--raw=/api/v1/namespaces/default/pods/server:{port}/proxy/hostname"])
+        assert proxied.returncode == exit_code
+
+
+@pytest.mark.usefixtures("server_pod")
+def test_volumes_have_the_group_of_their_pod(kind: Kind) -> None:
+    assert kind.kubectl("exec server -- busybox stat -L -c %a:%g /tls/key /data").split() == ["640:999", "2777:999"]
+
+
+@pytest.mark.usefixtures("server_pod")
+def test_the_logs_of_containers_are_exported(kind: Kind) -> None:
+    succeed(kind("export logs logs"))
+    (pod,) = kind.home.glob("logs/kind-control-plane/pods/default_server_*")
+    assert "prepared" in (pod / "prepare/0.log").read_text()
+    assert "serving" in (pod / "web/0.log").read_text()
+
+    shutil.rmtree(pod)
+    pod.symlink_to(kind.home)  # as a pod could, if the directory were in an extra mount
+    assert "default/server/web is not saved" in kind("export logs logs").stderr
+    assert not (kind.home / "web").exists()
+
+
+def test_pods_that_expect_a_machine_are_reported(kind: Kind) -> None:
+    container = builders.container("agent", "absent:1") | {
+        "imagePullPolicy": "Never",
+        "ports": [{"containerPort": 9100}],
+        "volumeMounts": [{"name": "proc", "mountPath": "/host"}],
+    }
+    volumes = [{"name": "proc", "hostPath": {"path": "/proc"}}]
+    for name, node in (("agent-1", "kind-control-plane"), ("agent-2", "kind-worker")):
+        pod = builders.pod(name, containers=[container], volumes=volumes, hostNetwork=True, nodeName=node)
+        kind.kubectl("create -f -", json.dumps(pod))
+        wait_for_event(kind, name, "NodeIsNotAMachine")
+
+    succeed(kind("export logs agents"))
+    record = (kind.home / "agents/assumptions.txt").read_text()
+    assert "agent-1, container agent: it mounts the hostPath /proc" in record
+    assert re.findall(r"(agent-\d).*also uses port 9100/TCP", record) == ["agent-2"]
 
 
 @charts.needs_helm

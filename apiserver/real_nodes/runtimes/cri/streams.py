@@ -222,7 +222,8 @@ async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.S
 
     async def send() -> None:
         while data := await reader.read(CHUNK_BYTES):
-            await session.send(stream_id, data)
+            with contextlib.suppress(BrokenPipeError):  # The pod's response or the runtime's error must still arrive.
+                await session.send(stream_id, data)
         session.half_close(stream_id)
 
     async def receive() -> None:

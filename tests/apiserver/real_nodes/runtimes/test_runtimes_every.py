@@ -264,6 +264,7 @@ async def test_connections_can_come_from_the_node_or_from_inside_a_pod(pods):
 
     async def read_closed_port() -> None:
         reader, writer = await pods.runtime.connect(pods.sandbox.id, 82, from_inside=True)
+        writer.write(b"a request")
         try:
             await reader.read()
         finally:

@@ -6,6 +6,7 @@ its claim without evidence, and does not remove the claim.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from typing import Protocol
 
@@ -106,15 +107,40 @@ def _claim_completion(run: Run) -> Claim:
             problem = f"none of the last {failed:,} {name} succeeded"
         else:
             continue
-        if run.watch is not None and run.watch.scenario is not None:
+        if _may_be_due_to_incident(run, series):
             gap = f"{problem}, perhaps because of the incident or the failover; use a longer run"
             return claim._replace(undecided=failed, gap=gap)
         return claim._replace(wrong=failed, detail=problem)
+    if run.watch is not None and (outage := run.watch.partial_outage) is not None:
+        problem = f"none of the last {outage.errors:,} writes {outage.part} succeeded"
+        return claim._replace(wrong=outage.errors, detail=problem)
     if run.errors:
         return claim._replace(
             detail=f"errors that were tolerated: {run.errors:,} (--fail-if 'errors > 0' forbids them)"
         )
     return claim
+
+
+def _may_be_due_to_incident(run: Run, series: Series) -> bool:
+    """Returns whether operations have mostly failed only while an incident or a failover could affect them.
+
+    An incident of watchers counts too, because their catch-up or their lists can overload the server.
+    """
+    if run.watch is None or (scenario := run.watch.scenario) is None:
+        return False
+    times_s = [step.s for step in scenario.steps] or [0.0]
+    start_s, end_s = min(times_s), math.inf
+    # Slow watchers may burden the server until the end of the run.
+    if scenario.catch_up_ms is not None and not any(step.name == "slow" for step in scenario.steps):
+        # A request that was sent during the catch-up may take the whole timeout to fail.
+        end_s = max(times_s) + scenario.catch_up_ms / 1e3 + run.plan.timeout_s
+
+    unexplained = 0
+    for row in series.timeline:
+        is_outside = row.s + row.span_s <= start_s or row.s >= end_s
+        if is_outside and row.errors > row.ops:
+            unexplained += row.errors
+    return unexplained < MIN_FINAL_ERRORS
 
 
 def _ends_in_outage(series: Series) -> bool:

@@ -266,12 +266,21 @@ class ScenarioResult(Record):
 
 
 @dataclass(frozen=True, kw_only=True)
+class PartialOutage(Record):
+    """A part of the writes, such as those "of secrets", that has ended with `errors` failures while other writes succeeded."""
+
+    part: str
+    errors: int
+
+
+@dataclass(frozen=True, kw_only=True)
 class WatchResult(Record):
     """The deliveries of a watch test.
 
     Attributes:
         sent: The writes that were due.
         puts: The writes that the server acknowledged.
+        partial_outage: A kind, a namespace or an entry of `writers` whose writes have all failed from some point on.
         lost: Events that a later event or progress notification has proved missing.
         wrong: Events with a wrong key, value, type or previous value, and progress notifications that overtook an event.
         undelivered: Events that had not reached a healthy watcher when the timeout expired.
@@ -301,6 +310,7 @@ class WatchResult(Record):
     sent: int = 0
     puts: int = 0
     puts_per_s: float = 0.0
+    partial_outage: PartialOutage | None = if_measured()
     expected: int = 0
     delivered: int = 0
     lost: int = 0

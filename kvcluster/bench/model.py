@@ -25,6 +25,8 @@ Encoding = Literal["json", "protobuf"]
 
 SERVER_ACTIONS = ("compaction", "leader-change")
 """The incidents that happen to the server. All others happen to watchers."""
+MAX_LEASE_TTL_S = 9_000_000_000
+"""The longest TTL that etcd grants."""
 ETCD_ONLY = {"protocol": "etcd"}
 KUBERNETES_ONLY = {"protocol": "kubernetes"}
 _VALUES_OF_ONE_PROTOCOL = {
@@ -127,6 +129,8 @@ class Writers:
         _require_positive(self, "clients", "keys_per_lease")
         if self.lease_ttl_s < 0:
             raise PlanError(f"lease_ttl_s must not be negative: {self.lease_ttl_s}")
+        if self.lease_ttl_s > MAX_LEASE_TTL_S:
+            raise PlanError(f"lease_ttl_s must be at most {MAX_LEASE_TTL_S}, as in etcd, not {self.lease_ttl_s}")
         if self.keys_per_lease > 1 and not self.lease_ttl_s:
             raise PlanError("keys_per_lease needs lease_ttl_s")
         if self.lease_ttl_s and self.transactions:

@@ -12,6 +12,7 @@ from kvcluster.bench.engine.checker import Tally
 from kvcluster.bench.engine.lists import ListTally
 from kvcluster.bench.measurements import (
     GroupResult,
+    PartialOutage,
     Percentiles,
     ScenarioResult,
     ScenarioStep,
@@ -70,6 +71,7 @@ class WorkerReport:
     Attributes:
         begun_ns: When its measurement began.
         sent: The writes that were due; `puts` of them have succeeded, in `writing_s` seconds.
+        partial_outage: Only the first writer looks for it, in the logs of all writers.
         counters: What the driver has counted.
     """
 
@@ -77,6 +79,7 @@ class WorkerReport:
     sent: int = 0
     puts: int = 0
     writing_s: float = 0.0
+    partial_outage: PartialOutage | None = None
     group: GroupReport | None = None
     lists: ListTally = field(default_factory=ListTally)
     steps: list[ScenarioStep] = field(default_factory=list)
@@ -111,6 +114,7 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
         streams=sum(group.streams for group in groups),
         sent=sum(worker.sent for worker in workers),
         puts=puts,
+        partial_outage=next((worker.partial_outage for worker in workers if worker.partial_outage), None),
         puts_per_s=puts / writing_s if writing_s else 0.0,
         expected=sum(group.expected for group in groups),
         delivered=delivered,

@@ -19,6 +19,7 @@ class Role:
 
     Attributes:
         watcher_numbers: The watchers of `group` that this process runs.
+        entry: The index of `writers` in the model.
         keys: The keys that `writers` write.
         total: The number of measured writes, if the plan has no duration.
         offset_s: The delay of the first request of an open loop, so that the processes take turns.
@@ -28,6 +29,7 @@ class Role:
     watcher_numbers: range = range(0)
     readers: tuple[Readers, ...] = ()
     writers: Writers | None = None
+    entry: int = 0
     keys: range = range(0)
     total: int = 0
     offset_s: float = 0.0
@@ -57,14 +59,15 @@ def assign_roles(plan: Plan, model: Model) -> list[Role]:
             for index in range(plan.workers):
                 if share := _share_of_readers(readers, plan.workers, index):
                     roles.append(Role(readers=(share,), offset_s=index / readers.rate if readers.rate else 0.0))
-    for writers in model.writers:
-        roles += _divide_writers(plan, model, writers)
+    for entry in range(len(model.writers)):
+        roles += _divide_writers(plan, model, entry)
     if not model.writers:
         roles.append(Role())
     return roles
 
 
-def _divide_writers(plan: Plan, model: Model, writers: Writers) -> list[Role]:
+def _divide_writers(plan: Plan, model: Model, entry: int) -> list[Role]:
+    writers = model.writers[entry]
     keys = writers.key_range(model.data)
     count = plan.workers
     if not writers.rate:
@@ -84,6 +87,7 @@ def _divide_writers(plan: Plan, model: Model, writers: Writers) -> list[Role]:
         roles.append(
             Role(
                 writers=share,
+                entry=entry,
                 keys=keys[index::count] if len(keys) >= count else keys,
                 total=_share(plan.put_total, count, index),
                 offset_s=index / writers.rate if writers.rate else 0.0,

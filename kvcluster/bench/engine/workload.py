@@ -24,6 +24,7 @@ from kvcluster.bench.engine.group import STOPPED_QUIET_S, Group
 from kvcluster.bench.engine.history import History, Rules, WriteLog
 from kvcluster.bench.engine.incidents import INCIDENT, MEMBER_FAILED, Conductor
 from kvcluster.bench.engine.lists import Acknowledgments, ListTally, check_lists
+from kvcluster.bench.engine.outages import find_partial_outage
 from kvcluster.bench.engine.peers import Peers
 from kvcluster.bench.engine.preparation import make_driver
 from kvcluster.bench.engine.results import WorkerReport, merge
@@ -76,6 +77,8 @@ class ModelWorkload(BenchWorkload):
         """The `Writer.marks` for those writes."""
         self._lineages: dict[int, Lineage] | None = None if model.protocol == "etcd" else {}
         self._leases: dict[int, Lease] = {}
+        self._measured_logs: list[tuple[int, WriteLog]] = []
+        """The argument of `find_partial_outage`. Only the first writer keeps it."""
         self._list_tally = ListTally()
         self._flow_control = ""
         self._revision = 0
@@ -213,6 +216,8 @@ class ModelWorkload(BenchWorkload):
             for reader in self._readers:
                 reader.runner.finish()
         await asyncio.gather(*reading)
+        if messages is not None and self._conductor is not None and phase == "measurement":
+            self._measured_logs = [(message["entry"], WriteLog(*message["log"])) for message in messages]
         has_lists = any(readers.request == "list" for readers in self._role.readers)
         if messages is None or (self._group is None and not has_lists):
             return
@@ -289,7 +294,7 @@ class ModelWorkload(BenchWorkload):
             await wait_any(incidents_done, context.stop)
             incidents.cancel()
             conductor.check_recovery()
-        return {**message, "compacted": conductor.compacted if conductor else 0}
+        return {**message, "entry": self._role.entry, "compacted": conductor.compacted if conductor else 0}
 
     def last_operation_s(self) -> float:
         runners = [client.runner for client in (*self._readers, self._writer) if client is not None]
@@ -305,6 +310,7 @@ class ModelWorkload(BenchWorkload):
             writing_s=runner.duration_s() if runner else 0.0,
             group=self._group.report() if self._group else None,
             lists=self._list_tally,
+            partial_outage=find_partial_outage(self._model, self._measured_logs),
             steps=self._conductor.steps if self._conductor else [],
             durations_ms=self._conductor.durations_ms if self._conductor else {},
             counters=self._counters,

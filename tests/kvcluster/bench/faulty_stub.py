@@ -33,6 +33,7 @@ class Bug:
 
     Attributes:
         rejected_puts: The numbers of the puts that fail, from 1 on.
+        rejected_suffixes: The endings of the keys whose puts fail.
         ignored_puts: The numbers of the puts that get no response.
         lost_revision: An event that one watcher does not get.
         repeated_revision: An event that one watcher gets twice.
@@ -43,6 +44,7 @@ class Bug:
     """
 
     rejected_puts: Container[int] = ()
+    rejected_suffixes: tuple[bytes, ...] = ()
     ignored_puts: Container[int] = ()
     lost_revision: int = 0
     repeated_revision: int = 0
@@ -67,7 +69,7 @@ class FaultyStub(Stub):
 
     def _apply(self, call: ServiceCall, put: Any) -> None:
         self._puts += 1
-        if self._puts in self._bug.rejected_puts:
+        if self._puts in self._bug.rejected_puts or put.key.endswith(self._bug.rejected_suffixes):
             call.fail(codes.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")
         elif self._puts not in self._bug.ignored_puts:
             super()._apply(call, put)

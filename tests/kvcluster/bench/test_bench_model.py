@@ -252,3 +252,8 @@ async def test_a_run_is_inconclusive_if_its_watchers_select_no_written_key(tmp_p
     async with AsyncCluster(members=1) as cluster:
         output = await run_bench("watch", "--file", str(file), "--endpoints", await cluster.listen())
     assert output.code == 3 and "no event was checked" in output.err
+
+
+def test_a_ttl_that_no_request_can_hold_is_rejected():
+    with pytest.raises(PlanError, match="lease_ttl_s must be at most 9000000000"):
+        Writers(lease_ttl_s=2**63)

@@ -9,7 +9,7 @@ import pytest
 
 from kvcluster.bench import LoadError, Plan
 from kvcluster.bench.claims import BenchStatement, claim_starts
-from kvcluster.bench.measurements import ScenarioResult
+from kvcluster.bench.measurements import ScenarioResult, ScenarioStep
 from kvcluster.bench.model import Incident, Watchers
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.report import parse_condition
@@ -134,6 +134,21 @@ def test_a_watcher_without_events_is_undecided_unless_the_test_gave_it_no_chance
 def test_errors_during_an_incident_fail_no_run_but_too_many_pass_none():
     result = run_once(WATCHES, FAILS_MOST)
     assert replace(result, watch=replace(result.watch, scenario=ScenarioResult())).outcome is Outcome.INCONCLUSIVE
+
+
+@pytest.mark.parametrize(
+    ("rejected", "timeout_s", "outcome"),
+    [
+        (range(5, FOR_EVER), 10, Outcome.FAILED),
+        (range(80, FOR_EVER), 10, Outcome.INCONCLUSIVE),
+        (range(80, FOR_EVER), 1, Outcome.FAILED),
+    ],
+    ids=["before", "soon after", "long after"],
+)
+def test_an_incident_explains_only_the_errors_of_its_time(rejected: range, timeout_s: float, outcome: Outcome):
+    result = run_once(replace(WATCHES, duration_s=4, timeout_s=timeout_s), Bug(rejected_puts=rejected))
+    scenario = ScenarioResult(steps=[ScenarioStep(name="drop", s=1.5)], catch_up_ms=10)
+    assert replace(result, watch=replace(result.watch, scenario=scenario)).outcome is outcome
 
 
 def test_a_late_timeout_of_an_early_request_is_no_final_error():

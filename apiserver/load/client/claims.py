@@ -125,6 +125,10 @@ def _claim_reactions(machine: LoadMachine) -> Claim:
     )
     if machine.requests.rejected and not machine.requests.untied:
         gap = ONLY_REJECTIONS
+    for copy in machine.requests.shown_values.list_reverted():
+        if verdicts.get(copy) is Verdict.RIGHT:
+            verdicts[copy] = Verdict.UNDECIDED  # a lost update looks the same as a deliberate rollback
+            gap = f"after its reaction to {machine.names.name_of(copy)}, the client wrote the previous value again"
     claim = _count_verdicts(LoadStatement.REACTS, verdicts, machine, gap)
     if claim.wrong:
         name = machine.names.name_of(_find_first_wrong(verdicts))

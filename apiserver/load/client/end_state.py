@@ -6,7 +6,7 @@ behind. reactions.py tells both what the client has written. A copy at which the
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import Enum, auto
 from typing import Any
 
@@ -143,6 +143,41 @@ class Backlog:
     def is_terminating(self, copy: int) -> bool:
         """Returns whether a deleted copy still has the finalizers that it had at its deletion."""
         return copy in self.pending and self.pending[copy][-1].verb == "delete"
+
+
+class ShownValues:
+    """The fields to which the client has written the latest value of each copy, and what it has written there since.
+
+    A write from a stale cache, or of a slower worker, can put the previous value back after the reaction.
+    """
+
+    def __init__(self) -> None:
+        self._values: dict[int, tuple[str, str]] = {}  # the previous and the latest value of each copy
+        self._is_back: dict[int, dict[tuple[str, ...], bool]] = {}  # by copy and field
+
+    def forget(self, copy: int) -> None:
+        self._values.pop(copy, None)
+        self._is_back.pop(copy, None)
+
+    def add_update(self, copy: int, previous: str, latest: str) -> None:
+        self._values[copy] = (previous, latest)
+        self._is_back[copy] = {}
+
+    def add_write(self, copy: int, fields: Mapping[tuple[str, ...], set[str]]) -> None:
+        """Takes the values of a successful write, by resource, name and path. A field in a list has several values."""
+        if copy not in self._values:
+            return
+        previous, latest = self._values[copy]
+        is_back = self._is_back[copy]
+        for field, values in fields.items():
+            if latest in values:
+                is_back[field] = False
+            elif field in is_back:
+                is_back[field] = previous in values
+
+    def list_reverted(self) -> list[int]:
+        """Returns the copies for which every field that had the latest value has the previous one again."""
+        return [copy for copy, is_back in self._is_back.items() if is_back and all(is_back.values())]
 
 
 class Dependents:

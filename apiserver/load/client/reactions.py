@@ -21,7 +21,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any
 
-from apiserver.load.client.end_state import Attempt, Backlog, Dependents
+from apiserver.load.client.end_state import Attempt, Backlog, Dependents, ShownValues
 from apiserver.load.client.samples import ANNOTATION, INDEX_DIGITS, Change, CopyNames, Dependent
 from apiserver.load.client.settings import ClientLoad, ReactionCondition, parse_change, parse_reaction
 from apiserver.server.interception import LoggedRequest
@@ -56,6 +56,7 @@ class ClientRequests:
         has_stray_rejections: Whether a write has failed that cannot be tied to a copy.
         backlog: The changes without a reaction.
         dependents: What the client has created.
+        shown_values: Where the client has written the values of the changes.
     """
 
     def __init__(self, load: ClientLoad, names: CopyNames) -> None:
@@ -89,6 +90,7 @@ class ClientRequests:
         self.counts: Counter[str] = Counter()
         self.writes = self.conflicts = self.rejected = self.untied = self.merged = 0
         self.has_stray_rejections = False
+        self.shown_values = ShownValues()
         # Both by the index of the copy:
         self._uncaused_s: dict[int, float] = {}
         self._unexplained_s: dict[int, float] = {}  # first writes, which a later reaction would explain
@@ -112,6 +114,11 @@ class ClientRequests:
             self._written_copies.add(change.copy)  # the first pass has had no chance to write it
         self.backlog.add_change(change)
         self.dependents.add_change(change)
+        if change.verb == "update" and change.value is not None and change.is_selected:
+            previous, latest = _format_value(change.previous_value), _format_value(change.value)
+            self.shown_values.add_update(change.copy, previous, latest)
+        else:
+            self.shown_values.forget(change.copy)
         if change.is_selected and len(self.backlog.pending.get(change.copy, ())) > 1:
             self.merged += 1
 
@@ -149,8 +156,11 @@ class ClientRequests:
             self.dependents.add_created(index, Dependent.of(resource, metadata))
 
         has_effect = self._note_revision(metadata, index) or request.verb == "delete"
+        body = _read_body(request)
+        fields = _list_fields(body)
         earlier = self._list_earlier_changes(index, arrived_s)
-        answered = self._count_answered(request, earlier, has_effect=has_effect)
+        answered = self._count_answered(request, body, fields, earlier, has_effect=has_effect)
+        self._note_values(request, fields, index)
         if has_effect:
             self._note_cause(index, arrived_s, is_reaction=answered > 0)
         else:  # such as the write of a timer, which is no sign of an unfinished first pass
@@ -173,7 +183,8 @@ class ClientRequests:
             return
         if is_harmless and request.verb == "create":  # unless the client has tried to store a new value in this way
             updates = [change for change in self._list_earlier_changes(index, arrived_s) if change.value is not None]
-            is_harmless = not self._count_answered(request, updates, has_effect=False)
+            body = _read_body(request)
+            is_harmless = not self._count_answered(request, body, _list_fields(body), updates, has_effect=False)
         self._add_attempt(request, index, Attempt.NO_EFFECT if is_harmless else Attempt.REJECTED, arrived_s)
 
     def _add_attempt(self, request: LoggedRequest, index: int, attempt: Attempt, arrived_s: float) -> None:
@@ -208,6 +219,19 @@ class ClientRequests:
                 return int(match[1])
         return None
 
+    def _note_values(self, request: LoggedRequest, fields: Sequence[Field], index: int) -> None:
+        is_copy = self._is_copy(request)
+        has_other_evidence = self._condition is not None or self.backlog.reports_generations
+        values: dict[tuple[str, ...], set[str]] = {}
+        for path, value in fields:
+            if is_copy and path == self._changed_path:  # an update sends our own change back
+                continue
+            # A flag such as `progressing` may take the new and the previous value by chance.
+            if has_other_evidence and _COMMON_VALUE.fullmatch(value):
+                continue
+            values.setdefault((request.resource, request.name, *path), set()).add(value)
+        self.shown_values.add_write(index, values)
+
     def _note_cause(self, index: int, time_s: float, *, is_reaction: bool) -> None:
         """Remembers the writes which show that the first pass had only paused when the client seemed idle."""
         is_first_write = index not in self._written_copies
@@ -222,13 +246,10 @@ class ClientRequests:
         elif is_first_write and not self.has_restarted:
             self._unexplained_s[index] = time_s
 
-    def _count_answered(self, request: LoggedRequest, changes: Sequence[Change], *, has_effect: bool) -> int:
+    def _count_answered(
+        self, request: LoggedRequest, body: Any, fields: Sequence[Field], changes: Sequence[Change], *, has_effect: bool
+    ) -> int:
         """Returns how many of a copy's pending changes, from the oldest on, a write shows that the client has seen."""
-        try:
-            body = request.json()
-        except (LookupError, ValueError):  # a delete need not have a body
-            body = {}
-        fields = _list_fields(body)
         is_copy = self._is_copy(request)
         values = self._find_telling_values(request.resource, fields, is_copy=is_copy)
         if not changes or (self._condition is not None and not _meets(self._condition, body, fields)):
@@ -287,6 +308,13 @@ class ClientRequests:
             if has_varied or has_our_name or not _COMMON_VALUE.fullmatch(value):
                 values.add(value)
         return values
+
+
+def _read_body(request: LoggedRequest) -> Any:
+    try:
+        return request.json()
+    except (LookupError, ValueError):  # a delete need not have a body
+        return {}
 
 
 def _list_fields(body: Any) -> list[Field]:

@@ -11,10 +11,11 @@ from apiserver.load.client import format_client_report
 from apiserver.load.client.claims import NO_WRITES, LoadStatement, add_claims, add_slo_claims, judge_condition
 from apiserver.load.client.machine import Phase
 from apiserver.load.client.results import OUR_SIDE, build_client_result
+from apiserver.load.client.samples import Change
 from kvcluster.bench import STOPPED_BY_USER, Curve, Result, Sweep, evaluate_step, parse_slo
 from kvcluster.bench.report import parse_condition
 from kvcluster.support.claims import Claim, Outcome, Statement
-from tests.apiserver.load.recordings import SUBJECTS, read_recording, replay
+from tests.apiserver.load.recordings import NAMES, SUBJECTS, RecordedRequest, read_recording, replay
 from tests.claim_mutants import Mutant, check_mutants, each_claim
 
 SLO = "busy_after_ms < 5000"
@@ -61,6 +62,18 @@ def test_the_report_names_what_is_left_behind() -> None:
     report = format_client_report(replay_result("litters"))
     assert "(2 of 3 objects right, 1 wrong); blog-000002 has left configmaps/blog-000002 behind" in report
     assert "no backlog" not in report
+
+
+@pytest.mark.parametrize(
+    ("sizes", "outcome"), [([30], "passed"), ([30, 20], "inconclusive"), ([30, 20, 30], "passed"), ([30, 0], "passed")]
+)
+def test_a_reaction_that_is_overwritten_with_the_previous_value_does_not_pass(sizes: list[int], outcome: str) -> None:
+    machine = replay("mirrors")
+    machine.requests.add_change(Change("update", 5, 1.0, value=30, previous_value=20))
+    for size in sizes:
+        write = RecordedRequest(resource="configmaps", name=NAMES.name_of(5), body={"data": {"servers": size}})
+        machine.requests.add_request(write, 2.0)
+    assert add_claims(build_client_result(machine), machine, 0).outcome == outcome
 
 
 def test_an_owner_reference_is_cleanup_enough() -> None:

@@ -86,6 +86,7 @@ class ExpectedScenario:
         self._steps = first.trace.steps[:common]
         self._has_other_steps = any(len(reference.trace.steps) > common for reference in references)
         self._first_handled_step = min(map(_find_first_handled_step, references))
+        self._ignored_steps = set.intersection(*map(_find_ignored_steps, references))
         self._states: dict[int, ExpectedState] = {}
         expectations = []
         for number in range(common + 1):
@@ -121,7 +122,8 @@ class ExpectedScenario:
             return ""
         if fault.kind == "down" and fault.at.number <= self._first_handled_step:
             return "an operator that is down before it has handled a step has only an ordinary start"
-        if fault.kind == "expired" and fault.at.number < self._first_handled_step:
+        is_ignored = fault.at.number < self._first_handled_step or fault.at.number in self._ignored_steps
+        if fault.kind in ("down", "expired") and is_ignored:
             return "the operator misses no event to which it reacts"
         return ""
 
@@ -170,6 +172,18 @@ def _find_first_handled_step(reference: Recording) -> int:
         if any(verb not in READS for verb, _ in checkpoint.activity.requests):
             return checkpoint.number
     return UNTIL_THE_END
+
+
+def _find_ignored_steps(reference: Recording) -> set[int]:
+    """Returns the steps after which the operator writes nothing, such as the change of a field without an effect.
+
+    A deletion is never among them: an operator may have prepared its cleanup with ownerReferences.
+    """
+    quiet = set()
+    for checkpoint in reference.checkpoints:
+        if not checkpoint.is_skipped and all(verb in READS for verb, _ in checkpoint.activity.requests):
+            quiet.add(checkpoint.number)
+    return {step.number for step in reference.trace.steps if step.number in quiet and step.method != "delete"}
 
 
 class FaultCase(Case):

@@ -132,3 +132,20 @@ def test_an_operator_that_is_down_before_its_first_work_has_only_an_ordinary_sta
     assert "ordinary start" in find_unclaimed(result)["down"]
     assert {fault.id for fault in result.vacuous} == {"down:step:1", "down:step:2", "expired:step:1"}
     assert derive_outcome(list_claims(result)) is Outcome.PASSED
+
+
+def test_an_outage_during_a_change_without_effect_is_no_evidence():
+    def create_and_comment(kube: LocalCluster) -> None:
+        kube.apply(TWO_FIELDS["samples"])
+        kube.patch("site/blog", {"spec": {"comment": "still unused"}})
+
+    result = explore(
+        "ignores_updates",
+        True,
+        variant="outage",
+        installation="sites with texts",
+        scenario=create_and_comment,
+        only="down:step:2",
+    )
+    assert [run.verdict for run in result.runs] == ["passed"]
+    assert derive_outcome(list_claims(result)) is Outcome.INCONCLUSIVE

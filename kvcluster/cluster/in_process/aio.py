@@ -517,12 +517,12 @@ class AsyncCluster(ClusterMethods[int]):
             member = driver.member
             if member.leader == member.id:
                 return driver
-        number = self.leader()
-        for local_member in self._members if number is None else [self._members[number]]:
-            if local_member.driver is not None and not local_member.driver.is_paused:
-                self._last_leader = local_member
-                return local_member.driver
-        raise StoppedError
+        awake = [local for local in self._members if local.driver is not None and not local.driver.is_paused]
+        if not awake:
+            raise StoppedError
+        # A replaced leader may not know it yet, and would lose a write. A follower of a later term waits for the election.
+        self._last_leader = max(awake, key=_rank_by_known_leader)
+        return self._last_leader.running
 
     @in_cluster_loop
     async def listen(
@@ -739,6 +739,12 @@ class AsyncCluster(ClusterMethods[int]):
 def _can_lead(member: LocalMember) -> bool:
     driver = member.driver
     return driver is not None and not driver.is_paused and not driver.member.is_learner
+
+
+def _rank_by_known_leader(local_member: LocalMember) -> tuple[int, bool]:
+    """Returns the last term of which a running member knows that it had a leader, and whether the member leads."""
+    member = local_member.running.member
+    return (member.term if member.leader else member.applied_term), member.is_leader
 
 
 def _find_running(member: LocalMember) -> Driver:

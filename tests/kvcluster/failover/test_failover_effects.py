@@ -130,3 +130,19 @@ def test_a_waiter_that_gives_up_while_its_member_has_no_leader_leaves_no_key() -
         assert await list_keys(cluster) == [b"lock/holder"]
 
     run(Fault.PARTITION, test)
+
+
+def test_the_client_of_a_cluster_does_not_write_to_a_leader_that_was_replaced() -> None:
+    async def test() -> None:
+        async with virtual.run_cluster(seed=0) as cluster:
+            etcd = cluster.etcd
+            old_leader = await etcd.wait_leader()
+            await etcd.partition(old_leader)
+            await etcd.pause(old_leader)  # so that it does not step down
+            await etcd.kill(await etcd.wait_leader(other_than=old_leader))
+            await asyncio.sleep(0.01)  # the last messages of the new leader are lost
+            await etcd.heal()
+            await etcd.resume(old_leader)
+            await etcd.put("key", "value")
+
+    virtual.in_virtual_time(test())

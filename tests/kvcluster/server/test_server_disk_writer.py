@@ -115,8 +115,8 @@ async def test_renewals_of_leases_do_not_wait_for_the_disk(disk: Disk):
     disk.on_sync = lambda: driver.loop.call_soon_threadsafe(sent_before.put_nowait, list(sent))
     driver.start()
     try:
-        driver.member.leader_requests.renew(7, lambda result: None)
         driver.deliver(Message(MessageType.APP, 1, 2, term=1, entries=[Entry(1, 1, EntryType.NORMAL, b"")]))
+        driver.member.leader_requests.renew(7, lambda result: None)
         assert [type(message) for message in await sent_before.get()] == [LeaseRequest]
     finally:
         driver.stop()

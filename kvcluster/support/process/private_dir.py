@@ -63,6 +63,8 @@ def hide_from_pods(path: str | Path) -> None:
     path = os.path.abspath(path)
     if sys.platform != "linux":  # only nodes on Linux run real processes
         return
+    if path.startswith("/proc/self/fd/"):  # other processes read the list, and they have other descriptors
+        path = os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path))
     with suppress(OSError):  # without a writable temporary directory, no nodes run either
         directory = _temporary_dir()
         if path.startswith(f"{directory}/"):

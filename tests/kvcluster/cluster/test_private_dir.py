@@ -192,3 +192,14 @@ def test_a_link_is_locked_like_its_file(tmp_path: Path):
     assert is_locked(link)
     os.close(lock)
     assert not is_locked(link)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has real nodes")
+def test_a_file_below_a_descriptor_is_hidden_under_its_real_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    descriptor = os.open(tmp_path, os.O_RDONLY)
+    try:
+        write_private_file(Path(f"/proc/self/fd/{descriptor}/0.log"), "a password")
+    finally:
+        os.close(descriptor)
+    assert str(tmp_path / "0.log") in private_paths()

@@ -34,7 +34,7 @@ from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import Mount, Runtime, RuntimeFailure
 from apiserver.objects.meta import int_value, parse_time
 from apiserver.real_nodes.node_files import NodeFiles
-from apiserver.sandbox.safe_open import make_dir
+from apiserver.sandbox.safe_open import make_dir, resolve_beneath
 
 log = logging.getLogger(__name__)
 
@@ -145,10 +145,11 @@ class Volumes:
             if name in self._memory_options:  # Only the runtime sees the contents of a tmpfs.
                 relative = await self._runtime.mount_memory(path, self._memory_options[name], sub_path)
             else:
-                is_new = not os.path.lexists(f"{path}/{sub_path}")  # noqa: ASYNC240 - a local directory
+                new_dirs = _list_missing_dirs(path, sub_path)
                 relative = make_dir(path, sub_path)
-                if is_new and name in self._groups:  # Only root and members of the group can set the setgid bit.
-                    await self._runtime.set_group(path, self._groups[name], relative)
+                if name in self._groups:  # Only root and members of the group can set the setgid bit.
+                    for new_dir in new_dirs:
+                        await self._runtime.set_group(path, self._groups[name], new_dir)
         except (OSError, RuntimeFailure) as error:
             cause = format_os_error(error) if isinstance(error, OSError) else error.message
             raise _sub_path_failure(name, cause) from error
@@ -263,6 +264,12 @@ class Volumes:
             if not has_type(self._files.read_mode(path) or 0):
                 raise VolumeError(f"hostPath type check failed: {source['path']} is not a {description}")
         self._node_paths[name] = path
+
+
+def _list_missing_dirs(volume: str, sub_path: str) -> list[str]:
+    """Returns the directories that `make_dir` would create for a subPath, relative to the volume. Raises OSError."""
+    resolved = PurePosixPath(resolve_beneath(volume, sub_path))
+    return [str(path) for path in (resolved, *resolved.parents) if not os.path.lexists(volume / path)]
 
 
 def _make_group_readable(files: Files, *, world_readable: bool) -> Files:

@@ -183,6 +183,7 @@ def server_pod(kind: Kind) -> None:
             "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 1},
             "volumeMounts": [
                 {"name": "key", "mountPath": "/tls"},
+                {"name": "data", "mountPath": "/nested", "subPath": "a/b/c"},
                 {"name": "data", "mountPath": "/data", "subPath": "a"},
             ],
         }
@@ -236,7 +237,9 @@ def test_only_port_forward_reaches_localhost_in_a_pod(kind: Kind) -> None:
 
 @pytest.mark.usefixtures("server_pod")
 def test_volumes_have_the_group_of_their_pod(kind: Kind) -> None:
-    assert kind.kubectl("exec server -- busybox stat -L -c %a:%g /tls/key /data").split() == ["640:999", "2777:999"]
+    key, *directories = kind.kubectl("exec server -- busybox stat -L -c %a:%g /tls/key /data /data/b /nested").split()
+    assert key == "640:999"
+    assert directories == ["2777:999"] * 3
 
 
 @pytest.mark.usefixtures("server_pod")

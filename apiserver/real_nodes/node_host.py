@@ -6,7 +6,7 @@ import asyncio
 import logging
 import os
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -102,8 +102,13 @@ async def open_node_host(
 
 async def _try_sandbox(runtime: CriRuntime, log_dir: str) -> None:
     """Starts and removes a sandbox. containerd reports that it is ready even if runc or the CNI plugins cannot work."""
-    async with opened(runtime):
+    try:
         await runtime.run_sandbox(SandboxConfig(TRIAL, "default", uuid4().hex, TRIAL, log_dir))
+        for sandbox in await runtime.list_sandboxes():  # also those that failed trials have left
+            with suppress(RuntimeFailure):  # a leftover does not keep pods from running
+                await runtime.remove_sandbox(sandbox.id)
+    finally:
+        await runtime.close()
 
 
 @asynccontextmanager

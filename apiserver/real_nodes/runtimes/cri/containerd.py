@@ -237,7 +237,6 @@ class Containerd:
                 "", f"containerd did not respond within {START_S:g} s: {self._last_log_line()}"
             ) from None
         await self._load_pause(busybox)
-        await self._wait_for_pause()
         self._supervisor_task = asyncio.create_task(self._keep_running(running, proxy))
 
     async def _remove_imported_images(self) -> None:
@@ -352,17 +351,21 @@ class Containerd:
             files.add(busybox, "busybox")
         command = ["/busybox", "sh", "-c", "trap '' CHLD; exec /busybox sleep infinity"]
         write_archive(file, PAUSE_IMAGE, layer.getvalue(), command)
-        await self._ctr("images", "import", str(file))
+        await self._import_image(file, PAUSE_IMAGE)
 
-    async def _wait_for_pause(self) -> None:
-        """Waits until CRI has the pause image. CRI starts after containerd's own API, and learns of images through events."""
+    async def _import_image(self, file: Path, name: str) -> None:
+        """Imports an archive, and waits until CRI has its image.
+
+        CRI starts after containerd's own API, and learns of images through events.
+        """
+        await self._ctr("images", "import", str(file))
         runtime = CriRuntime(self.socket, "")
-        problem = "it does not find the pause image"
+        problem = f"it does not find the imported image {name}"
         try:
             async with asyncio.timeout(START_S):
                 while True:
                     try:
-                        if await runtime.find_image(PAUSE_IMAGE) is not None:
+                        if await runtime.find_image(name) is not None:
                             return
                     except RuntimeFailure as error:
                         if "not initialized" not in error.message:
@@ -413,6 +416,6 @@ class Containerd:
             except FileNotFoundError:
                 return False
             if self._loaded.get(path) != changed_ns:
-                await self._ctr("images", "import", str(path))
+                await self._import_image(path, name)
                 self._loaded[path] = changed_ns
             return True

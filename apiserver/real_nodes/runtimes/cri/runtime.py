@@ -95,7 +95,7 @@ def _reject_host_namespaces(config: SandboxConfig) -> None:
 
 
 class CriRuntime:
-    """A CRI client that implements `Runtime`. Call `open` first and `close` last; the containers keep running.
+    """A CRI client that implements `Runtime`. `open` starts to report changes. Call `close` last; the containers keep running.
 
     Args:
         path: The runtime's unix socket.

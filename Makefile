@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Two runs of pip must not change one environment at the same time.
 .NOTPARALLEL:
 
-.PHONY: help up demo test integration test-core fast test-fast slow third-party repeat explore-recordings load-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz mutants differential decisions dist constraints clean
+.PHONY: help up demo test integration test-core fast test-fast slow third-party real-images repeat explore-recordings load-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz mutants differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -110,6 +110,9 @@ slow: $(INTEGRATION_STAMP)  ## Run the slow tests: more seeds and larger sizes o
 third-party: $(INTEGRATION_STAMP)  ## Run the tests that install third-party programs, such as Spark and the components of Kubernetes
 	@$(BIN)/python tools/binaries kubeadm kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler || test -z "$$STRICT_INSTALL"  # or tests skip
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m third_party $(or $(ARGS),-n auto --dist worksteal)
+
+real-images: $(INTEGRATION_STAMP)  ## Test real images as root and as an ordinary user, on containerd 1.6, 1.7 and 2 (RELEASES=sid for the last)
+	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/real_images.py $(ARGS)
 
 repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and replay each bug ten times
 	cd examples && $(CURDIR)/$(BIN)/python -m pytest faulty_operators website_operator -m repeated $(or $(ARGS),-n auto)

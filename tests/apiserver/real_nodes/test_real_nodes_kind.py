@@ -170,15 +170,16 @@ def test_a_flag_allows_host_namespaces(kind: Kind) -> None:
 
 @pytest.fixture(scope="module")
 def server_pod(kind: Kind) -> None:
-    """The pod "server", which has hostPort 80, and serves port 81 only on localhost. Its image comes through a pipe."""
+    """The pod "server", which has hostPort 80, and ports 81 and 83 only on localhost. Its image comes through a pipe."""
     write_busybox(kind.home / "piped.tar", "piped:1")
     os.mkfifo(kind.home / "pipe")
     with run_process(["cp", str(kind.home / "piped.tar"), str(kind.home / "pipe")]):
         succeed(kind("load image-archive pipe"))
     kind.kubectl("create secret generic key --from-literal=key=x")
+    script = "echo serving; httpd -h /etc -p 127.0.0.1:81; httpd -h /etc -p [::1]:83; exec httpd -f -h /etc"
     with socket.create_server(("127.0.0.1", 0)) as taken:
         container = builders.container("web", "piped:1") | {
-            "command": ["sh", "-c", "echo serving; httpd -h /etc -p 127.0.0.1:81; exec httpd -f -h /etc"],
+            "command": ["sh", "-c", script],
             "ports": [{"containerPort": 80, "hostPort": 80}, {"containerPort": 82, "hostPort": taken.getsockname()[1]}],
             "readinessProbe": {"tcpSocket": {"port": 80}, "periodSeconds": 1},
             "volumeMounts": [
@@ -209,6 +210,14 @@ def fetch_hostname(port: int) -> str:
         return connection.getresponse().read().decode().strip()
 
 
+def fetch_forwarded_hostname(kind: Kind, pod_port: int) -> str:
+    command = [*kubectl_command(kind.kubeconfig), "port-forward", "server", f":{pod_port}"]
+    with run_process(command, stdout=subprocess.PIPE, text=True) as forward:
+        assert forward.stdout is not None
+        (port,) = re.findall(r":(\d+) ->", forward.stdout.readline())
+        return fetch_hostname(int(port))
+
+
 def wait_for_event(kind: Kind, pod: str, reason: str) -> None:
     arguments = f"get events --watch --output=name --field-selector=involvedObject.name={pod},reason={reason}"
     command = [*kubectl_command(kind.kubeconfig), *arguments.split(), f"--request-timeout={WAIT_S}s"]
@@ -226,13 +235,16 @@ def test_a_mapped_port_leads_to_a_host_port(kind: Kind, mapped_port: int) -> Non
 @pytest.mark.usefixtures("server_pod")
 def test_only_port_forward_reaches_localhost_in_a_pod(kind: Kind) -> None:
     kubectl = kubectl_command(kind.kubeconfig)
-    with run_process([*kubectl, "port-forward", "server", ":81"], stdout=subprocess.PIPE, text=True) as forward:
-        assert forward.stdout is not None
-        (port,) = re.findall(r":(\d+) ->", forward.stdout.readline())
-        assert fetch_hostname(int(port)) == "server"
+    assert fetch_forwarded_hostname(kind, 81) == "server"
     for port, exit_code in ((80, 0), (81, 1)):
         proxied = kind.run([*kubectl, "get", f"--raw=/api/v1/namespaces/default/pods/server:{port}/proxy/hostname"])
         assert proxied.returncode == exit_code
+
+
+@pytest.mark.usefixtures("server_pod")
+@pytest.mark.skipif(not Path("/proc/net/if_inet6").exists(), reason="the kernel has no IPv6")
+def test_port_forward_reaches_the_ipv6_loopback_address(kind: Kind) -> None:
+    assert fetch_forwarded_hostname(kind, 83) == "server"
 
 
 @pytest.mark.usefixtures("server_pod")

@@ -75,11 +75,19 @@ for old in /run/lib/*; do
 done
 mkdir -p /var/lib/cni
 mount -t tmpfs tmpfs /var/lib/cni
+if [ -r /etc/hosts ]; then
+  { cat /etc/hosts; echo; echo '::1 localhost'; } >/run/hosts
+  chmod 644 /run/hosts
+  mount --bind /run/hosts /etc/hosts
+fi
 """
 """A script that gives the node private copies of the fixed state directories of runc and the CNI plugins.
 
 The directories are discarded with the node. An overlay over /var/lib would be simpler, but the kernel denies it to
 unprivileged users if /var/lib contains mounts, such as those of Docker and buildah.
+
+The node also gets a copy of /etc/hosts. For port-forward, containerd looks up "localhost" there, and not every host
+gives that name to ::1.
 """
 
 _MOUNT_IMAGE = 'mountpoint -q "$2" || ctr --address "$0" --namespace k8s.io images mount "$1" "$2"'

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import io
 import json
+import lzma
+import random
 import tarfile
 
 import pytest
@@ -43,6 +45,24 @@ def run(tmp_path, monkeypatch):
 )
 def test_short_names_are_completed_as_docker_does(name: str, full: str):
     assert full_name(name) == full
+
+
+@pytest.mark.parametrize(("content", "message"), [(b"", "it is empty"), (b"\x28\xb5\x2f\xfd", "zstd -dc")])
+def test_an_unreadable_archive_is_explained_in_one_line(run, tmp_path, content: bytes, message: str):
+    (tmp_path / "web.tar").write_bytes(content)
+    code, (line,) = run("load", str(tmp_path / "web.tar"))
+    assert code != 0
+    assert message in line
+
+
+def test_a_damaged_xz_archive_is_rejected(run, tmp_path):
+    file = tmp_path / "web.tar"
+    write_archive(file, "web:1", random.Random(0).randbytes(200_000).hex().encode(), [])
+    compressed = lzma.compress(file.read_bytes(), preset=0)
+    file.write_bytes(compressed[:150_000] + b"\xff" * 100_000)  # The first header is still readable.
+    code, (line,) = run("load", str(file))
+    assert code != 0
+    assert "is not an image archive" in line
 
 
 def test_a_loaded_image_is_listed(run, tmp_path):

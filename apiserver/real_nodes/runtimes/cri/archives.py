@@ -15,7 +15,7 @@ import tarfile
 import tempfile
 import zlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
@@ -44,6 +44,13 @@ ENGINES: dict[str, Commands] = {
 }
 """The tools that can build a Dockerfile, in order of preference. The first two need no daemon."""
 
+_FORMAT_ERRORS: tuple[type[Exception], ...] = (tarfile.TarError, EOFError, zlib.error, KeyError, ValueError)
+with suppress(ImportError):  # Python can be built without lzma.
+    from lzma import LZMAError
+
+    _FORMAT_ERRORS += (LZMAError,)
+
+_ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"  # RFC 8878, section 3.1.1
 _SUFFIX = ".tar"
 _CONTAINERD_NAME = "io.containerd.image.name"
 _OCI_NAME = "org.opencontainers.image.ref.name"
@@ -129,8 +136,8 @@ def read_names(file: Path) -> list[str]:
             content = archive.extractfile(index)
             assert content is not None
             listed = json.load(content)
-    except (tarfile.TarError, EOFError, zlib.error, KeyError, ValueError) as error:
-        raise ArchiveError(f"{file} is not an image archive: {error}") from error
+    except _FORMAT_ERRORS as error:
+        raise ArchiveError(_describe_unreadable(file, error)) from error
     if index == "manifest.json":
         names = [name for image in listed for name in image.get("RepoTags") or ()]
     else:
@@ -138,6 +145,16 @@ def read_names(file: Path) -> list[str]:
     if not names:
         raise ArchiveError(f"{file}: the image has no name; save it by name, as in `docker save -o {file} web:1`")
     return names
+
+
+def _describe_unreadable(file: Path, error: Exception) -> str:
+    with open_file(file) as opened:
+        start = opened.read(len(_ZSTD_MAGIC))
+    if not start:  # as when the command before a pipe has failed
+        return f"{file} is not an image archive: it is empty"
+    if start == _ZSTD_MAGIC:  # tarfile reads this format only since Python 3.14.
+        return f"{file} is compressed with zstd and cannot be read; decompress it first, with `zstd -dc`"
+    return f"{file} is not an image archive: {error}"
 
 
 def _find_name(manifest: Mapping[str, Any]) -> str | None:
@@ -167,8 +184,8 @@ def copy_for_containerd(file: Path, target: Path) -> None:
                     encoded = json.dumps(index).encode()
                     member.size, content = len(encoded), io.BytesIO(encoded)
                 copy.addfile(member, content)
-    except (tarfile.TarError, EOFError, zlib.error, KeyError, ValueError) as error:
-        raise ArchiveError(f"{file} is not an image archive: {error}") from error
+    except _FORMAT_ERRORS as error:
+        raise ArchiveError(_describe_unreadable(file, error)) from error
 
 
 def write_archive(file: Path, name: str, layer: bytes, command: Sequence[str]) -> None:

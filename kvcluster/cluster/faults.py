@@ -1,7 +1,7 @@
 """Fault injection for every cluster class: crashes, pauses, partitions, latency, packet loss and a full quota.
 
-    await cluster.partition("m0", "m1,m2")       # m0 is isolated
     await cluster.lose_leader()
+    await cluster.partition("m0", "m1,m2")       # m0 is isolated
     await cluster.heal()
 
 A member is a name, a number as in partition([0], [1, 2]), "leader" or "follower" (roles.py). The methods of the

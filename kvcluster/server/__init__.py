@@ -10,6 +10,7 @@ compactor                           auto-compaction
 listener, connections               the client port, and its gRPC connections
 keepalive                           drops dead clients, and those that ping too often
 http1, gateway, health, metrics     HTTP/1.1 on the client port
+plain_http, probe_connection        health checks and metrics without aiohttp, which is slow to load
 origin_check                        protection against CSRF and DNS rebinding
 grpcio_transport                    the same gRPC methods served by grpc.aio, for comparison
 

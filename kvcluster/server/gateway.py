@@ -138,12 +138,6 @@ def _stream_error(code: int, message: str) -> str:
     return f'{{"error":{encode_error(code, message)}}}\n'
 
 
-def text_response(status: int, text: str, headers: dict[str, str] | None = None) -> web.Response:
-    """Builds a plain text response as Go's net/http sends it."""
-    fixed = {"Content-Type": "text/plain; charset=utf-8", "X-Content-Type-Options": "nosniff"}
-    return web.Response(status=status, text=f"{text}\n", headers=fixed | (headers or {}))
-
-
 def extract_metadata(request: web.BaseRequest) -> Metadata:
     """Returns the metadata of a call: Grpc-Metadata-… headers, the token, and the marker of the gateway."""
     metadata: dict[str, str | bytes] = {"grpcgateway-accept": request.headers.get("Accept", "*/*")}

@@ -15,16 +15,14 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable, Sequence
 
-from aiohttp import web
-
 from kvcluster import pb
 from kvcluster.errors import EtcdError, NoLeaderError, RequestTimeoutError
 from kvcluster.server.driver import Driver
+from kvcluster.server.plain_http import PLAIN_TEXT, Request, Response, error_response
 
 HEALTH_TIMEOUT_S = 5.0
 """After it, the check fails. It allows for an election, and ends before the request timeout (7 s by default)."""
 CORRUPT = 2
-PLAIN = {"Content-Type": "text/plain; charset=utf-8"}
 
 Check = Callable[[], Awaitable[str]]
 """A health check, which returns the reason for a failure, or ""."""
@@ -47,18 +45,18 @@ class HealthChecks:
         probe, _, check = path[1:].partition("/")
         return path == "/health" or (f"/{probe}" in self._probes and (not check or check in self._probes[f"/{probe}"]))
 
-    async def handle(self, request: web.BaseRequest) -> web.Response:
-        excluded = request.query.getall("exclude", [])
+    async def handle(self, request: Request) -> Response:
+        excluded = request.query_values("exclude")
         if request.path == "/health":
-            response = await self._serve_health(request.query.get("serializable") == "true", excluded)
+            response = await self._serve_health(request.query_values("serializable")[:1] == ["true"], excluded)
             self._driver.health_successes += response.status == 200
             self._driver.health_failures += response.status != 200
             return response
         probe, _, check = request.path[1:].partition("/")
         names = (check,) if check else self._probes[f"/{probe}"]
-        return await self._serve_probe(names, excluded, "verbose" in request.query)
+        return await self._serve_probe(names, excluded, bool(request.query_values("verbose")))
 
-    async def _serve_health(self, serializable: bool, excluded: Sequence[str]) -> web.Response:
+    async def _serve_health(self, serializable: bool, excluded: Sequence[str]) -> Response:
         """Serves /health. `excluded` lists the alarms to ignore (`?exclude=NOSPACE`)."""
         for kind, _ in self._driver.member.applier.state.alarms:
             name = pb.AlarmType(kind).name
@@ -71,7 +69,7 @@ class HealthChecks:
             return _health_response("")
         return _health_response("RAFT NO LEADER" if isinstance(error, NoLeaderError) else f"RANGE ERROR:{error}")
 
-    async def _serve_probe(self, names: Sequence[str], excluded: Sequence[str], is_verbose: bool) -> web.Response:
+    async def _serve_probe(self, names: Sequence[str], excluded: Sequence[str], is_verbose: bool) -> Response:
         lines = []
         has_failed = False
         for name in names:
@@ -81,9 +79,9 @@ class HealthChecks:
             has_failed = has_failed or bool(reason)
             lines.append(f"[-]{name} failed: {reason}\n" if reason else f"[+]{name} ok\n")
         if has_failed:
-            headers = PLAIN | {"X-Content-Type-Options": "nosniff"}
-            return web.Response(status=503, text="".join(lines), headers=headers)
-        return web.Response(text=("".join(lines) if is_verbose else "") + "ok\n", headers=PLAIN)
+            return error_response(503, "".join(lines).removesuffix("\n"))
+        details = "".join(lines) if is_verbose else ""
+        return Response(200, PLAIN_TEXT, f"{details}ok\n".encode())
 
     async def _find_read_error(self) -> EtcdError | None:
         """Performs a linearizable read, as etcd's own health check does. Returns its error, or None."""
@@ -116,6 +114,6 @@ class HealthChecks:
         return "not supported for learner" if member.is_learner else ""
 
 
-def _health_response(reason: str) -> web.Response:
+def _health_response(reason: str) -> Response:
     text = json.dumps({"health": "false" if reason else "true", "reason": reason}, separators=(",", ":"))
-    return web.Response(status=503 if reason else 200, text=text, headers=PLAIN)
+    return Response(503 if reason else 200, PLAIN_TEXT, text.encode())

@@ -1,12 +1,14 @@
-"""HTTP/1.1 on the client port: routes requests to the JSON gateway, health checks and metrics. Uses aiohttp.
+"""HTTP/1.1 on the client port: routes requests to the JSON gateway, health checks and metrics.
 
     /v3/…                        gateway.py    the RPCs as JSON
     /health, /livez, /readyz     health.py
     /version, /metrics, /debug/vars
 
-aiohttp and the handlers are imported when the first HTTP/1.1 connection arrives, so a server used only over gRPC never loads
-them. The import takes up to a second; it runs on a thread while the connection waits. --listen-metrics-urls serves the same
-without the gateway: `Http1(…, serves_gateway=False)`.
+aiohttp takes as long to import as the rest of a member, so a server that gets only gRPC calls and probes never loads it:
+probe_connection.py serves the connections until one has another request. The import then runs on a thread while that
+connection waits. Both ways get their responses from `Http1.respond`.
+
+--listen-metrics-urls serves the same without the gateway: `Http1(…, serves_gateway=False)`.
 
 origin_check.py rejects cross-origin browser requests. metering.py limits the requests that are still being received.
 
@@ -22,12 +24,15 @@ import json
 import sys
 from collections.abc import Callable, Iterator
 from importlib import import_module
-from typing import Any, cast
+from typing import Any
 
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION
 from kvcluster.server.driver import Driver
+from kvcluster.server.health import HealthChecks
 from kvcluster.server.metering import RequestMeter
 from kvcluster.server.origin_check import OriginPolicy
+from kvcluster.server.plain_http import Request, Response, error_response
+from kvcluster.server.probe_connection import ProbeConnection
 from kvcluster.support.process.listening import open_files_limit
 from kvcluster.wire import CallCounts, Methods, ServerBacklog, ServerIntake
 
@@ -43,6 +48,8 @@ IDLE_S = 75.0
 
 It is nginx's default, and above a scrape interval of a minute. Then the connection is closed.
 """
+STOP_GRACE_S = 0.5
+"""How long a stopping server waits for the responses that are under way. It equals SHUTDOWN_GRACE_S (listener.py)."""
 
 
 class Http1:
@@ -82,37 +89,45 @@ class Http1:
         self._max_message_bytes = max_message_bytes
         self.first_request_s = FIRST_REQUEST_S
         self.body_s = BODY_S
+        self.idle_s = IDLE_S
+        self.probe_connections: dict[ProbeConnection, None] = {}
+        """The connections that aiohttp does not serve."""
         self._server: Any = None
         self.first_request_timers: dict[Any, asyncio.TimerHandle] = {}
         """Connections that have not sent a request yet, with the timer that will close them."""
-        self._health: Any = None
+        self._health = HealthChecks(driver)
         self._gateway: Any = None
 
     def __call__(self) -> asyncio.Protocol:
-        return _PendingConnection(self) if self._server is None else self.build_protocol()
+        return ProbeConnection(self) if self._server is None else self.build_protocol()
 
     def build_protocol(self) -> asyncio.Protocol:
         """Returns the protocol for a connection, once aiohttp is loaded."""
         protocol: asyncio.Protocol = self._server()
-        timer = asyncio.get_running_loop().call_later(self.first_request_s, self._close_idle, protocol)
-        self.first_request_timers[protocol] = timer
+        self.start_timer(protocol)
         meter = self._meters[protocol] = RequestMeter(protocol, self._intake, self._max_message_bytes)
         return meter
+
+    def start_timer(self, protocol: Any) -> None:
+        """Starts the timer that closes a connection unless it sends a request."""
+        timer = asyncio.get_running_loop().call_later(self.first_request_s, self._close_idle, protocol)
+        self.first_request_timers[protocol] = timer
 
     def _close_idle(self, protocol: Any) -> None:
         del self.first_request_timers[protocol]
         protocol.force_close()
 
-    def _stop_timer(self, protocol: Any) -> None:
+    def stop_timer(self, protocol: Any) -> None:
         """Cancels the first-request timer of a connection that has sent a request, or has closed."""
         timer = self.first_request_timers.pop(protocol, None)
         if timer is not None:
             timer.cancel()
 
     def transports(self) -> list[asyncio.Transport]:
-        """Returns the transports of all connections that have sent a request."""
+        """Returns the transports of all connections."""
         handlers = () if self._server is None else self._server.connections
-        return [handler.transport for handler in handlers if handler.transport is not None]
+        connections = [*self.probe_connections, *handlers]
+        return [connection.transport for connection in connections if connection.transport is not None]
 
     def clients(self) -> Iterator[tuple[asyncio.Transport, int, int]]:
         """Yields (transport, unsent bytes, a count that changes while the client reads) for each connection."""
@@ -129,7 +144,6 @@ class Http1:
         """Loads aiohttp. Returns when requests can be handled."""
         if self._server is None:
             await asyncio.to_thread(import_module, "kvcluster.server.gateway")
-            await asyncio.to_thread(import_module, "kvcluster.server.health")
         if self._server is None:
             self._build()
 
@@ -137,14 +151,12 @@ class Http1:
         from aiohttp import web
 
         from kvcluster.server.gateway import Gateway
-        from kvcluster.server.health import HealthChecks
 
-        self._health = HealthChecks(self._driver)
         if self._serves_gateway:
             self._gateway = Gateway(
                 self._driver, self._methods, self._max_message_bytes, self._backlog, self._counts, body_s=self.body_s
             )
-        stop_timer, meters = self._stop_timer, self._meters
+        stop_timer, meters = self.stop_timer, self._meters
 
         class Server(web.Server):
             def connection_lost(self, handler: web.RequestHandler, exc: BaseException | None = None) -> None:
@@ -153,71 +165,82 @@ class Http1:
                 super().connection_lost(handler, exc)
 
         self._server = Server(
-            self._handle, access_log=None, handler_cancellation=True, keepalive_timeout=IDLE_S, auto_decompress=False
+            self._handle,
+            access_log=None,
+            handler_cancellation=True,
+            keepalive_timeout=self.idle_s,
+            auto_decompress=False,
         )
 
     async def stop(self) -> None:
+        await asyncio.gather(*(connection.stop(STOP_GRACE_S) for connection in self.probe_connections))
         for timer in self.first_request_timers.values():
             timer.cancel()
         self.first_request_timers.clear()
         if self._server is not None:
-            await self._server.shutdown(0.5)
+            await self._server.shutdown(STOP_GRACE_S)
 
     async def _handle(self, request: Any) -> Any:
-        self._stop_timer(request.protocol)
+        self.stop_timer(request.protocol)
         meter = self._meters.get(request.protocol)
         if meter is None:  # the client has disconnected
             raise asyncio.CancelledError
         try:
-            response = await self._route(request, meter)
-            # A paused member stands for a frozen process, which does not even report its status. Only the response
-            # waits, because etcd can apply a write whose client has given up during the freeze.
-            await self._driver.wait_resumed()
-            return response
+            return await self._route(request, meter)
         finally:
             meter.finish_request()
 
     async def _route(self, request: Any, meter: RequestMeter) -> Any:
+        """Returns aiohttp's response to a request that aiohttp has received."""
         from aiohttp import web
 
-        from kvcluster.server.gateway import text_response
+        is_call = self._gateway is not None and self._gateway.handles(request.path) and request.method != "OPTIONS"
+        if not is_call or self._origin_policy.reject(request) is not None:
+            query = list(request.query.items())
+            head = Request(request.method, request.path, query, request.headers, request.transport, request.secure)
+            status, headers, body = await self.respond(head)
+            return web.Response(status=status, headers=headers, body=body)
 
-        rejection = self._origin_policy.reject(request)
-        if rejection is not None:
-            return text_response(*rejection)
         cors = self._origin_policy.cors_headers(request)
-        if request.method == "OPTIONS":
-            return web.Response(headers=cors)
-        path = request.path
-        if self._gateway is not None and self._gateway.handles(path):
-            response = await self._gateway.handle(request, cors, meter)
-        elif path != "/version" and path not in ("/metrics", "/debug/vars") and not self._health.handles(path):
-            response = text_response(404, "404 page not found")
-        elif request.method != "GET" and (request.method, path) != ("HEAD", "/metrics"):
-            response = text_response(405, "Method Not Allowed", {"Allow": "GET"})
-        elif self._health.handles(path):
-            response = await self._health.handle(request)
-        else:
-            response = await self._serve_info(path)
+        response = await self._gateway.handle(request, cors, meter)
         if not response.prepared:
             response.headers.update(cors)
+        # Only the response waits for a paused member, because etcd can apply a write whose client has given up meanwhile.
+        await self._driver.wait_resumed()
         return response
 
-    async def _serve_info(self, path: str) -> Any:
-        from aiohttp import web
+    async def respond(self, request: Request) -> Response:
+        """Returns the response to any request that does not reach the gateway."""
+        rejection = self._origin_policy.reject(request)
+        if rejection is None:
+            status, headers, body = await self._serve(request)
+            response = Response(status, {**headers, **self._origin_policy.cors_headers(request)}, body)
+        else:
+            response = error_response(*rejection)
+        # A paused member stands for a frozen process, which does not even report its status.
+        await self._driver.wait_resumed()
+        return response
 
+    async def _serve(self, request: Request) -> Response:
+        path = request.path
+        if request.method == "OPTIONS":
+            return Response(200, {})
+        if path not in ("/version", "/metrics", "/debug/vars") and not self._health.handles(path):
+            return error_response(404, "404 page not found")
+        if request.method != "GET" and (request.method, path) != ("HEAD", "/metrics"):
+            return error_response(405, "Method Not Allowed", {"Allow": "GET"})
         if path == "/version":
             versions = {"etcdserver": SERVER_VERSION, "etcdcluster": CLUSTER_VERSION, "storage": CLUSTER_VERSION}
-            return web.Response(
-                body=json.dumps(versions, separators=(",", ":")).encode(), content_type="application/json"
-            )
+            body = json.dumps(versions, separators=(",", ":")).encode()
+            return Response(200, {"Content-Type": "application/json"}, body)
         if path == "/metrics":
             await asyncio.to_thread(import_module, "kvcluster.server.metrics")
             body, content_type = self._metrics()
-            return web.Response(body=body, headers={"Content-Type": content_type})
-        return web.Response(
-            text=json.dumps(self._debug_vars(), indent=1), content_type="application/json", charset="utf-8"
-        )
+            return Response(200, {"Content-Type": content_type}, body)
+        if path == "/debug/vars":
+            body = json.dumps(self._debug_vars(), indent=1).encode()
+            return Response(200, {"Content-Type": "application/json; charset=utf-8"}, body)
+        return await self._health.handle(request)
 
     def _debug_vars(self) -> dict[str, Any]:
         """Returns the fields of etcd's /debug/vars that exist here too."""
@@ -234,34 +257,3 @@ class Http1:
                 "applied": member.applied_index,
             },
         }
-
-
-class _PendingConnection(asyncio.Protocol):
-    """A connection that arrived before aiohttp was loaded: reading is paused until then."""
-
-    def __init__(self, http1: Http1) -> None:
-        self._http1 = http1
-        self._first = b""
-        self._loading: asyncio.Task[None] | None = None
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._loading = asyncio.ensure_future(self._hand_over(cast(asyncio.Transport, transport)))
-
-    def data_received(self, data: bytes) -> None:
-        self._first += data
-
-    def connection_lost(self, error: Exception | None) -> None:
-        if self._loading is not None:
-            self._loading.cancel()
-
-    async def _hand_over(self, transport: asyncio.Transport) -> None:
-        transport.pause_reading()
-        await self._http1.load()
-        if transport.is_closing():
-            return
-        protocol = self._http1.build_protocol()
-        transport.set_protocol(protocol)
-        protocol.connection_made(transport)
-        if self._first:
-            protocol.data_received(self._first)
-        transport.resume_reading()

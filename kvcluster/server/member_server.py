@@ -30,7 +30,6 @@ from kvcluster.raft import LogStorage, MemoryStorage
 from kvcluster.rpc import RpcServices
 from kvcluster.server.assembly import build_listener, build_services, common_fields, request_timeout_ms
 from kvcluster.server.connections import ClientPort
-from kvcluster.server.data_dir import DataDir
 from kvcluster.server.driver import Driver
 from kvcluster.server.joining import build_joining_config, describe_membership
 from kvcluster.server.keepalive import build_keepalive_policy
@@ -42,6 +41,7 @@ from kvcluster.support.security.tls import ReloadingTls, build_peer_client_conte
 
 if TYPE_CHECKING:
     from kvcluster.embedded import EmbeddedClient
+    from kvcluster.server.data_dir import DataDir
 
 log = logging.getLogger(__name__)
 
@@ -148,7 +148,11 @@ class MemberServer:
         self.client_url = urls[0]
         incarnation = int.from_bytes(os.urandom(8), "big") >> 1  # importing `secrets` would load random and OpenSSL
         client_urls = config.advertise_client_urls or urls
-        directory = self._directory = DataDir(config) if config.data_dir else None
+        if config.data_dir:
+            from kvcluster.server.data_dir import DataDir  # noqa: PLC0415 - a member in memory needs no WAL
+
+            self._directory = DataDir(config)
+        directory = self._directory
         member_config = directory.find_config(client_urls, incarnation) if directory else None
         if member_config is None and config.initial_cluster_state == "existing":
             member_config = await build_joining_config(

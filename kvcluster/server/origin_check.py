@@ -5,6 +5,8 @@ Origin    Cross-origin requests are rejected unless --cors allows them: they cou
 Host      On a loopback address only localhost names, advertised names and those in --host-whitelist are accepted.
           Otherwise a site could point its own domain at 127.0.0.1 (DNS rebinding). TLS prevents that by itself.
 
+A request is one of aiohttp, or one of plain_http.py.
+
 Upstream: the access controller of server/embed/serve.go.
 """
 
@@ -42,7 +44,7 @@ class OriginPolicy(NamedTuple):
     def _check_host(self, request: Any) -> tuple[int, str] | None:
         """Returns the (status, message) to reject the request with, or None if the Host header is acceptable."""
         known = self.host_whitelist
-        host = _parse_host(request.headers.get("Host", ""))
+        host = _parse_host(request.headers.get("host", ""))
         if "*" in known or host in known or not host or request.secure:
             return None
         is_local = _is_loopback(_local_address(request))
@@ -56,7 +58,7 @@ class OriginPolicy(NamedTuple):
 
     def _check_origin(self, request: Any) -> tuple[int, str] | None:
         """Returns (status, message) for a rejection, or None if it is not a cross-origin request or --cors allows it."""
-        origin = request.headers.get("Origin")
+        origin = request.headers.get("origin")
         allowed = self.cors
         if origin is None or "*" in allowed or origin in allowed:
             return None
@@ -66,7 +68,7 @@ class OriginPolicy(NamedTuple):
 
     def _is_own_name(self, request: Any) -> bool:
         """Returns whether the Host is this server's address or one of its names, not a foreign name that points here."""
-        host, known = _parse_host(request.headers.get("Host", "")), self.host_whitelist
+        host, known = _parse_host(request.headers.get("host", "")), self.host_whitelist
         names = (*known, *self.advertised_hosts, "localhost")
         return request.secure or "*" in known or host in names or _parse_ip_address(host) is not None
 
@@ -75,7 +77,7 @@ class OriginPolicy(NamedTuple):
         origins = self.cors
         if not origins:
             return {}
-        origin = "*" if "*" in origins else request.headers.get("Origin", "")
+        origin = "*" if "*" in origins else request.headers.get("origin", "")
         if origin != "*" and origin not in origins:
             return {}
         return {
@@ -86,7 +88,7 @@ class OriginPolicy(NamedTuple):
 
 
 def _own_origin(request: Any) -> str:
-    return f"{request.scheme}://{request.headers.get('Host', '')}"
+    return f"{request.scheme}://{request.headers.get('host', '')}"
 
 
 def _parse_host(header: str) -> str:

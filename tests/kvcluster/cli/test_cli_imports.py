@@ -1,4 +1,4 @@
-"""Modules that a server must not load before it is ready. `make bench NAME=startup` measures the time."""
+"""Modules that a server must not load before it is healthy. `make bench NAME=startup` measures the time."""
 
 from __future__ import annotations
 
@@ -10,16 +10,20 @@ from tests.waiting import WAIT_S
 
 LARGE_MODULES = {
     "aiohttp", "argparse", "click", "google.protobuf.json_format", "grpc", "ddsketch",
-    "kvcluster.cluster", "kvcluster.embedded", "kvcluster.bench", "matplotlib", "multiprocessing",
+    "kvcluster.cluster", "kvcluster.embedded", "kvcluster.bench", "kvcluster.wal", "matplotlib", "multiprocessing",
     "prometheus_client", "random", "rich", "secrets", "shutil", "yaml",
 }  # fmt: skip
 
 SERVE_UNTIL_READY = """
-import os, signal, sys
+import asyncio, os, signal, sys
 import kvcluster.cli.serving as serving
 
 async def look(server):
     await server.ready()
+    for path in ("/health", "/livez", "/readyz?verbose", "/version"):
+        reader, writer = await asyncio.open_connection(*server.client_url.removeprefix("http://").split(":"))
+        writer.write(f"GET {path} HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\n\\r\\n".encode())
+        await reader.read()
     print(*sys.modules, flush=True)
     os.kill(os.getpid(), signal.SIGTERM)
 

@@ -216,7 +216,12 @@ async def test_garbage_is_rejected_and_the_server_continues(
     ],
     ids=["headers", "body"],
 )
-async def test_incomplete_request_times_out(server: MemberServer, limit: str, sent: bytes, received: bytes):
+@pytest.mark.parametrize("has_aiohttp", [False, True])
+async def test_incomplete_request_times_out(
+    server: MemberServer, limit: str, sent: bytes, received: bytes, has_aiohttp: bool
+):
+    if has_aiohttp:
+        await server.client_port.http1.load()
     setattr(server.client_port.http1, limit, 0.05)
     reader, writer = await dial(server)
     writer.write(sent)
@@ -224,8 +229,11 @@ async def test_incomplete_request_times_out(server: MemberServer, limit: str, se
     writer.close()
 
 
-async def test_connection_that_closes_before_its_first_request_is_released(server: MemberServer):
+@pytest.mark.parametrize("has_aiohttp", [False, True])
+async def test_connection_that_closes_before_its_first_request_is_released(server: MemberServer, has_aiohttp: bool):
     http1 = server.client_port.http1
+    if has_aiohttp:
+        await http1.load()
     _, writer = await dial(server)
     writer.write(b"GET /hea")
     await server.driver.until(lambda: bool(http1.first_request_timers))
@@ -270,6 +278,9 @@ async def main():
     assert "aiohttp" not in sys.modules
     responses = await asyncio.gather(*(get(server.client_url, path) for path in ("/version", "/metrics", "/version")))
     assert all(response.startswith(b"HTTP/1.1 200") for response in responses), responses
+    assert "aiohttp" not in sys.modules
+    await get(server.client_url, "/v3/kv/range")
+    assert "aiohttp" in sys.modules
     await server.stop()
 
 asyncio.run(main())

@@ -6,7 +6,7 @@ A usage error exits with code 2 and a failure with code 1, each with one line th
 stop every command within two seconds.
 
 `serve` bypasses click, because the imports of the other commands (click, rich, cluster) would double a member's
-start-up time.
+start-up time. `up` imports the server once, and forks its members (support/process/spares.py).
 
 Upstream: server/etcdmain and etcdutl.
 """
@@ -18,11 +18,22 @@ import sys
 
 from kvcluster.support.process.fast_exit import fast_exit
 
+SPARES = 6
+"""`up` forks before it reads its flags, so it prepares for the largest cluster: five members and the proxy."""
+MEMBER_MODULES = ("kvcluster.cli.serving", "kvcluster.server.data_dir", "uvloop")
+
 
 def main() -> None:
     """Entry point of the console script."""
     with fast_exit():
-        run(sys.argv[1:])
+        arguments = sys.argv[1:]
+        if arguments[:1] == ["up"] and "--help" not in arguments:
+            from kvcluster.support.process.spares import forking_spares  # noqa: PLC0415 - only `up` forks
+
+            with forking_spares(SPARES, MEMBER_MODULES):
+                run(arguments)
+        else:
+            run(arguments)
 
 
 def run(arguments: list[str]) -> None:

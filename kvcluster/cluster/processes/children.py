@@ -6,6 +6,7 @@ from kvcluster.cluster.processes.state import MemberProcess
 from kvcluster.support.process.child import Child, child_command
 from kvcluster.support.process.daemon import start_daemon
 from kvcluster.support.process.file_locks import list_kept_locks
+from kvcluster.support.process.spares import start_in_spare
 
 
 class Children:
@@ -21,7 +22,8 @@ class Children:
         """
 
         def spawn(lock: int) -> Child:
-            return Child(child_command(module, *arguments), log=process.log, locks=[lock, *list_kept_locks()])
+            command = child_command(module, *arguments)
+            return Child(command, log=process.log, locks=[lock, *list_kept_locks()], start_in_spare=start_in_spare)
 
         self._by_name[process.name], holder = start_daemon(process.name, process.log, spawn)
         return process._replace(pid=holder.pid, started=holder.started)

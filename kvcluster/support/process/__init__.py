@@ -2,6 +2,8 @@
 
 child           a process that exits with this one
 daemon          a process that outlives this one, and that a later command finds by its lock
+spares          children that a command forks in advance, so that they share its imports
+process_title   the command line that `ps` shows for such a child
 pool            worker processes
 interpreter     the command line of every Python process
 guard           the child's side of `child`, and an init process for executables that cannot exit with their parent

@@ -26,6 +26,8 @@ from kvcluster.support.process.own_dir import open_without_link, read_own_file
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from kvcluster.support.process.spares import Spare
+
 _running: dict[int, Child] = {}
 """The children of this process that have not been reaped, by PID."""
 
@@ -65,6 +67,8 @@ class Child:
         locks: Descriptors with file locks that it holds until it exits. This needs a command of `child_command`.
         is_foreground: It shares the session, the stdin and all inheritable files of this process, as the command of a
             shell does. The number of the lifeline's descriptor is then appended to its arguments.
+        start_in_spare: The function of that name in spares.py, if a spare may run the command. This needs a command of
+            `child_command` and a log, and allows no other argument than `locks`.
 
     Raises:
         OSError: The log cannot be opened, or the process cannot be started.
@@ -80,7 +84,9 @@ class Child:
         pass_fds: Sequence[int] = (),
         locks: Sequence[int] = (),
         is_foreground: bool = False,
+        start_in_spare: Callable[[Sequence[str], int, int, Sequence[int]], Spare | None] | None = None,
     ) -> None:
+        self._process: subprocess.Popen[bytes] | Spare
         if locks:
             env = {**(os.environ if env is None else env), LOCKS_VARIABLE: ",".join(map(str, locks))}
         with ExitStack() as inherited, ExitStack() as on_error:
@@ -88,7 +94,9 @@ class Child:
             childs_end, own_end = os.pipe()
             inherited.callback(os.close, childs_end)
             self._lifeline = on_error.enter_context(open(own_end, "wb"))
-            if is_foreground:
+            if start_in_spare and output and (spare := start_in_spare(command, childs_end, output.fileno(), locks)):
+                self._process = spare
+            elif is_foreground:
                 os.set_inheritable(childs_end, True)
                 self._process = subprocess.Popen([*command, str(childs_end)], env=env, close_fds=False)
             else:
@@ -153,7 +161,8 @@ class Child:
     def join(self) -> int:
         """Blocks until the child has exited, and returns `exit_code`."""
         self._reaper.join()
-        return self._process.returncode
+        assert self.exit_code is not None
+        return self.exit_code
 
     async def wait(self) -> int:
         """Waits until the child has exited, and returns `exit_code`."""
@@ -166,7 +175,8 @@ class Child:
             else:
                 self._exit_callbacks.append(lambda: loop.call_soon_threadsafe(exited.set))
         await exited.wait()
-        return self._process.returncode
+        assert self.exit_code is not None
+        return self.exit_code
 
     async def stop(self, grace_s: float) -> None:
         """Sends SIGTERM, even to a paused child, and SIGKILL after `grace_s` seconds. Returns when it has exited."""

@@ -86,7 +86,7 @@ def exit_with_parent_id() -> None:
     threading.Thread(target=wait, args=(os.getppid(),), daemon=True).start()
 
 
-def _run_module() -> None:
+def run_module() -> None:
     """Runs the module of `child_command` in this process."""
     import runpy  # noqa: PLC0415 - a guard need not load it
 
@@ -220,4 +220,4 @@ def _find_children() -> list[int]:
 
 
 if __name__ == "__main__":
-    _run_module()
+    run_module()

@@ -93,6 +93,14 @@ control_socket_option = option(
 )
 
 
+def _import_aiohttp_for(options: UpOptions) -> None:
+    """Spares a cluster the loading of the system's CAs, unless a scheduler plugin of the user may need them."""
+    from apiserver.cli.running import import_aiohttp
+
+    if not options.scheduler.plugins and options.scheduler.file is None:
+        import_aiohttp()
+
+
 @app.command(cls=CommandWithSections, sections=help_sections.UP)
 @with_flags("options", UpOptions, without=("assume-success",))
 @option("--detach", is_flag=True, help="Run in the background: return when the nodes are Ready.")
@@ -113,6 +121,7 @@ def up(context: click.Context, options: UpOptions, detach: bool, state_dir: Path
         arguments = [argument for argument in sys.argv[2:] if argument != "--detach"]
         code = run_detached(state_dir, arguments, as_json=options.json, data_dir=options.data_dir)
     else:
+        _import_aiohttp_for(options)
         from apiserver.cli.up import run_up
 
         source = context.get_parameter_source("kubernetes_version")
@@ -139,6 +148,7 @@ def run(context: click.Context, command: tuple[str, ...], options: UpOptions, lo
     Simulated pods run no programs. So a Job or a `helm test` fails if its exit code is unknown, unless you pass
     --assume-success. All that was assumed is printed at the end.
     """
+    _import_aiohttp_for(options)
     from apiserver.cli.run import run_with_cluster
 
     is_version_given = context.get_parameter_source("kubernetes_version") is not click.ParameterSource.DEFAULT

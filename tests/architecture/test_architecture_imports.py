@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import ast
 import re
+import subprocess
 from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
 
-from tests.processes import list_modules
+from tests.ports import free_ports
+from tests.processes import RUN_PYTEST, list_modules
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -112,6 +114,56 @@ def test_a_test_of_a_config_map_loads_no_component_and_no_diagnosis():
     loaded = list_modules(APPLY_A_CONFIG_MAP)
     ours = {name.removeprefix("apiserver.") for name in loaded if name.startswith(COMPONENTS)}
     assert ours == SETTINGS_AND_INITIAL_OBJECTS
+
+
+USE_THE_FIXTURE_ETCD = """
+import sys
+from urllib.request import urlopen
+
+def test(etcd):
+    etcd.put(b"key", b"value")
+    urlopen(f"{etcd.url}/health").close()
+    print(*sys.modules)
+"""
+
+
+def test_the_fixture_etcd_and_its_health_check_load_no_large_package(tmp_path: Path):
+    (tmp_path / "test_user.py").write_text(USE_THE_FIXTURE_ETCD)
+    found = set(subprocess.check_output([*RUN_PYTEST, "-s", "test_user.py"], cwd=tmp_path, text=True).split())
+    assert "kvcluster.server.health" in found
+    assert not RARELY_NEEDED & found
+
+
+REQUEST_FROM_APISERVER_UP = """
+import os, signal, socket, ssl, sys, threading
+import apiserver.cli
+
+def load_system_cas(context):
+    if os.environ.get("SSL_CERT_FILE") != os.devnull:
+        print("system-CAs", file=sys.__stdout__)
+
+def request_when_ready():
+    ready.readline()
+    with socket.create_connection(("127.0.0.1", {port})) as connection:
+        connection.sendall(b"GET /api/v1/pods HTTP/1.0\\r\\n\\r\\n")
+        print(connection.recv(12).decode(), *sys.modules, file=sys.__stdout__, flush=True)
+    os.kill(os.getpid(), signal.SIGTERM)
+
+ssl.SSLContext.set_default_verify_paths = load_system_cas
+ready, sys.stdout = map(open, os.pipe(), "rw")
+threading.Thread(target=request_when_ready, daemon=True).start()
+sys.argv = ["apiserver", "up", "--json", "--nodes=1", "--port={port}"]
+apiserver.cli.main()
+"""
+
+
+@pytest.mark.integration
+def test_apiserver_up_loads_no_cas_and_no_rarely_needed_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.chdir(tmp_path)
+    (port,) = free_ports(1)
+    found = list_modules(REQUEST_FROM_APISERVER_UP.format(port=port))
+    assert "200" in found
+    assert not {"system-CAs", "bcrypt", "cryptography", "grpc", "jwt", "matplotlib", "prometheus_client", "re2"} & found
 
 
 def test_each_import_inside_a_function_has_a_reason():

@@ -5,7 +5,6 @@ kvcluster/testing/unused_faults.py has the pytest hooks that use it.
 
 from __future__ import annotations
 
-import inspect
 import os
 import warnings
 from collections.abc import Callable, Iterator
@@ -133,5 +132,12 @@ class Checks:
 
 def find_checks(value: object) -> Checks | None:
     """Returns the checks of a cluster or of its operator, or None for any other value. It runs no code of that value."""
-    checks = inspect.getattr_static(value, "_checks", None)
+    # Each test asks this about each of its fixtures, for which `inspect.getattr_static` is too slow.
+    for cls in type(value).__mro__:
+        if "_checks" in vars(cls):  # it may be a property; ours is an attribute of the instance
+            return None
+    try:
+        checks = object.__getattribute__(value, "_checks")
+    except AttributeError:
+        return None
     return checks if isinstance(checks, Checks) else None

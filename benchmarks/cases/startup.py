@@ -34,12 +34,39 @@ def write_scripts(command: str, packages: Path, home: Path) -> Path:
     return Path(output.strip())
 
 
+def pss_mb(pids: Collection[int]) -> float:
+    """Returns the proportional set size of running processes, in megabytes. It divides each page among its users."""
+    kibibytes = 0
+    for pid in pids:
+        rollup = Path(f"/proc/{pid}/smaps_rollup").read_text()
+        kibibytes += int(rollup.partition("\nPss:")[2].split()[0])
+    return kibibytes * 1024 / 1e6
+
+
+def measure_up_cpu_s(packages: Path) -> float:
+    """Returns the CPU time of `kvcluster up` and of all processes that it starts, until the command has exited."""
+    with memory_dir() as state_dir:
+        command, flag = [*python_with(packages), "-m", "kvcluster"], f"--state-dir={state_dir}"
+        before_s = exited_children_cpu_s()
+        subprocess.run([*command, "up", "--base-port=0", flag], check=True, stdout=subprocess.DEVNULL)
+        try:
+            members = json.loads((state_dir / "cluster.json").read_text())["members"]
+            return exited_children_cpu_s() - before_s + cpu_s(member["pid"] for member in members)
+        finally:
+            subprocess.run([*command, "down", flag], check=True, stdout=subprocess.DEVNULL)
+
+
 def measure_store(side: Side) -> Figures:
     figures = {}
     for members in (1, 3):
         began_s = time.perf_counter()
-        with start_store(side.packages, members):
+        with start_store(side.packages, members) as store:
             figures[f"members-{members}"] = (time.perf_counter() - began_s) * 1e3
+            if members == 3:
+                figures["cpu"] = cpu_s(store.pids)
+                figures["memory"] = pss_mb(store.pids)
+    # etcd has no such command, so its figure is that of its three members.
+    figures["up-cpu"] = figures["cpu"] if side.packages is None else measure_up_cpu_s(side.packages)
     return figures
 
 
@@ -103,7 +130,13 @@ CASES = [
         "How soon is a new store healthy?",
         measure_store,
         etcd_name,
-        rows=[Row("members-1", "start of one member", "ms"), Row("members-3", "start of three members", "ms")],
+        rows=[
+            Row("members-1", "start of one member", "ms"),
+            Row("members-3", "start of three members", "ms"),
+            Row("cpu", "CPU time of three members until /health", "s"),
+            Row("memory", "memory (PSS) of three new members", "MB"),
+            Row("up-cpu", "CPU time of `kvcluster up`, with its members", "s"),
+        ],
         pairs=5,  # etcd waits for a random election timeout
     ),
     Case(

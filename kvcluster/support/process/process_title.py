@@ -12,7 +12,8 @@ import ctypes
 import os
 import struct
 from collections.abc import Sequence
-from pathlib import Path
+
+from kvcluster.support.process.own_dir import read_own_file
 
 PR_SET_NAME = 15
 PR_SET_MM = 35
@@ -33,7 +34,7 @@ def set_command_line(command: Sequence[str]) -> None:
     _titles.append(title)
 
     # The call sets all addresses of the process, so the others are repeated. The fields have the numbers of proc(5).
-    stat = dict(enumerate(Path("/proc/self/stat").read_bytes().rpartition(b") ")[2].split(), start=3))
+    stat = dict(enumerate(read_own_file("/proc/self/stat").rpartition(b") ")[2].split(), start=3))
     code = (int(stat[26]), int(stat[27]))
     data = (int(stat[45]), int(stat[46]))
     heap = (int(stat[47]), 0)

@@ -44,11 +44,13 @@ def describe(state_dir: Path, name: str) -> dict[str, object]:
     process = psutil.Process(member.pid)
     with urlopen(f"{member.client_url}/debug/vars", timeout=WAIT_S) as response:
         variables = json.load(response)
+    files = [Path(file.path) for file in process.open_files() if file.path.startswith(str(state_dir.parent))]
     return {
         "ps": (process.name(), process.cmdline()),
         "argv": variables["cmdline"],
         "limit": variables["file_descriptor_limit"],
-        "files": sorted(file.path for file in process.open_files() if file.path.startswith(str(state_dir.parent))),
+        # Which files of its WAL a member has open depends on its writes.
+        "files": sorted(path for path in files if path.parent != state_dir.parent / "data" / name),
         "unix sockets": len(process.net_connections("unix")),
         "signals": re.findall(r"Sig(?:Ign|Cgt).*", Path(f"/proc/{member.pid}/status").read_text()),
         "leads its session": os.getsid(member.pid) == member.pid,

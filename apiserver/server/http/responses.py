@@ -267,13 +267,19 @@ class Responder:
         return Response(200, self._headers, encode_as(self.format.media, obj))
 
     def _table(self, items: Sequence[Stored], metadata: Object) -> Object:
-        return build_table(
+        include = parse_include_object(self._request.query)
+        uses_stored_json = include == INCLUDE_METADATA and self.format.media == JSON
+        table = build_table(
             [stored.obj for stored in items],
             *self._resource.table,
             self._clock.now_s(),
             metadata=metadata,
-            include_object=parse_include_object(self._request.query),
+            include_object=INCLUDE_NONE if uses_stored_json else include,
         )
+        if uses_stored_json:
+            for row, stored in zip(table["rows"], items, strict=True):
+                row["object"] = _partial_object_for_json(stored)
+        return table
 
     def list(self, items: Sequence[Stored], metadata: Object) -> Response:
         """Responds with a list of objects. `metadata` is the ListMeta."""
@@ -292,6 +298,9 @@ class Responder:
         resource, (form, media, _) = self._resource, self.format
         if form == TABLE:
             body = encode_form(self.format, self._table(items, metadata))
+        elif form != OBJECT and media == JSON:
+            partial_objects = [_partial_object_for_json(stored) for stored in items]
+            body = encode_form(self.format, partial_object_list((), metadata) | {"items": partial_objects})
         elif form != OBJECT:
             body = encode_form(self.format, partial_object_list([stored.obj for stored in items], metadata))
         elif media == PROTOBUF:
@@ -422,6 +431,11 @@ class Responder:
         )
         head, tail = frame_list(api_version, kind, metadata, size)
         return Encoding(head, encode_batch, b"", tail, SLOW_CHUNK_BYTES)
+
+
+def _partial_object_for_json(stored: Stored) -> Object:
+    """Returns the PartialObjectMetadata of an object, with metadata that is already encoded."""
+    return {"kind": PARTIAL, "apiVersion": META_VERSION, "metadata": orjson.Fragment(stored.encode_metadata())}
 
 
 def _version_of(obj: Object) -> Object:

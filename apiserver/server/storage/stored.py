@@ -22,7 +22,7 @@ from contextlib import suppress
 
 import orjson
 
-from apiserver.objects.meta import Object, deep_copy, shrink_to_fit
+from apiserver.objects.meta import Object, deep_copy, partial_object, shrink_to_fit
 from apiserver.server.storage.interning import interned_copy
 from kvcluster.support.encoding.packed import Packed
 
@@ -132,7 +132,7 @@ class Stored:
 
     __slots__ = (
         "key", "revision", "origin", "message", "spec_message", "_value", "is_checked", "_encoded", "_obj", "_shared",
-        "_labels", "_views", "__weakref__",
+        "_labels", "_views", "_metadata_bytes", "__weakref__",
     )  # fmt: skip
 
     def __init__(self, key: bytes, value: bytes, revision: int, origin: Stored | None = None) -> None:
@@ -148,6 +148,7 @@ class Stored:
         self._shared: Object | None = None
         self._labels: dict[str, str] | None = None
         self._views: dict[Hashable, Stored | None] | None = None  # None: equal to this object
+        self._metadata_bytes: int | None = None  # the result of `_measure_metadata`
 
     @property
     def value(self) -> bytes:
@@ -227,6 +228,29 @@ class Stored:
                 if "name" in head["metadata"]:  # another writer may have put the spec first
                     return head["metadata"]
         return self.obj["metadata"]
+
+    def encode_metadata(self) -> bytes:
+        """Returns the JSON of the metadata, as a PartialObjectMetadata has it.
+
+        It is cut out of the stored bytes if possible. The managedFields are hundreds of small dicts, and encoding them
+        for each list would take longer than the rest of a table row.
+        """
+        value = self._value
+        if isinstance(value, bytes) and self.revision:
+            start = value.find(_METADATA) + len(_METADATA)
+            if self._metadata_bytes is None:
+                self._metadata_bytes = self._measure_metadata(value, start)
+            if self._metadata_bytes:
+                fields = value[start : start + self._metadata_bytes]
+                return b'{%b,"resourceVersion":"%d"}' % (fields, self.revision)
+        return orjson.dumps(partial_object(self.obj)["metadata"])
+
+    def _measure_metadata(self, value: bytes, start: int) -> int:
+        """Returns the length of the JSON of the metadata's fields, or 0 if `value` does not have that JSON at `start`."""
+        metadata = partial_object(self.obj)["metadata"].copy()
+        metadata.pop("resourceVersion", None)
+        fields = orjson.dumps(metadata)[1:-1]
+        return len(fields) if value.startswith(fields, start) else 0
 
     def _cache_decoded(self, obj: Object) -> None:
         self._obj = obj

@@ -141,7 +141,9 @@ def _summarize_init_containers(pod: Object, sidecars: set[Any]) -> tuple[int, st
 
 def _restarts(containers: list[Object]) -> tuple[int, str]:
     """Returns the number of restarts and the time of the last one, which is "" if there was none."""
-    restarts = sum([container.get("restartCount", 0) for container in containers])
+    restarts = 0
+    for container in containers:
+        restarts += container.get("restartCount", 0)
     if not restarts:
         return 0, ""
     finish_times = [

@@ -1,6 +1,6 @@
 """The steps of server-side apply: validate an applied configuration, merge it, and remove fields that it dropped.
 
-The old object is not changed, but the result may share values with it.
+The old object is not changed, but the result may share values with it and with the configuration.
 
 Upstream: structured-merge-diff, package typed.
 """
@@ -111,10 +111,25 @@ def _is_closed(shape: Shape) -> bool:
 
 def _has_distinct_items(shape: Shape, items: list[Any]) -> bool:
     """Returns whether each item of a SET or a LIST_MAP has a unique key."""
+    if shape.kind == LIST_MAP and _has_distinct_names(items, shape.keys):
+        return True
     for item in items:
         if _item_key_error(shape, item):
             return False
     return len(items) < 2 or len({shape.label_of(item) for item in items}) == len(items)
+
+
+def _has_distinct_names(items: list[Any], keys: tuple[str, ...]) -> bool:
+    """Returns whether each item has another string as its only key. That is the usual case, and needs no labels."""
+    if len(keys) != 1:
+        return False
+    names = set()
+    for item in items:
+        name = item.get(keys[0]) if type(item) is dict else None
+        if type(name) is not str:
+            return False
+        names.add(name)
+    return len(names) == len(items)
 
 
 def _check(shape: Shape, value: Any, allow_duplicates: bool) -> list[_FieldError]:
@@ -219,11 +234,13 @@ def merge(shape: Shape, live: dict[str, Any], config: dict[str, Any]) -> dict[st
 
 def _merge(shape: Shape, left: Any, right: Any) -> Any:
     """Returns the merged value. `left` may be _ABSENT."""
+    if left is _ABSENT:
+        return right
     kind = shape.kind
     if right is None and kind != LEAF_SHAPE and left and isinstance(left, list if kind in (LIST_MAP, SET) else dict):
         return left  # null means an empty list or map, which removes no items
     if kind in (LIST_MAP, SET):
-        if not isinstance(right, list) or not (isinstance(left, list) or left is _ABSENT or left is None):
+        if not isinstance(right, list) or not (isinstance(left, list) or left is None):
             return right
         if not right and not left:
             return right

@@ -114,34 +114,56 @@ def _by_label(shape: Shape, items: list[Any]) -> dict[str, list[Any]]:
 
 
 def fields_of(shape: Shape, value: Any) -> Node:
-    """Returns the fields that an applied configuration (or a subtree of it) sets: leaves, list items, map keys."""
+    """Returns the fields that an applied configuration (or a subtree of it) sets: leaves, list items, map keys.
+
+    The set is in Kubernetes' order.
+    """
     kind = shape.kind
-    steps: Node = {}
-    if kind == LEAF_SHAPE:
-        return steps
     if kind in (LIST_MAP, SET):
-        item = shape.item
-        assert item is not None
-        for inner in value if isinstance(value, list) else ():
-            label = shape.label_of(inner)
-            below = {} if kind == SET else fields_of(item, inner)
-            made = make_node(True, below)
-            assert made is not None
-            steps[label] = union({label: steps[label]}, {label: made})[label] if label in steps else made
-        return steps
-    if not isinstance(value, dict):
-        return steps
-    for key, inner in value.items():
-        below_shape = shape.field(key)
-        if below_shape.kind == LEAF_SHAPE:
-            steps[f"f:{key}"] = LEAF
+        return _fields_of_items(shape, value) if type(value) is list else {}
+    if kind == LEAF_SHAPE or type(value) is not dict:
+        return {}
+    fields: Node = {}
+    steps = shape.steps
+    for key in sorted(value):
+        label, inner_shape = steps.get(key) or shape.find_step(key)
+        if inner_shape.kind == LEAF_SHAPE:
+            fields[label] = LEAF
             continue
-        is_named = kind == STRUCT and key in shape.fields
-        member = not is_named or inner is None or inner == {} or _is_leaf(below_shape, inner)
-        made = make_node(member, fields_of(below_shape, inner))
-        if made is not None:
-            steps[f"f:{key}"] = made
-    return steps
+        inner = value[key]
+        below = fields_of(inner_shape, inner)
+        if key not in shape.fields:  # the key of a map is a member itself
+            fields[label] = make_node(True, below)
+        elif below:
+            fields[label] = below
+        elif inner == {} or _is_leaf(inner_shape, inner):
+            fields[label] = LEAF
+    return fields
+
+
+def _fields_of_items(shape: Shape, items: list[Any]) -> Node:
+    """Returns the `fields_of` a SET or a LIST_MAP."""
+    item_shape = shape.item
+    assert item_shape is not None
+    fields: Node = {}
+    for item in items:
+        label = shape.label_of(item)
+        node = LEAF if shape.kind == SET else _node_of_item(item_shape, item)
+        if label in fields:  # a stored object may have duplicate items
+            node = union({label: fields[label]}, {label: node})[label]
+        fields[label] = node
+    return sort_steps(fields) if len(fields) > 1 else fields
+
+
+def _node_of_item(shape: Shape, item: Any) -> Node:
+    """Returns the node of an item of a LIST_MAP, which is a member itself."""
+    if shape.kind == STRUCT and type(item) is dict and item:
+        names = tuple(item)
+        node, nested = shape.layouts.get(names) or shape.find_layout(names)
+        if not nested:  # hot path: most items, such as variables and ports, have only leaves
+            return node
+    below = fields_of(shape, item)
+    return {SELF: LEAF, **below} if below else LEAF
 
 
 def _is_leaf(shape: Shape, value: Any) -> bool:

@@ -404,6 +404,8 @@ def apply_configuration(
 ) -> tuple[Object, list[Object]]:
     """Applies a configuration to `live`, the stored object or {}. Returns the merged object and its entries.
 
+    The merged object shares values with both arguments, so copy it before changing it.
+
     Raises Conflict with a cause for each field of other managers, BadRequest, or 500 for a configuration with invalid
     types or a failed conversion.
     """
@@ -413,11 +415,17 @@ def apply_configuration(
     problems = find_schema_errors(shape, config)
     if problems:
         raise _typed_object_error("patch", config, problems)
+    if not live:
+        # A new object has nothing to merge or to prune, and no other manager to conflict with.
+        fields = _strip_server_fields(writer.writable(fields_of(shape, config)))
+        if not fields:
+            return config, []
+        return config, [_entry(writer.manager(APPLY), Owned(fields, writer.now, writer.api_version))]
     bare = _without_entries(live)
     stored = decode_stored_entries((live.get("metadata") or {}).get("managedFields"))
     known, others = _find_other_versions(shape, bare, stored, writer)
     managed = _adapt_to_schemas(shape, known, others)
-    if not stored and live:
+    if not stored:
         fields = _strip_server_fields(writer.writable(_fields_of_new(shape, live)))
         before = writer._replace(name=BEFORE_FIRST_APPLY).manager(UPDATE)
         managed = {before: Owned(fields, writer.now, writer.api_version)} if fields else {}
@@ -451,7 +459,7 @@ def _apply(
     merged = merge(shape, live, config)
     named = fields_of(shape, config)
     owners = dict(managed)
-    fields = sort_field_set(_strip_server_fields(writer.writable(named)))
+    fields = _strip_server_fields(writer.writable(named))
     owners[manager] = Owned(fields, last.time if last is not None else "", writer.api_version)
     if last is not None and last.fields and (others or difference(last.fields, named)):
         with wrap_errors("failed to prune fields"):

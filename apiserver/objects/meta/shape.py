@@ -22,7 +22,7 @@ import orjson
 from apiserver.objects.meta.field_set import LEAF as LEAF_NODE
 from apiserver.objects.meta.field_set import SELF, Node, item_label, sort_steps
 from apiserver.objects.meta.result_cache import SizedCache
-from apiserver.objects.meta.schema import BOOLEAN, INT32, INT64, RAW, STRING, Field, Type
+from apiserver.objects.meta.schema import BOOLEAN, INT32, INT64, INT_OR_STRING, QUANTITY, RAW, STRING, Field, Type
 from apiserver.objects.meta.schema import LIST as LIST_TYPE
 from apiserver.objects.meta.schema import MAP as MAP_TYPE
 from apiserver.objects.meta.schema import STRUCT as STRUCT_TYPE
@@ -40,6 +40,7 @@ MAX_LAYOUTS = 256
 """Maximum number of cached layouts per struct. Objects use few combinations of its fields; further ones are built each time."""
 _USUAL_CLASSES: dict[str, type] = {
     STRUCT_TYPE: dict, MAP_TYPE: dict, LIST_TYPE: list, STRING: str, INT32: int, INT64: int, BOOLEAN: bool,
+    QUANTITY: str, INT_OR_STRING: str,
 }  # fmt: skip
 
 

@@ -5,7 +5,9 @@ Upstream: apiserver/pkg/endpoints/handlers/patch.go.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from apiserver.errors import StatusError, bad_request, conflict
 from apiserver.objects.kinds.decoding import decode_object
@@ -20,6 +22,7 @@ from apiserver.objects.meta import (
     deep_copy,
     encode,
     format_time,
+    parse_json,
     sorted_json,
     wrap_integers,
 )
@@ -39,6 +42,30 @@ MAX_ANNOTATIONS_BYTES = 256 * 1024
 """Upstream's TotalAnnotationSizeLimitB. Beyond it, the last-applied annotation is dropped."""
 
 
+class _Configuration:
+    """An applied configuration, which can become the new object without being copied.
+
+    Few requests need it again after that, such as one that has lost the race to create the object. They parse its JSON.
+    """
+
+    def __init__(self, config: Object) -> None:
+        self._config: Object | None = config
+        self._encoded = b""
+
+    def read(self) -> Object:
+        """Returns the configuration as it was sent. It is read-only, and valid until the next `take`."""
+        if self._config is None:
+            self._config = parse_json(self._encoded)
+        return self._config
+
+    def take(self) -> Object:
+        """Returns the configuration as it was sent, for a caller that changes it."""
+        config = self.read()
+        self._encoded = encode(config)
+        self._config = None
+        return config
+
+
 async def apply_object(
     registry: Registry,
     resource: Resource,
@@ -50,7 +77,7 @@ async def apply_object(
     force: bool = False,
     subresource: str = "",
 ) -> tuple[Stored, bool]:
-    """Applies a configuration. Returns the object and whether it was created.
+    """Applies a configuration, which it may mutate. Returns the object and whether it was created.
 
     Raises Conflict for fields of other managers, NotFound for a subresource of a missing object, or BadRequest.
     """
@@ -58,14 +85,18 @@ async def apply_object(
     now = format_time(registry.clock.now_s())
     writer = build_write_context(resource, subresource, options, now, VersionConverter(registry, resource, subresource))
     shape = resource.shape
+    sent = _Configuration(config)
 
     def change(live: Object) -> Object:
         if resource.may_not_fit and not resource.conforms(live):
             check_live(shape, live)
-        merged, entries = apply_configuration(shape, live, config, writer, force=force)
-        obj = (
-            _decode_custom(resource, merged, live) if resource.is_custom else _decode_builtin(resource, merged, config)
-        )
+        merged, entries = apply_configuration(shape, live, sent.read(), writer, force=force)
+        if resource.is_custom:
+            obj = _decode_custom(resource, merged, live)
+        elif merged is sent.read():
+            obj = _decode_builtin(resource, sent.take, sent)
+        else:
+            obj = _decode_builtin(resource, partial(deep_copy, merged), sent)
         metadata = obj["metadata"]
         if not live and metadata.get("uid"):
             message = (
@@ -79,7 +110,7 @@ async def apply_object(
         if entries:
             metadata["managedFields"] = entries
         if writer.name == "kubectl":
-            _refresh_last_applied(metadata, config)
+            _refresh_last_applied(metadata, sent.read())
         return obj
 
     options = options._replace(tracks_fields=False)
@@ -100,15 +131,18 @@ def _with_effect(write: Write) -> Write:
     return write._replace(change=change, options=write.options._replace(has_effect=lambda: has_effect))
 
 
-def _decode_builtin(resource: Resource, merged: Object, config: Object) -> Object:
-    """Returns a copy of the merged object in canonical form. Raises 500, as upstream, for an invalid value."""
+def _decode_builtin(resource: Resource, take_merged: Callable[[], Object], sent: _Configuration) -> Object:
+    """Returns the merged object in canonical form. Raises 500, as upstream, for an invalid value.
+
+    Each call of `take_merged` returns another instance of the merged object, because decoding changes it.
+    """
     with suppress(DecodeError):
-        decode_typed(obj := deep_copy(merged), resource.schema)
+        decode_typed(obj := take_merged(), resource.schema)
         return obj
     try:
-        decode_typed(obj := wrap_integers(deep_copy(merged), resource.schema), resource.schema)
+        decode_typed(obj := wrap_integers(take_merged(), resource.schema), resource.schema)
     except DecodeError as error:
-        metadata = config.get("metadata") or {}
+        metadata = sent.read().get("metadata") or {}
         kind = f"{resource.group}/{resource.version}, Kind={resource.kind}"
         what = f"new object ({metadata.get('namespace') or ''}/{metadata.get('name') or ''}; {kind})"
         why = f"unable to convert unstructured object to {kind}: {error.converted}"

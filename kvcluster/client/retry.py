@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from random import SystemRandom
 from typing import TypeVar
 
@@ -101,12 +102,14 @@ async def call_with_retry(
             while True:
                 endpoint, started_s, is_writing = pool.endpoint, pool.loop.time(), False
                 try:
-                    async with asyncio.timeout(share_s) as attempt_timeout:
+                    # hot path: even a timeout of None has a cost
+                    async with nullcontext() if share_s is None else asyncio.timeout(share_s) as attempt_timeout:
                         channel = await pool.acquire()
                         if not is_read:
                             if require_leader and pool.is_leader_in_doubt:
                                 await _probe_leader(pool, channel)
-                            attempt_timeout.reschedule(None)
+                            if attempt_timeout is not None:
+                                attempt_timeout.reschedule(None)
                             is_writing, last_error = True, None
                         return await attempt(channel)
                 except asyncio.CancelledError:

@@ -106,8 +106,9 @@ def round_quantities(quantities: Object | None) -> None:
 
 def warnings_for_fractions(quantities: Object | None, path: str, *names: str) -> list[str]:
     """Returns warnings for fractional byte quantities."""
-    return [
-        f'{path}[{name}]: fractional byte value "{quantities[name]}" is invalid, must be an integer'
-        for name in names
-        if quantities and name in quantities and parse_quantity(quantities[name]) % 1
-    ]
+    warnings = []
+    for name in names:
+        if quantities and name in quantities and parse_quantity(quantities[name]) % 1:
+            message = f'fractional byte value "{quantities[name]}" is invalid, must be an integer'
+            warnings.append(f"{path}[{name}]: {message}")
+    return warnings

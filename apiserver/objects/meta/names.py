@@ -29,7 +29,6 @@ _QUALIFIED = re.compile("([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]")
 _LABEL_VALUE = re.compile(f"({_QUALIFIED.pattern})?")
 _CONFIG_KEY = re.compile("[-._a-zA-Z0-9]+")
 _PORT_NAME = re.compile("[-a-z0-9]+")
-_ENV_NAME = re.compile(r"[ -<>-~]+")
 
 
 def generate_name(base: str, choose: Callable[[str], str]) -> str:
@@ -179,7 +178,7 @@ def check_config_key(value: str) -> list[str]:
 
 def check_env_name(value: str) -> list[str]:
     """Validates the name of an environment variable: printable ASCII without '='."""
-    if _ENV_NAME.fullmatch(value):
+    if value and value.isascii() and value.isprintable() and "=" not in value:
         return []
     return ["a valid environment variable name must consist only of printable ASCII characters other than '='"]
 
@@ -189,6 +188,8 @@ _LOWERCASE_LETTER = re.compile("[a-z]")
 
 def check_port_name(value: str) -> list[str]:
     """Validates the name of a container port: an IANA service name (RFC 6335)."""
+    if len(value) <= 15 and value.isascii() and value.isalnum() and value.islower():
+        return []  # hot path: one word, such as "http"
     problems = ["must be no more than 15 characters"] if len(value) > 15 else []
     if not _PORT_NAME.fullmatch(value):
         problems.append("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)")

@@ -73,9 +73,13 @@ def _warn_standard(namespace: Object) -> Standard:
     return warned._replace(level=enforced.level) if f"{LABEL}warn-version" in labels else enforced
 
 
+def _has_standard(namespace: Object) -> bool:
+    return any(key.startswith(LABEL) for key in namespace["metadata"].get("labels") or ())
+
+
 async def _check_pod(attributes: Attributes) -> None:
     namespace = await attributes.find_namespace()
-    if namespace is None or not any(key.startswith(LABEL) for key in namespace["metadata"].get("labels") or ()):
+    if namespace is None or not _has_standard(namespace):
         return  # everything is allowed
     if attributes.old is not None and _images(attributes.old) == _images(attributes.obj):
         return
@@ -94,8 +98,10 @@ def _images(pod: Object) -> list[str]:
 
 async def _check_template(attributes: Attributes) -> None:
     namespace = await attributes.find_namespace()
+    if namespace is None or not _has_standard(namespace):
+        return  # everything is allowed
     template = find_field(attributes.obj, _TEMPLATES[attributes.resource.full_name])
-    if namespace is not None and template:
+    if template:
         _warn(attributes, namespace, template)
 
 

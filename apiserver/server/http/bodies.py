@@ -53,7 +53,7 @@ from apiserver.objects.meta import (
 )
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.objects.protobuf import ProtobufError, decode_message, open_envelope
-from apiserver.server.auth import ALWAYS_ALLOW
+from apiserver.server.auth import ALWAYS_ALLOW, is_superuser
 from apiserver.server.http.access import authorize
 from apiserver.server.http.media import JSON, MEDIA_TYPES, PROTOBUF, YAML
 from apiserver.server.http.query import parse_dry_run
@@ -91,7 +91,7 @@ def write_options(request: Request, kind: str, causes: Sequence[Cause] = ()) -> 
         all_causes.append(not_supported("fieldValidation", field_validation, FIELD_VALIDATIONS))
     if all_causes:
         raise invalid("meta.k8s.io", kind, "", all_causes)
-    needs_authorization = request.auth.authorizer is not ALWAYS_ALLOW
+    needs_authorization = request.auth.authorizer is not ALWAYS_ALLOW and not is_superuser(request.user)
     # A PUT or an apply of a missing object creates it, which requires the `create` permission.
     may_create = partial(authorize, request, "create") if needs_authorization and request.method != "POST" else None
     options = WriteOptions(
@@ -341,8 +341,14 @@ async def read_apply_configuration(request: Request, field_validation: str) -> O
     return config
 
 
+def _differs_in_yaml(body: bytes) -> bool:
+    if body.isascii() and b"\x7f" not in body and b"\\" not in body:
+        return False  # hot path: the search takes as long as parsing the body
+    return _DIFFERS_IN_YAML.search(body) is not None
+
+
 def _read_configuration(body: bytes, field_validation: str) -> tuple[Object, list[str]]:
-    is_json = body[:1] == b"{" and not _DIFFERS_IN_YAML.search(body)
+    is_json = body[:1] == b"{" and not _differs_in_yaml(body)
     try:
         decoded = decode_json(body) if is_json else decode_yaml(body)
         if decoded.duplicates:

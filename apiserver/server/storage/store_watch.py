@@ -107,6 +107,7 @@ class StoreWatch:
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
         self._pending_query: asyncio.Future[None] | None = None
         self._next_request: asyncio.Task[int] | None = None
+        self._next_request_done = asyncio.Event()
         # Returns the revision of a store in the same process, or of a key in it, without waiting.
         self._find_revision: Callable[..., int | None] | None = getattr(kv, "find_revision", None)
         self._local_reads = 0
@@ -256,8 +257,10 @@ class StoreWatch:
                     self._query_revision_after(self._pending_query)
                 )
                 self._next_request.add_done_callback(_retrieve_exception)
+                done = self._next_request_done = asyncio.Event()
+                self._next_request.add_done_callback(lambda _: done.set())
             response = self._next_request
-            await asyncio.wait({response})
+            await self._next_request_done.wait()  # cheaper than an `asyncio.wait` for each caller
             if not response.cancelled():  # `stop` may have cancelled it
                 return response.result()
         return await self._query_revision()

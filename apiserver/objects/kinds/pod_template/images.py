@@ -26,6 +26,9 @@ def pull_policy(image: str) -> str:
 
     A malformed name, such as the placeholder "IMAGE", has no tag.
     """
+    has_tag_or_digest = ":" in image.rpartition("/")[2]
+    if has_tag_or_digest and ":latest" not in image:
+        return "IfNotPresent"  # whether the name is malformed or not
     match = _REFERENCE.fullmatch(image)
     implied = "" if "/" in image else "library/"
     if match is None or len(implied + match["path"]) > _MAX_PATH or _IMAGE_ID.fullmatch(image):

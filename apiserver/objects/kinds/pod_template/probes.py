@@ -43,7 +43,9 @@ def default_handler(handler: Object) -> None:
 def validate_probe(given: Object, path: str, kind: str, grace_s: int) -> list[Cause]:
     """Validates a probe. `kind` is one of PROBES, and `grace_s` is the pod's termination grace period."""
     causes = validate_handler(given, path, grace_s)
-    causes += [invalid(f"{path}.{name}", given[name], NOT_NEGATIVE) for name in _NUMBERS if given.get(name, 0) < 0]
+    for name in _NUMBERS:
+        if given.get(name, 0) < 0:
+            causes.append(invalid(f"{path}.{name}", given[name], NOT_NEGATIVE))
     grace, where = given.get("terminationGracePeriodSeconds"), f"{path}.terminationGracePeriodSeconds"
     if grace is not None and grace <= 0:
         causes.append(invalid(where, grace, "must be greater than 0"))
@@ -81,4 +83,6 @@ def validate_handler(given: Object, path: str, grace_s: int) -> list[Cause]:
                 causes.append(invalid(f"{where}.httpHeaders", name, _HEADER_MESSAGE))
     else:
         causes += port(action.get("port", 0), f"{where}.port")
-    return causes + [forbidden(f"{path}.{extra}", "may not specify more than 1 handler type") for extra in kinds[1:]]
+    for extra in kinds[1:]:
+        causes.append(forbidden(f"{path}.{extra}", "may not specify more than 1 handler type"))
+    return causes

@@ -8,7 +8,6 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/api/pod/wa
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import chain
 from typing import Any
 
 from apiserver.errors import Cause, Causes
@@ -167,8 +166,7 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
         causes += _validate_gates(get("schedulingGates"), f"{path}.schedulingGates")
     if get("topologySpreadConstraints"):
         causes += validate_spread(get("topologySpreadConstraints"), f"{path}.topologySpreadConstraints")
-    containers = (get(field) or () for field in ("initContainers", "containers", "ephemeralContainers"))
-    if any(holder.get("securityContext") for holder in (spec, *chain.from_iterable(containers))):
+    if _has_windows_options(spec):
         causes += validate_host_process(spec, path)
     if get("hostUsers") is False:
         causes += host_namespaces(spec, path)
@@ -197,6 +195,16 @@ def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
     if get("os") is not None:
         causes += validate_os(spec, path)
     return causes
+
+
+def _has_windows_options(spec: Object) -> bool:
+    if "windowsOptions" in (spec.get("securityContext") or ()):
+        return True
+    for field in CONTAINER_LISTS:
+        for container in spec.get(field) or ():
+            if "windowsOptions" in (container.get("securityContext") or ()):
+                return True
+    return False
 
 
 def _validate_hostname_override(spec: Object, path: str) -> list[Cause]:

@@ -144,6 +144,8 @@ _warnings_cache: ResultCache[list[str]] = ResultCache()
 
 def warnings_for_source(source: Object, path: str, *, ignored: tuple[str, ...] = ()) -> list[str]:
     """Returns warnings for a deprecated source of a pod's volume or of a PersistentVolume."""
+    if _DEPRECATED_SOURCES.keys().isdisjoint(source):
+        return []
     return [
         f"{path}.{'storageOS' if kind == 'storageos' else kind}: {message}"
         for kind, message in _DEPRECATED_SOURCES.items()

@@ -273,6 +273,14 @@ async def test_creating_by_update_or_apply_needs_permission_to_create(server):
     assert (await call(server, ADA, "PATCH", f"{path}&force=true", config, **applied))[0] == 200
 
 
+async def test_a_superuser_creates_an_object_by_apply_with_any_authorizer(start):
+    server = await start(AccessConfig(authorization_modes=("AlwaysDeny",)))
+    config = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}}
+    path = "/api/v1/namespaces/default/configmaps/c?fieldManager=x"
+    status, _ = await call(server, ADMIN_USER, "PATCH", path, config, Content_Type="application/apply-patch+yaml")
+    assert status == 201
+
+
 async def test_the_owner_of_a_namespace_cannot_change_the_addresses_of_the_api_server(server):
     """They may be loopback addresses, and lead through the proxy to other processes on the host."""
     await create(server, "namespaces/default/roles", role("owner", rule(["*"], "*", ["*"])))

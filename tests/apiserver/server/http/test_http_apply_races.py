@@ -10,7 +10,7 @@ SECRETS = "/api/v1/namespaces/default/secrets"
 
 
 async def test_an_apply_that_loses_the_race_to_create_owns_only_what_it_has_sent(http: Http, monkeypatch):
-    kv = http.server.registry.kv
+    kv = http.server._kv
     put_if = kv.put_if
 
     async def put_after_rival(key: bytes, *arguments: Any, **options: Any):

@@ -10,7 +10,16 @@ import asyncio
 import time
 from typing import Protocol, cast
 
-from kvcluster.server.plain_http import MAX_PROBE_BYTES, NotAProbeError, Probe, Request, Response, parse_probe
+from kvcluster.server.driver import log_bug
+from kvcluster.server.plain_http import (
+    MAX_PROBE_BYTES,
+    NotAProbeError,
+    Probe,
+    Request,
+    Response,
+    error_response,
+    parse_probe,
+)
 
 
 class ProbeServer(Protocol):
@@ -87,11 +96,14 @@ class ProbeConnection(asyncio.Protocol):
 
     async def _serve(self) -> None:
         try:
-            await self._respond_to_probes()
-        except NotAProbeError:
-            await self._hand_over()
+            try:
+                await self._respond_to_probes()
+            except NotAProbeError:
+                await self._hand_over()
         except TimeoutError:
             pass  # the client is silent
+        except Exception as error:
+            log_bug(error)  # asyncio would not, because `connection_lost` cancels this task
         finally:
             if self in self._server.probe_connections:
                 self.transport.close()
@@ -101,7 +113,7 @@ class ProbeConnection(asyncio.Protocol):
         self._server.stop_timer(self)
         while True:
             self._is_responding = True
-            response = await self._server.respond(probe.request)
+            response = await self._respond(probe.request)
             if self.transport.is_closing():
                 return
             self.transport.write(probe.encode_response(response, time.gmtime()))
@@ -113,6 +125,13 @@ class ProbeConnection(asyncio.Protocol):
                 self.transport.resume_reading()
             async with asyncio.timeout(self._server.idle_s):
                 probe = await self._read_probe()
+
+    async def _respond(self, request: Request) -> Response:
+        try:
+            return await self._server.respond(request)
+        except Exception as error:
+            log_bug(error)
+            return error_response(500, "Internal Server Error")
 
     async def _read_probe(self) -> Probe:
         is_tls = self.transport.get_extra_info("sslcontext") is not None

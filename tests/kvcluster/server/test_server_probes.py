@@ -110,3 +110,24 @@ async def test_an_idle_connection_is_closed_and_released(server: MemberServer):
     assert (await reader.read()).startswith(b"HTTP/1.1 200")
     await server.driver.until(lambda: not http1.transports())
     writer.close()
+
+
+@pytest.mark.parametrize(
+    ("sent", "status_line"),
+    [(b"GET /metrics HTTP/1.0\r\n\r\n", b"HTTP/1.0 500 Internal Server Error"), (PUT, b"")],
+    ids=["probe", "hand-over"],
+)
+async def test_an_unexpected_error_is_logged(
+    server: MemberServer, monkeypatch, caplog, sent: bytes, status_line: bytes
+):
+    def import_without_descriptors(name: str) -> None:
+        raise OSError("too many open files")
+
+    monkeypatch.setattr("kvcluster.server.http1.import_module", import_without_descriptors)
+    reader, writer = await dial(server)
+    writer.write(sent)
+    received = await reader.read()
+    writer.close()
+    assert received.partition(b"\r\n")[0] == status_line
+    assert "too many open files" in caplog.text
+    caplog.clear()

@@ -34,6 +34,8 @@ _ANY_PREFIX_ON_UPDATE = frozenset((
     "ResourceQuota", "ResourceSlice", "Service", "ServiceCIDR", "StatefulSet",
 ))  # fmt: skip
 """The kinds whose rule for names does not apply to a generateName that an update sets."""
+_RULES_FIRST = ("policy/v1 poddisruptionbudgets", "v1 events")
+"""The resources whose strategy leaves metadata to the generic check, which upstream runs only after the strategy's."""
 
 
 def declare(
@@ -72,6 +74,7 @@ def declare(
             namespaced,
             any_finalizer or group in _ANY_FINALIZER,
             kind not in _ANY_PREFIX_ON_UPDATE,
+            name in _RULES_FIRST,
         ),
         "validate_update": update_validator(validate_update),
     }
@@ -91,4 +94,8 @@ def _with_dropped_fields(kind: str, overrides: dict[str, Any]) -> dict[str, Any]
         "prepare_create": drop_on_create(overrides.get("prepare_create", drop_status), kind),
         "prepare_update": drop_on_update(overrides.get("prepare_update", keep_status), kind),
         "prepare_status_update": drop_on_update(overrides.get("prepare_status_update", replace_status), kind),
+        "subresource_strategies": {
+            name: strategy._replace(prepare=drop_on_update(strategy.prepare, kind))
+            for name, strategy in overrides.get("subresource_strategies", {}).items()
+        },
     }

@@ -67,7 +67,10 @@ def decode_body(
 
 
 def decode_options(body: bytes, kind: str = "DeleteOptions", *, yaml: bool = False) -> dict[str, Any]:
-    """Decodes the options of a request, such as DeleteOptions. Their apiVersion may be that of any group. Raises BadRequest."""
+    """Decodes the options of a request, such as DeleteOptions. Their apiVersion may be that of any group.
+
+    Raises BadRequest for invalid syntax, and as upstream a 500 for a value of the wrong type.
+    """
     obj = (decode_yaml if yaml else decode_json)(body, kind).obj
     for (
         name,
@@ -77,12 +80,17 @@ def decode_options(body: bytes, kind: str = "DeleteOptions", *, yaml: bool = Fal
             why = f"json: cannot unmarshal into Go struct field .{name} of type string"
             raise StatusError(500, "", f"couldn't get version/kind; json parse error: {why}")
     api_version = obj.get("apiVersion") or "v1"
+    if api_version.count("/") > 1:
+        raise StatusError(500, "", f"unexpected GroupVersion string: {api_version}")
     version = split_api_version(api_version)[1]
     if not version and api_version != "/":
         raise StatusError(500, "", f"Object 'apiVersion' is missing in '{body.decode(errors='replace')}'")
     if obj.get("kind") not in (None, "", kind):
         raise StatusError(500, "", f'no kind "{obj.get("kind")}" is registered for version "{api_version}"')
-    _decode(obj, find_type(f"meta.v1.{kind}"), version, kind)
+    try:
+        decode_typed(obj, find_type(f"meta.v1.{kind}"))
+    except DecodeError as error:
+        raise StatusError(500, "", str(error)) from None
     return obj
 
 

@@ -48,7 +48,7 @@ class Validator:
     a stored object may predate the kind's rule for names.
     """
 
-    __slots__ = ("rules", "_check_name", "_namespaced", "_any_finalizer", "_rechecks_prefix")
+    __slots__ = ("rules", "_check_name", "_namespaced", "_any_finalizer", "_rechecks_prefix", "_rules_first")
 
     def __init__(
         self,
@@ -57,8 +57,13 @@ class Validator:
         namespaced: bool,
         any_finalizer: bool = False,
         rechecks_prefix: bool = False,
+        rules_first: bool = False,
     ) -> None:
-        """Creates the hook. With `any_finalizer`, finalizers need no domain. See `name_prefix` for the rest."""
+        """Creates the hook. With `any_finalizer`, finalizers need no domain. See `name_prefix` for `rechecks_prefix`.
+
+        With `rules_first`, the metadata of a new object is checked only if the rest is valid.
+        """
+        self._rules_first = rules_first
         self._rechecks_prefix = rechecks_prefix
         self.rules = rules
         self._check_name = check_name
@@ -66,6 +71,8 @@ class Validator:
         self._any_finalizer = any_finalizer
 
     def __call__(self, obj: Object) -> list[Cause]:
+        if self._rules_first:
+            return [*self.rules(obj)] or self._metadata(obj, self._check_name)
         return [*self._metadata(obj, self._check_name), *self.rules(obj)]
 
     def metadata(self, obj: Object) -> list[Cause]:
@@ -231,7 +238,7 @@ def validate_metadata_update(metadata: Object, old: Object) -> list[Cause]:
     """Rejects changes of immutable metadata."""
     causes = []
     for field in ("name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"):
-        if metadata.get(field) != old.get(field):
+        if metadata.get(field, "") != old.get(field, ""):  # null is a value: the zero time
             causes.append(immutable(f"metadata.{field}", metadata.get(field, "")))
     if old.get("deletionTimestamp"):
         existing = frozenset(old.get("finalizers") or ())

@@ -24,8 +24,11 @@ The following hooks are read-only. The validating hooks return or yield the erro
     validate_update(obj, old)         validates the change, such as a new value of an immutable field
     validate_status(obj, old)         validates the status on a write to /status; the spec is not checked again
     validate_change(obj, old)         (optional) replaces validate and validate_update on updates, for ratcheting
+    validate_kept(obj)                replaces the rules of validate if an update changes only metadata
     generation_changed(obj, old)      returns whether metadata.generation increases (if tracks_generation)
     row(obj, now)                     returns the cells of a row in `kubectl get`, one for each column
+    row_conditions(obj)               (optional) returns the conditions of that row
+    as_encoded(obj)                   (optional) returns the object without the distinctions that only validation sees
     canonicalize(obj)                 (optional) changes a valid object into the form in which it is stored
     warn(obj, old)                    returns warnings for valid but discouraged values; `old` is None on create
     grace_s(obj, requested_s)         (optional) returns the deletion grace period, given the requested one
@@ -115,7 +118,7 @@ class RawField(NamedTuple):
 
     Attributes:
         path: Its path, in which "*" stands for all items of a list.
-        immutable: The top-level field that contains it, if that is immutable. Otherwise a new text raises the generation.
+        immutable: The path of an immutable field that contains it, if any. Otherwise a new text raises the generation.
     """
 
     path: str
@@ -186,7 +189,7 @@ class Resource:
     create_on_update: bool = False  # a PUT of a missing object creates it
     shares_fields: bool = False  # an update shares unchanged fields with the stored object, which saves copying them
     validates_annotations: bool = False  # `validate` reads metadata, so it also runs if only that changes
-    raw_field: RawField | None = None
+    raw_fields: tuple[RawField, ...] = ()
     is_stored_as_json: bool = False  # in Kubernetes, where an empty list then stays one (CRDs)
     has_spec_finalizers: bool = False  # spec.finalizers also delay the deletion (namespaces)
     is_deleted_by_uid: bool = False  # a delete checks its preconditions itself, and adds the UID to them
@@ -200,6 +203,9 @@ class Resource:
     status_reset_fields: FieldNode = field(default_factory=lambda: {"f:spec": {}})
     reset_fields: FieldNode | None = None  # those of other writes; None means the status, if it is a subresource
     reset_fields_gate: str = ""  # a feature gate without which writes can own all fields
+    # The annotations that hold fields of upstream's internal type. Tables and metadata come from that type, and lack them.
+    field_annotations: tuple[str, ...] = ()
+    empty_fields: Object = field(default_factory=dict)  # what upstream's conversion adds to the object of a bookmark
     deprecation: str = ""  # the Warning header on every response
     scale: ScalePaths | None = None
     defaults: Callable[[Object], None] = strategy.no_defaults
@@ -207,10 +213,12 @@ class Resource:
     prepare_update: Callable[[Object, Object], None] = strategy.keep_status
     prepare_status_update: Callable[[Object, Object], None] = strategy.replace_status
     validate: Callable[[Object], list[Cause]] = strategy.no_causes
+    validate_kept: Callable[[Object], list[Cause]] = strategy.no_causes
     validate_update: Callable[[Object, Object], list[Cause]] = strategy.no_update_causes
     validate_status: Callable[[Object, Object], Causes] = strategy.no_update_causes
     generation_changed: Callable[[Object, Object], bool] = strategy.spec_changed
     row: Callable[[Object, float], list[Any]] = ONLY_NAME.row
+    row_conditions: Callable[[Object], list[Object] | None] | None = None
     earlier_table: tuple[str, Table] | None = None  # a name in features/changes.py, and the table before that change
     field_labels: Mapping[str, Callable[[Object], str]] = field(default_factory=dict)
     # The labels that older versions lack, each with the name of the change in features/changes.py that has added it.
@@ -218,6 +226,7 @@ class Resource:
     default_status: Callable[[Object], Object] | None = None
     validate_change: Callable[[Object, Object], Causes] | None = None
     default_stored: Callable[[Object], None] | None = None
+    as_encoded: Callable[[Object], Object] | None = None
     canonicalize: Callable[[Object], None] | None = None
     set_timestamps: Callable[[Object, Object | None, str], None] | None = None
     warn: Callable[[Object, Object | None], list[str]] | None = None

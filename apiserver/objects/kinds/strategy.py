@@ -60,6 +60,17 @@ def default_fields(values: Mapping[str, Any]) -> Callable[[Object], None]:
     return set_fields
 
 
+def without_empty(field: str) -> Callable[[Object], Object]:
+    """Returns an `as_encoded` hook that omits a top-level field if it is an empty map."""
+
+    def omit(obj: Object) -> Object:
+        if obj.get(field) != {}:
+            return obj
+        return {name: value for name, value in obj.items() if name != field}
+
+    return omit
+
+
 def initial_status(status: Object) -> Callable[[Object], None]:
     """Returns a prepare_create hook that sets this status."""
 

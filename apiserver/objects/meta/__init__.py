@@ -179,6 +179,7 @@ from apiserver.objects.meta.table import (
     INCLUDE_OBJECT,
     Column,
     build_table,
+    hide_annotations,
     partial_object,
     partial_object_list,
 )
@@ -191,5 +192,5 @@ from apiserver.objects.meta.times import (
     parse_duration,
     parse_time,
 )
-from apiserver.objects.meta.typed import DecodeError, decode_changed, decode_typed, wrap_integers
+from apiserver.objects.meta.typed import ZERO_TIMES, DecodeError, decode_changed, decode_typed, wrap_integers
 from apiserver.objects.meta.zero_values import after_protobuf, with_zero_values

@@ -202,7 +202,7 @@ def _check_scalar(kind: str, value: Any) -> str:
     if kind == BOOLEAN:
         return "" if isinstance(value, bool) else f"expected boolean, got {_go_value(value)}"
     if kind in (QUANTITY, INT_OR_STRING):
-        return f"expected scalar, got {_go_value(value)}" if isinstance(value, bool | list | dict) else ""
+        return ""  # their schemas have no type, so a wrong value fails only when the merged object is decoded
     if kind == ANY_SCALAR:
         return f"expected any scalar, got {_format_value(value)}" if isinstance(value, list | dict) else ""
     return "" if isinstance(value, str) else f"expected string, got {_go_value(value)}"

@@ -409,8 +409,8 @@ def apply_configuration(
     Raises Conflict with a cause for each field of other managers, BadRequest, or 500 for a configuration with invalid
     types or a failed conversion.
     """
-    requested = (config.get("metadata") or {}).get("managedFields")
-    if requested is not None:
+    metadata = config.get("metadata")
+    if isinstance(metadata, dict) and metadata.get("managedFields") is not None:
         raise bad_request("metadata.managedFields must be nil")
     problems = find_schema_errors(shape, config)
     if problems:
@@ -435,6 +435,10 @@ def apply_configuration(
         if not conflicts.are_allowed(writer, allowed_by_last_applied(shape, bare, writer)):
             raise conflicts.status() from None
         merged, managed = _apply(shape, bare, config, managed, others, writer, force=True)
+    if known is not stored:  # the writer's entry may have had an obsolete version, but its time stays
+        manager = writer.manager(APPLY)
+        if manager in stored and manager in managed and not managed[manager].time:
+            managed[manager] = managed[manager]._replace(time=stored[manager].time)
     return merged, encode_managed(managed)
 
 
@@ -457,9 +461,9 @@ def _apply(
     manager = writer.manager(APPLY)
     last = managed.get(manager)
     merged = merge(shape, live, config)
-    named = fields_of(shape, config)
+    named = writer.writable(fields_of(shape, config))
     owners = dict(managed)
-    fields = _strip_server_fields(writer.writable(named))
+    fields = _strip_server_fields(named)
     owners[manager] = Owned(fields, last.time if last is not None else "", writer.api_version)
     if last is not None and last.fields and (others or difference(last.fields, named)):
         with wrap_errors("failed to prune fields"):

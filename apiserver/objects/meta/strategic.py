@@ -168,7 +168,13 @@ def _indexes(values: Iterable[Any]) -> _Indexes:
     return indexes
 
 
+def _mixed_types(original: list[Any], patch: list[Any]) -> StatusError:
+    return StatusError(500, "", f"list element types are not identical: {go_format([original, patch])}")
+
+
 def _merge_scalars(original: list[Any], patch: list[Any]) -> list[Any]:
+    if len({type(value) for value in (*original, *patch)}) > 1:
+        raise _mixed_types(original, patch)
     known, patched = _indexes(original), _indexes(patch)
     unpatched = [original[index] for value, index in known.items() if value not in patched]
     return _order([patch[index] for index in patched.values()], unpatched, patched, known)
@@ -178,7 +184,7 @@ def _merge_objects(original: list[Any], patch: list[Any], field: Field) -> list[
     """Merges a list of objects by their merge key. If an item is {"$patch": "replace"}, the patch replaces the list."""
     key, item = field.merge_key, field.type.item
     if not all(isinstance(element, dict) for element in patch):
-        raise StatusError(500, "", f"list element types are not identical: {go_format([original, patch])}")
+        raise _mixed_types(original, patch)
     kept, additions = list(original), []
     deleted: set[Any] = set()
     replaces = False

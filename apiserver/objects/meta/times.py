@@ -98,7 +98,8 @@ def canonical_micro_time(text: str) -> str:
             pass  # raised again below, with the whole string
         else:
             return text
-    seconds, rest = parse_time(text, _MICRO_LAYOUT), text[19:]
+    seconds = parse_time(text, _MICRO_LAYOUT)
+    rest = text[text.index(":") + len(":04:05") :]  # the hour may have one digit
     wanted = ".000000" if not _MICROS.match(rest) else "Z07:00" if rest[7].isdigit() else ""
     if wanted:
         rest = rest if wanted[0] == "." else rest[7:]

@@ -42,7 +42,7 @@ class WriteOptions(NamedTuple):
         is_admitted: Whether the write passes admission. One that carries out an admitted request does not.
         content_type: The Content-Type of the request; "" for the server's own writes.
         body: The body of the request.
-        has_effect: Returns false after an apply that has changed nothing. It is set only for kinds with a raw field.
+        has_effect: Returns false after an apply that has changed nothing. It is set only for views and raw fields.
     """
 
     dry_run: bool = False

@@ -16,6 +16,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import lru_cache, partial
 
 from apiserver.config import TOLERATION_SECONDS
+from apiserver.errors import StatusError
+from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.meta import NAME_ALPHABET, Object, parse_quantity
 from apiserver.objects.placement.nodes import topology_labels
 from apiserver.objects.placement.references import MIRROR, objects_of_pod
@@ -248,8 +250,14 @@ async def _find_runtime_class(attributes: Attributes) -> Object:
 
 async def _apply_runtime_class(attributes: Attributes) -> None:
     spec = attributes.obj["spec"]
-    if not spec.get("runtimeClassName"):
+    if spec.get("runtimeClassName") is None:
         return
+    # Upstream's plugin passes on the error of its client for a name that cannot be in a URL.
+    name = spec["runtimeClassName"]
+    if not name:
+        raise StatusError(500, "", "resource name may not be empty")
+    if problems := check_path_segment(name):
+        raise StatusError(500, "", f'invalid resource name "{name}": [{" ".join(problems)}]')
     runtime_class = await _find_runtime_class(attributes)
     overhead = (runtime_class.get("overhead") or {}).get("podFixed")
     if overhead:

@@ -162,10 +162,7 @@ class InProcessTransport:
         request = Request(method, unquote(path), values, named, body, self.user)
         request.shares_objects = shares_objects
         request.is_from_component = self.running is not None
-        try:
-            limit = RequestTimeout(request_timeout_s(request.path, values))
-        except StatusError as error:
-            return error_response(error)
+        limit = RequestTimeout(request_timeout_s(values))
         self._deadlines.add(limit, self.loop)
         try:
             with limit:

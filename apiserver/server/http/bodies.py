@@ -331,6 +331,9 @@ def _with_integers(value: Any) -> Any:
 
 _DIFFERS_IN_YAML = re.compile(rb"\x7f|\xc2[\x80-\x9f]|\xe2\x80[\xa8\xa9]|\xef\xbf[\xbe\xbf]|\\u[dD][89a-fA-F]")
 """Valid JSON that YAML rejects or reads differently: control characters, Unicode line breaks and escaped surrogates."""
+MAX_YAML_KEY_CHARS = 1024
+"""The limit of the YAML specification for an implicit key, including its quotes."""
+_LONG_KEY = re.compile(rb'"[^"]{%d,}+":' % (MAX_YAML_KEY_CHARS - 1))
 
 
 async def read_apply_configuration(request: Request, field_validation: str) -> Object:
@@ -341,6 +344,15 @@ async def read_apply_configuration(request: Request, field_validation: str) -> O
     return config
 
 
+def _has_long_key(body: bytes) -> bool:
+    """Returns whether JSON may have a key that is too long for YAML. Such a key covers a whole block of half its size."""
+    block = MAX_YAML_KEY_CHARS // 2 - 1
+    for start in range(0, len(body) - block, block):
+        if body.find(b'"', start, start + block) < 0:
+            return _LONG_KEY.search(body) is not None
+    return False
+
+
 def _differs_in_yaml(body: bytes) -> bool:
     if body.isascii() and b"\x7f" not in body and b"\\" not in body:
         return False  # hot path: the search takes as long as parsing the body
@@ -348,7 +360,7 @@ def _differs_in_yaml(body: bytes) -> bool:
 
 
 def _read_configuration(body: bytes, field_validation: str) -> tuple[Object, list[str]]:
-    is_json = body[:1] == b"{" and not _differs_in_yaml(body)
+    is_json = body[:1] == b"{" and not _differs_in_yaml(body) and not _has_long_key(body)
     try:
         decoded = decode_json(body) if is_json else decode_yaml(body)
         if decoded.duplicates:

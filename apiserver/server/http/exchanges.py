@@ -24,7 +24,7 @@ from uuid import uuid4
 
 from multidict import CIMultiDict
 
-from apiserver.errors import StatusError, bad_request
+from apiserver.errors import bad_request
 from apiserver.objects.meta import deadline_exceeded
 from apiserver.server.http.channels import Channel, Fields
 from apiserver.server.http.chunked_lists import THREAD_BYTES
@@ -179,11 +179,9 @@ class Exchange:
         """Returns the server's response; status 504 if it takes too long."""
         try:
             url = read_url(self._head.path)
-            self._limit = limit = RequestTimeout(request_timeout_s(url.path, url.query))
+            self._limit = limit = RequestTimeout(request_timeout_s(url.query))
         except ValueError:
             return status_response(bad_request("too many query parameters"))
-        except StatusError as error:
-            return status_response(error)
         self._channel.expires_s = limit.expires_s
         try:
             with limit:

@@ -114,11 +114,23 @@ def negotiate(
 
 
 def _choose(accept: str, forms: tuple[str, ...], *, is_custom: bool) -> ResponseFormat | None:
+    media, parameters = _find_best(accept, forms, is_custom=is_custom)
+    return ResponseFormat(parameters.get("as", OBJECT), media, parameters.get("v", "")) if media else None
+
+
+def accepts_pretty(accept: str, forms: tuple[str, ...]) -> bool:
+    """Returns whether the best format of an Accept header has the parameter `pretty=1`."""
+    _, parameters = _find_best(accept, forms, is_custom=False)
+    return parameters.get("pretty") == "1"
+
+
+def _find_best(accept: str, forms: tuple[str, ...], *, is_custom: bool) -> tuple[str, dict[str, str]]:
+    """Returns the best supported media type, or "" if there is none, and its parameters."""
     for media_type, parameters, _ in _clauses(accept):
         for media in _matching(media_type):
             if _supports(media, parameters, forms, is_custom=is_custom):
-                return ResponseFormat(parameters.get("as", OBJECT), media, parameters.get("v", ""))
-    return None
+                return media, parameters
+    return "", {}
 
 
 def _matching(media_type: str) -> tuple[str, ...]:

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 
 from apiserver.errors import StatusError, bad_request, invalid
-from apiserver.objects.kinds.decoding import check_type_meta, decode_object
+from apiserver.objects.kinds.decoding import STRICT, WARN, check_type_meta, decode_object
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import Object, deep_copy, offload
+from apiserver.objects.meta import Object, deep_copy, go_quote, offload
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.http.bodies import (
     WriteParameters,
@@ -30,6 +30,7 @@ from apiserver.server.http.media import YAML
 from apiserver.server.http.query import (
     SelectionPredicate,
     check_list_options,
+    checked_revision,
     parse_bool,
     parse_dry_run,
     parse_number,
@@ -74,7 +75,10 @@ def _type_change_error(resource: Resource, name: str, obj: Object) -> StatusErro
 
 async def get(registry: Registry, request: Request, target: RequestTarget) -> Response:
     responder = Responder(registry, request, target.resource)
-    revision = requested_revision(request.query) if request.query.get("resourceVersion") else None
+    revision = None
+    if request.query.get("resourceVersion"):
+        is_event = bool(target.resource.lifetime_s)  # upstream has no watch cache for Events
+        revision = checked_revision(request.query) if is_event else requested_revision(request.query)
     stored = await registry.get(target.resource, target.namespace, target.name, revision)
     request.served = Page([stored], stored.revision)
     if responder.format.media == YAML:
@@ -106,8 +110,9 @@ def _page_request(target: RequestTarget, selection: SelectionPredicate, query: M
 async def watch(registry: Registry, request: Request, target: RequestTarget) -> Response:
     query, resource = request.query, target.resource
     check_list_options(query)
-    Responder(registry, request, resource)  # as upstream, only the check for a stream comes after the selectors
+    Responder(registry, request, resource)  # as upstream, only the check for a stream comes after the options
     selection = parse_selection(resource, target.namespace, target.name, query)
+    requested_revision(query)
     responder = Responder(registry, request, resource, is_watch=True)
     if resource.conversion is not None:
         return await open_converted_watch(registry, resource, selection, query, responder.format)
@@ -171,10 +176,18 @@ async def patch(registry: Registry, request: Request, target: RequestTarget) -> 
         obj = decoded_patch.apply(old)
         if not isinstance(obj, dict) or (resource.is_custom and not isinstance(obj.get("metadata"), dict)):
             raise bad_request("the result of the patch is not an object with metadata")
+        if target.subresource == "status" and isinstance(obj.get("status"), dict):
+            obj["status"] = dict(obj["status"])  # so that it is decoded again, which removes a zero time
         if kind == "strategic":  # upstream patches the Go type, which has neither apiVersion nor kind
             obj["apiVersion"], obj["kind"] = resource.api_version, resource.kind
         if not resource.is_custom and not obj.get("apiVersion"):
-            check_names(resource, {}, target.namespace, target.name)  # upstream cannot decode the metadata
+            # Upstream decodes it as the internal type, which knows none of the fields, not even the metadata.
+            unknown = [f"unknown field {go_quote(name)}" for name in obj if name not in ("kind", "apiVersion")]
+            if unknown and options.field_validation == STRICT:
+                raise decoded_patch.rejection(bad_request(f"strict decoding error: {', '.join(unknown)}"), old)
+            if options.field_validation == WARN:
+                request.warnings.extend(unknown)
+            check_names(resource, {}, target.namespace, target.name)
         try:
             if not resource.is_custom and (
                 obj.get("kind") != resource.kind or obj.get("apiVersion") != resource.api_version

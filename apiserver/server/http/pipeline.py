@@ -45,9 +45,9 @@ from apiserver.server.http.request_counts import (
     request_variant,
     resource_labels,
 )
-from apiserver.server.http.requests import Request, RequestTarget, write_timeout_s
+from apiserver.server.http.requests import Request, RequestTarget, check_timeout, write_timeout_s
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_pretty
-from apiserver.server.http.routes import check_accept, find_handler, find_target
+from apiserver.server.http.routes import check_accept, check_media_types, find_handler, find_target
 from apiserver.server.registry import Registry, set_write_author
 from kvcluster.support.process.tasks import cancel_tasks
 
@@ -128,7 +128,7 @@ class Pipeline:
             response = await (serve(request) if intercept is None else intercept(request, serve))
         finally:
             CURRENT_FEATURES.reset(token)
-        return indented(response) if wants_pretty(request) else response
+        return indented(response) if wants_pretty(request, response.status) else response
 
     async def _audit(self, request: Request) -> Response:
         assert self.auditor is not None
@@ -136,6 +136,8 @@ class Pipeline:
 
     async def _handle(self, request: Request) -> Response:
         try:
+            if "timeout" in request.query:
+                check_timeout(request)
             if len(request.body) > MAX_BODY_BYTES:
                 raise too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")
             # This comes first: the seat depends on the user, and a denied client must not use one or have its body
@@ -213,10 +215,13 @@ class Pipeline:
                 response = await self._extension(request, serve) or await serve(request)
             else:
                 handler, target, counts = route
-                if request.headers.get("accept", JSON) != JSON:
-                    check_accept(target.resource, request)
+                is_negotiated = request.headers.get("accept", JSON) != JSON
+                if is_negotiated:
+                    check_media_types(target.resource, request)
                 if target.resource.deprecation:
                     request.warnings.append(target.resource.deprecation)
+                if is_negotiated:
+                    check_accept(target.resource, request)
                 if target.resource.is_custom and self._cold_caches is not None:
                     self._cold_caches.check(request, target.resource)
                 response = await handler(self.registry, request, target)

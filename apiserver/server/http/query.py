@@ -187,17 +187,18 @@ def parse_page_request(query: Mapping[str, str]) -> PageRequest:
     if query.get("continue"):
         position = decode_continue(query["continue"])
         if value not in ("", "0"):
-            _list_revision(query)
+            checked_revision(query)
             raise bad_request("specifying resource version is not allowed when using continue")
         return PageRequest(None, False, limit, position)
     if not value:
         return PageRequest(None, False, limit) if limit else NEWEST
-    revision = _list_revision(query)
+    revision = checked_revision(query)
     match = query.get("resourceVersionMatch")
     return PageRequest(revision, match == EXACT or (not match and limit > 0 and revision > 0), limit)
 
 
-def _list_revision(query: Mapping[str, str]) -> int:
+def checked_revision(query: Mapping[str, str]) -> int:
+    """Works like `requested_revision`, but raises BadRequest, as upstream does where it reads from etcd."""
     try:
         return requested_revision(query)
     except StatusError as error:

@@ -186,23 +186,26 @@ class Request:
         return self._url
 
 
-def request_timeout_s(path: str, query: Mapping[str, str]) -> float:
-    """Returns the timeout in seconds, from the Go duration in `timeout` ("1m30s"). Raises BadRequest."""
+def request_timeout_s(query: Mapping[str, str]) -> float:
+    """Returns the timeout in seconds, from the Go duration in `timeout` ("1m30s"). See `check_timeout` for an invalid one."""
     value = query.get("timeout")
     if not value or parse_bool(query, "watch"):  # a watch has timeoutSeconds
         return REQUEST_TIMEOUT_S
-    seconds = parse_duration(value)
-    if seconds is None:
-        if read_request_info("GET", path, query).verb == "watch":  # the old form, with /watch/ in the path
-            return REQUEST_TIMEOUT_S
-        raise bad_request(f'invalid timeout specified in the request URL - time: invalid duration "{value}"')
+    seconds = parse_duration(value) or 0
     return min(seconds, REQUEST_TIMEOUT_S) if seconds > 0 else REQUEST_TIMEOUT_S
+
+
+def check_timeout(request: Request) -> None:
+    """Raises BadRequest for an invalid `timeout`, unless the request is a watch."""
+    value = request.query.get("timeout")
+    if value and request.info.verb != "watch" and parse_duration(value) is None:
+        raise bad_request(f'invalid timeout specified in the request URL - time: invalid duration "{value}"')
 
 
 def write_timeout_s(request: Request) -> float:
     """Returns the seconds until the deadline of a write whose `timeout` is valid."""
     limit_s = REQUEST_TIMEOUT_S if request.info.verb == "deletecollection" else WRITE_TIMEOUT_S
-    return min(limit_s, request_timeout_s(request.path, request.query)) if "timeout" in request.query else limit_s
+    return min(limit_s, request_timeout_s(request.query)) if "timeout" in request.query else limit_s
 
 
 class RequestTarget(NamedTuple):

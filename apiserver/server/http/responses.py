@@ -30,6 +30,7 @@ from apiserver.objects.meta import (
     encode,
     encode_sorted,
     encode_yaml,
+    hide_annotations,
     offload,
     partial_object,
     partial_object_list,
@@ -61,6 +62,7 @@ from apiserver.server.http.media import (
     YAML,
     ResponseFormat,
     accepts_gzip,
+    accepts_pretty,
     in_requested_version,
     negotiate,
 )
@@ -251,9 +253,9 @@ class Responder:
         resource, (form, media, _) = self._resource, self.format
         if form == TABLE:
             metadata = _version_of(stored.obj)
-            body = encode_form(self.format, self._table([stored], metadata))
+            body = self._encode_form(self._table([stored], metadata))
         elif form != OBJECT:
-            body = encode_form(self.format, as_partial_object(form, stored.obj))
+            body = self._encode_form(as_partial_object(form, stored.obj))
         elif media == JSON:
             body = stored.encoded + b"\n"
         elif media == PROTOBUF:
@@ -262,19 +264,25 @@ class Responder:
             body = encode_yaml(stored.obj)
         return Response(status, self._headers, body)
 
+    def _encode_form(self, form: Object) -> bytes:
+        return encode_form(self.format, hide_annotations(form, self._resource.field_annotations))
+
     def unstored_object(self, obj: Object) -> Response:
         """Responds with an object that has its own apiVersion and kind, such as the Status of a deletion."""
         return Response(200, self._headers, encode_as(self.format.media, obj))
 
     def _table(self, items: Sequence[Stored], metadata: Object) -> Object:
         include = parse_include_object(self._request.query)
-        uses_stored_json = include == INCLUDE_METADATA and self.format.media == JSON
+        uses_stored_json = (
+            include == INCLUDE_METADATA and self.format.media == JSON and not self._resource.field_annotations
+        )
         table = build_table(
             [stored.obj for stored in items],
             *self._resource.table,
             self._clock.now_s(),
             metadata=metadata,
             include_object=INCLUDE_NONE if uses_stored_json else include,
+            conditions=self._resource.row_conditions,
         )
         if uses_stored_json:
             for row, stored in zip(table["rows"], items, strict=True):
@@ -297,12 +305,12 @@ class Responder:
     def _list(self, items: Sequence[Stored], metadata: Object) -> Response:
         resource, (form, media, _) = self._resource, self.format
         if form == TABLE:
-            body = encode_form(self.format, self._table(items, metadata))
-        elif form != OBJECT and media == JSON:
+            body = self._encode_form(self._table(items, metadata))
+        elif form != OBJECT and media == JSON and not resource.field_annotations:
             partial_objects = [_partial_object_for_json(stored) for stored in items]
             body = encode_form(self.format, partial_object_list((), metadata) | {"items": partial_objects})
         elif form != OBJECT:
-            body = encode_form(self.format, partial_object_list([stored.obj for stored in items], metadata))
+            body = self._encode_form(partial_object_list([stored.obj for stored in items], metadata))
         elif media == PROTOBUF:
             messages = [protobuf_message(resource, stored) for stored in items]
             body = encode_list(resource.api_version, resource.list_kind, metadata, messages)
@@ -415,7 +423,8 @@ class Responder:
         def write(batch: Sequence[Stored]) -> bytes:
             if is_full_object:
                 return encode_items([protobuf_message(resource, stored) for stored in batch])
-            return encode_items([encode_message(PARTIAL_MESSAGE, partial_object(stored.obj)) for stored in batch])
+            forms = (hide_annotations(partial_object(stored.obj), resource.field_annotations) for stored in batch)
+            return encode_items([encode_message(PARTIAL_MESSAGE, form) for form in forms])
 
         async def encode_batch(batch: Sequence[Stored]) -> bytes:
             return await offload(self.encoding_cost(batch), write, batch)
@@ -635,12 +644,13 @@ Larger ones are long lists, which are indented chunk by chunk, or documents that
 """
 
 
-def wants_pretty(request: Request) -> bool:
+def wants_pretty(request: Request, status: int = 200) -> bool:
     """Returns true for `?pretty=true`, and for curl, wget and browsers unless they send `?pretty=false`.
 
-    A client can also ask for it in the header Accept.
+    A client can also ask for it in the header Accept. The `status` of the response matters, because an error has no Table.
     """
-    if request.headers.get("accept", "").startswith("application/json;pretty=1"):
+    accept = request.headers.get("accept", "")
+    if "pretty" in accept and accepts_pretty(accept, RESOURCE_FORMS if status < 400 else (OBJECT,)):
         return True
     pretty = request.query.get("pretty")
     if pretty:

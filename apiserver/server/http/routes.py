@@ -98,13 +98,17 @@ def _check_custom_path(resource: Resource, info: RequestInfo) -> None:
         raise bad_request("name must be provided")
 
 
+def check_media_types(resource: Resource, request: Request) -> None:
+    """Raises NotAcceptable if upstream's router would. Unlike the error of `check_accept`, this one has no warnings."""
+    if not resource.is_custom and request.info.subresource not in LONG_RUNNING_SUBRESOURCES:
+        check_route(request.headers["accept"], request.info.verb in _ACROSS_NAMESPACES)
+
+
 def check_accept(resource: Resource, request: Request) -> None:
     """Raises NotAcceptable before a request has any effect, unless it is for a stream of a pod or a proxy."""
     accept, info = request.headers["accept"], request.info
     if info.subresource in LONG_RUNNING_SUBRESOURCES:
         return
-    if not resource.is_custom:
-        check_route(accept, info.verb in _ACROSS_NAMESPACES)
     if info.verb not in _ACROSS_NAMESPACES:  # a list or a watch first checks its options
         is_readable = "get" in (resource.find_subresource(info.subresource) or resource).verbs
         has_table = is_readable and info.subresource not in resource.subresources_without_table

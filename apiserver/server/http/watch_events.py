@@ -11,7 +11,16 @@ from collections.abc import Hashable, Mapping
 
 from apiserver.errors import StatusError
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import Object, build_table, encode, partial_object, sorted_copy, with_zero_values
+from apiserver.objects.meta import (
+    Object,
+    build_table,
+    encode,
+    hide_annotations,
+    merge_patch,
+    partial_object,
+    sorted_copy,
+    with_zero_values,
+)
 from apiserver.objects.protobuf import encode_message, watch_frame, wrap
 from apiserver.server.http.media import OBJECT, PROTOBUF, TABLE, ResponseFormat, in_requested_version
 from apiserver.server.http.responses import encode_as, parse_include_object, protobuf_message
@@ -29,7 +38,7 @@ def build_renderer(resource: Resource, format: ResponseFormat, query: Mapping[st
     if format.form == TABLE:
         render = _TableRenderer(resource, format, parse_include_object(query), clock)
     elif format.form != OBJECT:
-        render = _MetadataRenderer(format)
+        render = _MetadataRenderer(resource, format)
     else:
         render = _ProtobufRenderer(resource) if format.media == PROTOBUF else JsonRender()
     return render if resource.hub is None else _VersionRenderer(resource, render)
@@ -63,20 +72,23 @@ class _TableRenderer:
         table = build_table(
             [obj], *resource.table, self._clock.now_s(),
             metadata={"resourceVersion": obj["metadata"].get("resourceVersion", "")},
-            include_object=self._include, with_columns=first,
+            include_object=self._include, with_columns=first, conditions=resource.row_conditions,
         )  # fmt: skip
+        hide_annotations(table, resource.field_annotations)
         return _encode_event(type, in_requested_version(self._format, table), self._format.media)
 
 
 class _MetadataRenderer:
     """Renders the metadata of objects (PartialObjectMetadata)."""
 
-    def __init__(self, format: ResponseFormat) -> None:
+    def __init__(self, resource: Resource, format: ResponseFormat) -> None:
         self.key: Hashable = format
+        self._resource = resource
         self._format = format
 
     def __call__(self, type: str, stored: Stored, first: bool) -> bytes:
-        return _encode_event(type, in_requested_version(self._format, partial_object(stored.obj)), self._format.media)
+        form = hide_annotations(partial_object(stored.obj), self._resource.field_annotations)
+        return _encode_event(type, in_requested_version(self._format, form), self._format.media)
 
 
 class _VersionRenderer:
@@ -122,7 +134,7 @@ def encode_bookmark(resource: Resource, revision: int, format: ResponseFormat, *
     elif resource.is_custom:  # it has no zero values, and its keys are sorted
         obj = sorted_copy(obj)
     else:
-        obj = with_zero_values(obj, resource.schema)
+        obj = with_zero_values(merge_patch(obj, resource.empty_fields), resource.schema)
     if format.form == OBJECT and format.media == PROTOBUF:
         message = encode_message(resource.schema_name, obj)
         return watch_frame(BOOKMARK, wrap(resource.api_version, resource.kind, message))

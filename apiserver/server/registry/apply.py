@@ -86,11 +86,18 @@ async def apply_object(
     writer = build_write_context(resource, subresource, options, now, VersionConverter(registry, resource, subresource))
     shape = resource.shape
     sent = _Configuration(config)
+    has_effect = True
 
     def change(live: Object) -> Object:
+        nonlocal has_effect
         if resource.may_not_fit and not resource.conforms(live):
             check_live(shape, live)
         merged, entries = apply_configuration(shape, live, sent.read(), writer, force=force)
+        if live and (resource.rules.raw_fields or resource.uses_hub_hooks):
+            # Before decoding, because even an empty map makes upstream convert the object and encode its raw fields again.
+            has_effect = not (
+                merged.get("metadata") and has_same_content(merged, live) and has_same_metadata(merged, live)
+            )
         if resource.is_custom:
             obj = _decode_custom(resource, merged, live)
         elif merged is sent.read():
@@ -113,22 +120,9 @@ async def apply_object(
             _refresh_last_applied(metadata, sent.read())
         return obj
 
-    options = options._replace(tracks_fields=False)
+    options = options._replace(tracks_fields=False, has_effect=lambda: has_effect)
     write = Write(resource, namespace, name, change, subresource, options, sets_defaults=not resource.is_custom)
-    return await registry.update_or_create(_with_effect(write) if resource.rules.raw_field else write)
-
-
-def _with_effect(write: Write) -> Write:
-    """Returns a write whose options tell whether the configuration has changed the object, before any field was reset."""
-    has_effect = True
-
-    def change(live: Object) -> Object:
-        nonlocal has_effect
-        obj = write.change(live)
-        has_effect = not (live and has_same_content(obj, live) and has_same_metadata(obj, live))
-        return obj
-
-    return write._replace(change=change, options=write.options._replace(has_effect=lambda: has_effect))
+    return await registry.update_or_create(write)
 
 
 def _decode_builtin(resource: Resource, take_merged: Callable[[], Object], sent: _Configuration) -> Object:
@@ -166,8 +160,6 @@ def check_configuration(config: Object, api_version: str, kind: str) -> None:
     if actual_api_version != api_version or actual_kind != kind:
         group, _, version = str(actual_api_version or "").rpartition("/")
         raise bad_request(f"invalid object type: {group}/{version}, Kind={actual_kind or ''}")
-    if not isinstance(config.get("metadata") or {}, dict):
-        raise bad_request("metadata of the patch must be a map")
 
 
 def _refresh_last_applied(metadata: Object, config: Object) -> None:

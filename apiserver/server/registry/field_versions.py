@@ -16,7 +16,7 @@ from apiserver.errors import StatusError
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.decoding import decode_object
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import FieldVersion, Object, check_typed, deep_copy, offload, sorted_json
+from apiserver.objects.meta import FieldVersion, Object, check_typed, deep_copy, offload, sorted_json, wrap_integers
 from apiserver.server.registry.resources import ServedResources
 
 P = ParamSpec("P")
@@ -77,7 +77,9 @@ class VersionConverter:
         source = self._find_builtin(obj["apiVersion"])
         if source is None or source is target:
             return obj
-        converted = target.from_hub(source.to_hub(_with_zero_values(source, deep_copy(obj))))
+        converted = target.from_hub(
+            source.to_hub(_with_zero_values(source, wrap_integers(deep_copy(obj), source.schema)))
+        )
         return _with_zero_values(target, converted)
 
     def _convert_custom(self, target: Resource, obj: Object) -> Object:

@@ -159,11 +159,10 @@ def check_names(resource: Resource, metadata: Object, namespace: str, name: str)
 
 
 def clear_storage_fields(metadata: Object, options: WriteOptions) -> str:
-    """Removes resourceVersion and selfLink from a new object. Returns that version, which only a dry run shows, or "".
+    """Removes the resourceVersion from a new object. Returns that version, which only a dry run shows, or "".
 
     Raises a 500 if a create has a resourceVersion. Kubernetes ignores one that is not a number.
     """
-    metadata.pop("selfLink", None)
     if "resourceVersion" not in metadata:
         return ""
     version: str = metadata.pop("resourceVersion")
@@ -226,7 +225,6 @@ def check_resource_version(resource: Resource, obj: Object, old: Object) -> None
 def restore_system_fields(obj: Object, old: Object) -> None:
     """Restores the metadata that clients may not change. Validation rejects a new UID, deletionTimestamp or grace period."""
     metadata, old_metadata = obj["metadata"], old["metadata"]
-    metadata.pop("selfLink", None)
     restore_fields(metadata, old_metadata, "creationTimestamp", "generation")
     if not metadata.get("uid"):
         restore_fields(metadata, old_metadata, "uid")
@@ -316,6 +314,8 @@ def track_create(
     if (resource.lifetime_s and options.is_from_component) or (resource.may_not_fit and not _can_track(resource, obj)):
         return
     view = resource.from_hub(deep_copy(obj)) if resource.uses_hub_hooks else obj
+    if resource.as_encoded is not None:
+        view = resource.as_encoded(view)
     writer = build_write_context(resource, "", options, now, find_version)
     if "f:status" in writer.reset:  # hot path: its fields need not be collected
         view = {key: value for key, value in view.items() if key != "status"}
@@ -335,6 +335,8 @@ def track_update(resource: Resource, obj: Object, old: Object, writer: WriteCont
         before, after = old, obj
         if resource.uses_hub_hooks:
             before, after = resource.from_hub(deep_copy(old)), resource.from_hub(deep_copy(obj))
+        if resource.as_encoded is not None:
+            after = resource.as_encoded(after)
         entries = update_entries(resource.shape, before, after, writer, sent)
         if sent and sent != old["metadata"].get("managedFields"):
             _check_entries(resource, obj, entries)

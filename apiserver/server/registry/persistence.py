@@ -19,12 +19,20 @@ from apiserver.errors import StatusError, conflict
 from apiserver.features import FeatureSet
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import Object, check_deadline, deep_copy, encode, encode_sorted, without_deadline
+from apiserver.objects.meta import (
+    Object,
+    check_deadline,
+    deep_copy,
+    encode,
+    encode_sorted,
+    with_zero_values,
+    without_deadline,
+)
 from apiserver.server.admission import EMPTY_VALUES, Attributes, RelatedUpdate, Step, WriteOptions
 from apiserver.server.registry import deletion
 from apiserver.server.registry.leases import Leases
 from apiserver.server.registry.metadata import clear_storage_fields, is_unchanged, revision_or_zero
-from apiserver.server.registry.raw_data import RawTexts, choose_texts, find_texts, with_texts
+from apiserver.server.registry.raw_data import RawTexts, choose_texts, stored_texts, with_texts
 from apiserver.server.registry.resources import ServedResources
 from apiserver.server.storage import Replacement, Stored, encode_value
 from kvcluster.client import Client
@@ -144,9 +152,13 @@ class Persistence(ServedResources):
         obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
         if old is not None and deletion.is_ready_for_removal(resource, obj):
             is_removed = options.dry_run or await self._remove(resource, old, obj) is not None
+            if not resource.is_custom:
+                obj = with_zero_values(obj, resource.stored.schema)
             return Stored(old.key, encode_value(obj, resource.is_custom), old.revision) if is_removed else None
+        if "selfLink" in obj["metadata"] and not options.dry_run:
+            del obj["metadata"]["selfLink"]
         obj = resource.as_stored(obj, attributes.old if old is before else None)
-        raw_texts = choose_texts(self, attributes, obj, before) if resource.raw_field else None
+        raw_texts = choose_texts(self, attributes, obj, before) if resource.raw_fields else None
         if old is None:
             if options.dry_run:
                 store = self.store(resource)
@@ -181,7 +193,7 @@ class Persistence(ServedResources):
             obj = await self.to_stored(resource, deep_copy(obj))
         if attributes.options.dry_run:
             return Stored(old.key, encode_value(obj, resource.is_custom), old.revision)
-        raw_texts = find_texts(old.value, resource.raw_field.path) if resource.raw_field else None
+        raw_texts = stored_texts(resource, old)
         return await self._write(
             resource, attributes.namespace, attributes.name, old, obj, needs_owners=False, raw_texts=raw_texts
         )

@@ -16,13 +16,14 @@ from typing import Any
 
 import orjson
 
-from apiserver.errors import invalid
-from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import Object, equal_json, format_time, immutable
+from apiserver.errors import Cause
+from apiserver.objects.kinds.resource import RawField, Resource
+from apiserver.objects.meta import Object, equal_json, find_field, format_time, immutable
 from apiserver.server.admission import Attributes, WriteOptions
 from apiserver.server.registry.field_versions import VersionConverter
 from apiserver.server.registry.metadata import build_write_context, track_update
 from apiserver.server.registry.resources import ServedResources
+from apiserver.server.registry.validation import FindCauses
 from apiserver.server.storage import Stored
 
 Place = tuple[str | int, ...]
@@ -38,22 +39,54 @@ _ESCAPE = re.compile(r"\\(?:u00(3c|3e|26)|.)")
 _DECODER = json.JSONDecoder()
 
 
-def choose_texts(registry: ServedResources, attributes: Attributes, obj: Object, before: Stored | None) -> RawTexts:
-    """Returns the texts in which a valid object stores its raw fields.
+def add_text_errors(find_causes: FindCauses, attributes: Attributes, before: Stored, obj: Object) -> list[Cause]:
+    """Returns the errors of `find_causes` for an update, and one for each immutable field with a new text."""
+    causes = find_causes(obj)
+    for field in attributes.resource.raw_fields:
+        if field.immutable and _compare_texts(field, attributes, obj, before)[1]:
+            cause = immutable(field.immutable, find_field(obj, field.immutable))
+            if not any(known.field == cause.field and known.message.endswith("is immutable") for known in causes):
+                causes.append(cause)
+    return causes
 
-    If they are not the stored texts, it raises Invalid for an immutable field, and otherwise records the change in `obj`.
-    """
-    resource, options = attributes.resource, attributes.options
-    field = resource.raw_field
-    assert field is not None
+
+def choose_texts(registry: ServedResources, attributes: Attributes, obj: Object, before: Stored | None) -> RawTexts:
+    """Returns the texts in which a valid object stores its raw fields. Records a change of a text in `obj`."""
+    options = attributes.options
+    assert isinstance(options, WriteOptions)
+    chosen: RawTexts = {}
+    for field in attributes.resource.raw_fields:
+        texts, changed = _compare_texts(field, attributes, obj, before)
+        chosen |= texts
+        if before is not None and changed and not field.immutable:
+            obj["metadata"]["generation"] = before.obj["metadata"].get("generation", 0) + 1
+            if options.tracks_fields:
+                _take_ownership(registry, attributes.requested, options, obj, changed[0])
+    return chosen
+
+
+def stored_texts(resource: Resource, stored: Stored) -> RawTexts:
+    """Returns the texts of all raw fields of a stored object."""
+    texts: RawTexts = {}
+    for field in resource.raw_fields:
+        texts |= find_texts(stored.value, field.path)
+    return texts
+
+
+def _compare_texts(
+    field: RawField, attributes: Attributes, obj: Object, before: Stored | None
+) -> tuple[RawTexts, list[Place]]:
+    """Returns the texts that a write gives to a raw field, and the places at which they differ from stored ones."""
+    options = attributes.options
     assert isinstance(options, WriteOptions)
     values = dict(_find_values(obj, field.path.split("."), ()))
     if not values:
-        return {}
+        return {}, []
     old_texts = {} if before is None else find_texts(before.value, field.path)
     media = options.content_type.partition(";")[0].strip()
+    subresource = "status" if field.path.startswith("status.") else ""  # other writes restore the field
     # Our components cannot repeat the text, because they do not send protobuf, which carries it as it is.
-    keeps_text = before is not None and (options.is_from_component or bool(attributes.subresource))
+    keeps_text = before is not None and (options.is_from_component or attributes.subresource != subresource)
     if keeps_text or not options.has_effect():
         sent = old_texts
     elif media == _JSON:
@@ -70,15 +103,7 @@ def choose_texts(registry: ServedResources, attributes: Attributes, obj: Object,
         else orjson.dumps(value).decode()
         for place, value in values.items()
     }
-    changed = [place for place, text in texts.items() if old_texts.get(place, text) != text]
-    if before is not None and changed:
-        if field.immutable:
-            cause = immutable(field.immutable, obj[field.immutable])
-            raise invalid(resource.group, resource.kind, attributes.name, [cause])
-        obj["metadata"]["generation"] = before.obj["metadata"].get("generation", 0) + 1
-        if options.tracks_fields:
-            _take_ownership(registry, attributes.requested, options, obj, changed[0])
-    return texts
+    return texts, [place for place, text in texts.items() if old_texts.get(place, text) != text]
 
 
 def _take_ownership(

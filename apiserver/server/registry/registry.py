@@ -70,6 +70,7 @@ from apiserver.server.registry.metadata import (
     wipe_system_fields,
 )
 from apiserver.server.registry.persistence import MAX_CONFLICTS, Allocator, Persistence
+from apiserver.server.registry.raw_data import add_text_errors
 from apiserver.server.registry.resources import as_served
 from apiserver.server.registry.validation import (
     FindCauses,
@@ -193,8 +194,11 @@ class Registry(Persistence):
     async def _try_create(self, attributes: Attributes, steps: Steps, now: str) -> Stored | None:
         """Makes one attempt to create the mutated object. Returns None if the name exists."""
         resource, obj = attributes.resource, attributes.obj
-        if attributes.options.verb in UPDATE_VERBS and is_enabled("CreateByUpdateWipesMetadata"):
-            wipe_system_fields(obj["metadata"])
+        if attributes.options.verb in UPDATE_VERBS:
+            if is_enabled("CreateByUpdateWipesMetadata"):
+                wipe_system_fields(obj["metadata"])
+            elif obj["metadata"].get("deletionTimestamp", "") is None:  # the zero time
+                del obj["metadata"]["deletionTimestamp"]
         uid = self.identities.uid(attributes.requested, attributes.namespace, obj["metadata"].get("name", ""))
         fill_system_fields(resource, obj, attributes.namespace, uid, now)
         for prepare in steps.prepare:
@@ -276,6 +280,8 @@ class Registry(Persistence):
             await prepare(attributes)
         prepare_update(write, attributes.obj, old, now)
         find_causes = partial(find_update_errors, write, old, before.is_checked)
+        if resource.raw_fields:
+            find_causes = partial(add_text_errors, find_causes, attributes, before)
         return await self._finish(attributes, steps, find_causes, before, write.projection)
 
     async def _read_change(self, write: Write, before: Stored, now: str) -> Attributes:
@@ -291,7 +297,7 @@ class Registry(Persistence):
         else:
             obj = apply_change(write, seen, shares_fields)
         if served is not resource:
-            obj = changed_to_hub(write, obj, seen, old)
+            obj = changed_to_hub(write, obj, old)
         # A spec that is still the stored one already has its defaults, and is shared with the cache, so it is
         # read-only.
         has_new_spec = not shares_fields or (not write.is_internal and obj.get("spec") is not old["spec"])

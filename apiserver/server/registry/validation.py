@@ -46,6 +46,8 @@ async def validate_object(attributes: Attributes, find_causes: FindCauses) -> No
         causes = find_causes(obj)
     if causes and (errors := _warn_about_ratcheted(causes, warn)):
         raise invalid(resource.stored.group, resource.kind, obj["metadata"].get("name", ""), errors)
+    if resource.as_encoded is not None:
+        obj = attributes.obj = resource.as_encoded(obj)
     if resource.canonicalize is not None:
         resource.canonicalize(obj)
     if resource.warn is not None and attributes.subresource in ("", "scale"):
@@ -122,4 +124,6 @@ def _validate_update(write: Write, old: Object, is_checked: bool, obj: Object) -
                 causes += validate.name_prefix(obj)
             if not has_same_content(obj, old) or (resource.validates_annotations and has_new_metadata):
                 causes += _new_causes(validate.rules, obj, old)
+            else:
+                causes += resource.validate_kept(obj)
     return causes if write.is_internal else causes + resource.validate_update(obj, old)

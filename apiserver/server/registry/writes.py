@@ -15,8 +15,6 @@ from apiserver.server.admission import WriteOptions
 from apiserver.server.registry.metadata import (
     check_uid,
     ensure_namespace,
-    has_same_content,
-    has_same_metadata,
     restore_system_fields,
 )
 
@@ -127,14 +125,14 @@ def copy_shared_fields(subtree: Object, old: Object, levels: int = 2) -> None:
             copy_shared_fields(value, before, levels - 1)
 
 
-def changed_to_hub(write: Write, obj: Object, seen: Object, old: Object) -> Object:
+def changed_to_hub(write: Write, obj: Object, old: Object) -> Object:
     """Converts a changed object to the hub version, through which all other versions are converted.
 
-    `seen` is the old object in the requested version. An apply that changes only managedFields keeps the old object,
+    An apply that changes only managedFields keeps the old object,
     because a conversion round trip may change the object: for example, the CPU metric of an HPA moves to the end of its
     list (upstream: managedFieldsUpdater.Apply).
     """
-    if write.options.tracks_fields or not has_same_content(obj, seen) or not has_same_metadata(obj, seen):
+    if write.options.has_effect():
         return write.resource.to_hub(obj)
     kept: Object = deep_copy(old)
     restore(kept["metadata"], obj["metadata"], "managedFields")

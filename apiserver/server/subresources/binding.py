@@ -9,7 +9,7 @@ from functools import partial
 
 from apiserver.errors import StatusError, bad_request, conflict
 from apiserver.features import is_enabled
-from apiserver.objects.kinds.metadata import validate_annotations, validate_labels
+from apiserver.objects.kinds.metadata import check_path_segment, validate_annotations, validate_labels
 from apiserver.objects.meta import Object, format_time, missing, not_supported
 from apiserver.server.http import Handlers, Request, RequestTarget, Response, read_subresource_body, write_options
 from apiserver.server.registry import Registry, Write, failed_precondition
@@ -25,6 +25,8 @@ async def post_binding(registry: Registry, request: Request, target: RequestTarg
     sent, node = binding["metadata"], binding["target"]
     if not (name := sent.get("name")):
         raise bad_request("Name parameter required.")
+    if problems := check_path_segment(name):
+        raise bad_request(f'Name parameter invalid: "{name}": {";".join(problems)}')
 
     def assign(pod: Object) -> Object:
         metadata, spec = dict(pod["metadata"]), pod["spec"]

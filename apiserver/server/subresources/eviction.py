@@ -71,7 +71,7 @@ async def post_eviction(registry: Registry, request: Request, target: RequestTar
 async def _evict(registry: Registry, target: RequestTarget, eviction: Object, write: WriteOptions) -> None:
     """Evicts a pod. Raises NotFound, Conflict, TooManyRequests, Forbidden or Invalid."""
     sent = eviction.get("deleteOptions") or {}
-    options = parse_delete_options(sent)._replace(is_admitted=False)
+    options = parse_delete_options(sent)._replace(is_admitted=False, warn=write.warn)
     options = options._replace(dry_run=options.dry_run or write.dry_run)
     for _ in range(EVICTION_RETRIES):
         stored = await registry.get(target.resource, target.namespace, target.name)
@@ -134,13 +134,13 @@ async def _delete(registry: Registry, target: RequestTarget, sent: Object, optio
         now = format_time(registry.clock.now_s())
 
         def add_disruption_condition(pod: Object) -> None:
-            check_preconditions(target.resource, pod, options)
+            # Only this step ignores empty preconditions.
+            given = options._replace(uid=options.uid or None, resource_version=options.resource_version or None)
+            check_preconditions(target.resource, pod, given)
             fields = {"reason": "EvictionByEvictionAPI", "message": "Eviction API: evicting"}
-            if (pod.get("status") or {}).get("observedGeneration"):
-                fields["observedGeneration"] = pod["metadata"].get("generation", 0)
             set_condition_true(pod, "DisruptionTarget", now, **fields)
 
-        write = WriteOptions(is_admitted=False)
+        write = WriteOptions(is_admitted=False, warn=options.warn)
         stored = await registry.update(
             Write(
                 target.resource,

@@ -22,7 +22,7 @@ from typing import Any
 from apiserver.errors import Cause, bad_request, invalid
 from apiserver.features import is_enabled
 from apiserver.objects.kinds.authorization import selector_errors, validate_selectors
-from apiserver.objects.meta import Object, child, format_time
+from apiserver.objects.meta import Object, child, format_time, with_zero_values
 from apiserver.objects.meta import invalid as invalid_field
 from apiserver.server.auth import AuthorizationRequest, User
 from apiserver.server.http import (
@@ -63,7 +63,7 @@ def _require(field: str, message: str, review: Object) -> None:
 
 def _respond(request: Request, target: RequestTarget, obj: Object) -> Response:
     type_meta = {"kind": target.resource.kind, "apiVersion": target.resource.api_version}
-    return object_response(request, type_meta | obj, 201)
+    return object_response(request, with_zero_values(type_meta | obj, target.resource.schema), 201)
 
 
 # Users ----------------------------------------------------------------------------------------------------------------

@@ -108,7 +108,7 @@ async def patch_scale(registry: Registry, request: Request, target: RequestTarge
 
         def edit(live: Object, writer: WriteContext) -> tuple[Object, list[Object] | None]:
             scale: Object = decoded_patch.apply(live)
-            if not isinstance(scale, dict) or not isinstance(scale.get("metadata"), dict):
+            if not isinstance(scale, dict) or scale.get("metadata") is None:
                 raise bad_request("the result of the patch is not an object with metadata")
             try:
                 warnings = decode_object(

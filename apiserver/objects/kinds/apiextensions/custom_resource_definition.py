@@ -129,6 +129,7 @@ def _default(crd: Object) -> None:
         service.setdefault("port", 443)
     if spec.get("preserveUnknownFields") is False:
         del spec["preserveUnknownFields"]
+    _drop_empty_webhook(crd)  # before managedFields are computed, so that nobody owns it
     status = crd.get("status") or {}
     if not status.get("storedVersions") and (stored := _storage_versions(crd)):
         crd["status"] = {**status, "storedVersions": stored}
@@ -137,7 +138,8 @@ def _default(crd: Object) -> None:
 def _drop_empty_webhook(crd: Object) -> None:
     """Removes a conversion webhook without settings, for which the version that Kubernetes stores has no field."""
     conversion = crd["spec"].get("conversion") or {}
-    if "webhook" in conversion and not any(conversion["webhook"].values()):
+    webhook = conversion.get("webhook")
+    if webhook is not None and "clientConfig" not in webhook and not webhook.get("conversionReviewVersions"):
         crd["spec"] = {**crd["spec"], "conversion": {"strategy": conversion["strategy"]}}
 
 

@@ -42,7 +42,7 @@ RESOURCE = declare(
         column("Revision", "revision", 0),
         AGE,
     ),
-    raw_field=RawField("data", immutable="data"),
+    raw_fields=(RawField("data", immutable="data"),),
     validate=_validate,
     validate_update=immutable_fields("data"),
 )

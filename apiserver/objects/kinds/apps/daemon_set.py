@@ -133,6 +133,8 @@ RESOURCE = declare(
         AGE,
         *workload_columns(),),
     tracks_generation=True,
+    field_annotations=(TEMPLATE_GENERATION,),
+    empty_fields={"metadata": {"annotations": {TEMPLATE_GENERATION: "0"}}},
     defaults=_default,
     prepare_create=_prepare_create,
     prepare_update=_prepare_update,

@@ -121,6 +121,7 @@ RESOURCE = declare(
         *container_columns(),
         wide("Selector", "spec.selector", None, show=_format_selector),),
     tracks_generation=True,
+    empty_fields={"spec": {"replicas": 0}},
     scale=ScalePaths(),
     defaults=_default,
     prepare_create=empty_status,

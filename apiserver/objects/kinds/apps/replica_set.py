@@ -55,6 +55,7 @@ RESOURCE = declare(
     "apps/v1 replicasets",
     table=table_of(*COLUMNS, *workload_columns()),
     tracks_generation=True,
+    empty_fields={"spec": {"replicas": 0}},
     scale=ScalePaths(),
     defaults=_default,
     prepare_create=empty_status,

@@ -162,6 +162,7 @@ RESOURCE = declare(
     check_name=check_dns1123_label,
     table=table_of(NAME, READY, AGE, *container_columns()),
     tracks_generation=True,
+    empty_fields={"spec": {"replicas": 0}},
     scale=ScalePaths(),
     defaults=_default,
     prepare_create=empty_status,

@@ -166,7 +166,7 @@ def _validate_target(target: Object, path: str, field: str) -> Causes:
         if utilization is not None and average is not None:
             yield forbidden(f"{path}.averageValue", "may not set both a target raw value and a target utilization")
     elif field == "pods":
-        if average is None or parse_quantity(average) <= 0:
+        if average is None:
             yield missing(f"{path}.averageValue", "must specify a positive target averageValue")
     elif value is None and average is None:
         wanted = (

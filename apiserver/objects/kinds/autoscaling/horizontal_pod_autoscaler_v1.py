@@ -176,7 +176,10 @@ def _metric_to_v1(metric: Object, side: str) -> Object:
             continue
         converted: Object = {field: new[field] for field in ("name", "container") if field in new}
         if "describedObject" in new:
-            converted["target"] = new["describedObject"]
+            described = new["describedObject"]
+            converted["target"] = {
+                name: described[name] for name in ("kind", "name", "apiVersion") if name in described
+            }
         if "metric" in new:
             converted["metricName"] = new["metric"].get("name", "")
             if "selector" in new["metric"]:
@@ -256,4 +259,8 @@ def _from_internal(value: Any, fields: Object | None) -> Any:
     return {name: _from_internal(inner, fields[name]) for name, inner in given.items() if inner is not None}
 
 
-RESOURCE = declare("autoscaling/v1 horizontalpodautoscalers", hub=HubConversion(V2, _to_v2, _from_v2))
+RESOURCE = declare(
+    "autoscaling/v1 horizontalpodautoscalers",
+    hub=HubConversion(V2, _to_v2, _from_v2),
+    field_annotations=(_METRICS, _CURRENT, _CONDITIONS, _BEHAVIOR),
+)

@@ -119,7 +119,7 @@ _SCHEDULING_DIRECTIVES = ("nodeSelector", "tolerations", "schedulingGates")
 def _validate_update(job: Object, old: Object) -> Causes:
     """Validates an update. The pod template of a Job is immutable. Parallelism and suspension can change."""
     spec, before = job["spec"], old["spec"]
-    if spec != before:
+    if spec != before or job["metadata"].get("uid") != old["metadata"].get("uid"):
         had_prefixed = template_labels(nested(before, "template")).keys() >= {_UID_LABEL, _NAME_LABEL}
         yield from _validate_generated_selector(job, spec, needs_prefixed=had_prefixed)
     yield from _validate_completions(spec, before)
@@ -185,7 +185,12 @@ def _format_status(job: Object) -> str:
     if job["metadata"].get("deletionTimestamp"):
         return "Terminating"
     return next(
-        (condition for condition in ("Suspended", "FailureTarget") if is_condition_true(job, condition)), "Running"
+        (
+            condition
+            for condition in ("Suspended", "FailureTarget", "SuccessCriteriaMet")
+            if is_condition_true(job, condition)
+        ),
+        "Running",
     )
 
 

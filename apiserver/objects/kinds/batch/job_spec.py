@@ -183,7 +183,7 @@ def _validate_success_policy(spec: Object, path: str) -> list[Cause]:
             causes.append(too_long(f"{where}.succeededIndexes", _MAX_SUCCEEDED_INDEXES_BYTES))
         elif indexes is not None:
             parsed, problems = parse_indexes(f"{where}.succeededIndexes", indexes, total)
-            chosen = sum(map(len, parsed))
+            chosen = 0 if problems else sum(map(len, parsed))
             causes += problems
         causes += not_negative(count, f"{where}.succeededCount")
         if count is not None and count > total:
@@ -196,7 +196,7 @@ def _validate_success_policy(spec: Object, path: str) -> list[Cause]:
 
 
 def parse_indexes(path: str, indexes: str, completions: int) -> tuple[list[range], list[Cause]]:
-    """Parses completion indexes such as "1,3-5". Returns their ranges and the validation errors."""
+    """Parses completion indexes such as "1,3-5". Returns their ranges up to the first error, and that error."""
     last, ranges = -1, []
     try:
         for interval in indexes.split(",") if indexes else ():
@@ -214,7 +214,7 @@ def parse_indexes(path: str, indexes: str, completions: int) -> tuple[list[range
                 last = int(limit)
             ranges.append(range(int(limits[0]), last + 1))
     except ValueError as error:
-        return [], [invalid(path, indexes, f"error parsing {path.rpartition('.')[2]}: {error}")]
+        return ranges, [invalid(path, indexes, f"error parsing {path.rpartition('.')[2]}: {error}")]
     return ranges, []
 
 

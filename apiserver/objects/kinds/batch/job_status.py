@@ -14,6 +14,7 @@ from apiserver.errors import Cause
 from apiserver.objects.kinds.batch.job_spec import INDEXED, parse_indexes
 from apiserver.objects.kinds.fields import as_go_struct, fields_not_negative
 from apiserver.objects.meta import (
+    ZERO_TIMES,
     Object,
     duplicate,
     find_condition,
@@ -48,7 +49,7 @@ class _StatusUpdate:
 
     def __init__(self, job: Object, old: Object) -> None:
         self.spec = job["spec"]
-        self.status, self.before = job.get("status") or {}, old.get("status") or {}
+        self.status, self.before = _status(job), _status(old)
         self.conditions, self.old_conditions = _conditions(job), _conditions(old)
         suspended = find_condition(job, "Suspended") or {}
         self.is_resumed = is_condition_true(old, "Suspended") and suspended.get("status") == "False"
@@ -60,6 +61,15 @@ class _StatusUpdate:
     def changes(self, *names: str) -> bool:
         """Returns whether the update changes one of these fields or conditions."""
         return not self._changed.isdisjoint(names)
+
+
+def _status(job: Object) -> Object:
+    """Returns the status. A time that is null is set: it is Go's zero time, which precedes all others."""
+    status = job.get("status") or {}
+    for field in ("startTime", "completionTime"):
+        if field in status and status[field] is None:
+            status = {**status, field: ZERO_TIMES[0]}
+    return status
 
 
 def _conditions(job: Object) -> set[str]:

@@ -8,6 +8,7 @@ Upstream: pkg/apis/certificates/validation, pkg/registry/certificates/certificat
 from __future__ import annotations
 
 from base64 import b64decode
+from collections import Counter
 
 from apiserver.errors import Causes
 from apiserver.objects.kinds.certificates.signers import validate_signer
@@ -107,15 +108,14 @@ def _validate_conditions(conditions: list[Object]) -> Causes:
         allowed = ("True",) if kind in (_APPROVED, _DENIED, _FAILED) else ("False", "True", "Unknown")
         yield from choice(status, f"{where}.status", allowed)
         if {_APPROVED: _DENIED, _DENIED: _APPROVED}.get(kind) in seen:
-            yield invalid(f"{where}.type", kind, "Approved and Denied conditions are mutually exclusive")
+            yield invalid("status.conditions", kind, "Approved and Denied conditions are mutually exclusive")
         yield from unique(kind, f"{where}.type", seen)
 
 
 def _validate_status(request: Object, old: Object) -> Causes:
     yield from _validate_conditions(_conditions(request))
-    added = {condition.get("type") for condition in _conditions(request)} - {
-        condition.get("type") for condition in _conditions(old)
-    }
+    added = Counter(condition.get("type") for condition in _conditions(request))
+    added -= Counter(condition.get("type") for condition in _conditions(old))
     for kind in (_APPROVED, _DENIED):
         if kind in added:
             yield forbidden("status.conditions", f'updates may not add a condition of type "{kind}"')

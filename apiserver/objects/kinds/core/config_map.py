@@ -11,6 +11,7 @@ from base64 import b64decode
 
 from apiserver.errors import Cause
 from apiserver.objects.kinds.declare import declare
+from apiserver.objects.kinds.strategy import without_empty
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, check_config_key, forbidden, invalid, too_long
 
@@ -33,7 +34,7 @@ def validate_immutable(obj: Object, old: Object, *fields: str) -> list[Cause]:
     if not old.get("immutable"):
         return []
     causes = [] if obj.get("immutable") else [forbidden("immutable", _IMMUTABLE)]
-    return causes + [forbidden(name, _IMMUTABLE) for name in fields if (obj.get(name) or {}) != (old.get(name) or {})]
+    return causes + [forbidden(name, _IMMUTABLE) for name in fields if obj.get(name) != old.get(name)]
 
 
 def _validate(config_map: Object) -> list[Cause]:
@@ -60,5 +61,6 @@ RESOURCE = declare(
     "v1 configmaps",
     table=table_of(NAME, column("Data", _count, description=_DATA_DESCRIPTION), AGE),
     validate=_validate,
+    as_encoded=without_empty("binaryData"),
     validate_update=lambda config_map, old: validate_immutable(config_map, old, "data", "binaryData"),
 )

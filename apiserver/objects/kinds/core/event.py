@@ -15,7 +15,7 @@ from apiserver.objects.kinds.fields import label_name
 from apiserver.objects.kinds.metadata import check_path_segment
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.tables import NAME, Table, name_of
-from apiserver.objects.meta import Column, Object, age, invalid, missing
+from apiserver.objects.meta import ZERO_TIMES, Column, Object, age, invalid, missing
 
 
 def validate_common_event_fields(event: Object, controller: str) -> Causes:
@@ -43,6 +43,24 @@ def validate_common_event_fields(event: Object, controller: str) -> Causes:
             yield invalid(field, "", "can have at most 128 characters")
     if len((event.get("message") or "").encode()) > 1024:
         yield invalid("message", "", "can have at most 1024 characters")
+
+
+_TIMES = (
+    "eventTime", "firstTimestamp", "lastTimestamp", "deprecatedFirstTimestamp", "deprecatedLastTimestamp", "lastObservedTime",
+)  # fmt: skip
+
+
+def without_zero_times(event: Object) -> Object:
+    """Returns an event of either API group, or its series, with null in place of Go's zero time.
+
+    Validation takes a zero time that a client has spelled out for a set one, because Go gives it a time zone.
+    """
+    for field in _TIMES:
+        if event.get(field) in ZERO_TIMES:
+            event = {**event, field: None}
+    if event.get("series"):
+        event = {**event, "series": without_zero_times(event["series"])}
+    return event
 
 
 _COLUMNS = (
@@ -90,6 +108,7 @@ RESOURCE = declare(
     is_garbage_collected=False,
     check_name=check_path_segment,
     any_finalizer=True,
+    as_encoded=without_zero_times,
     field_labels={
         **{
             f"involvedObject.{field}": field_reader("involvedObject", field)

@@ -165,7 +165,8 @@ def _is_same_affinity(affinity: Object | None, old: Object) -> bool:
     terms = find_field(affinity or {}, "required.nodeSelectorTerms", ())
     for term, old_term in zip(terms, find_field(expected, "required.nodeSelectorTerms", ()), strict=False):
         for new, was in zip(term.get("matchExpressions", ()), old_term.get("matchExpressions", ()), strict=False):
-            if was["key"] in DEPRECATED_LABELS and DEPRECATED_LABELS[was["key"]][1] == new.get("key"):
+            successor = DEPRECATED_LABELS[was["key"]][1] if was["key"] in DEPRECATED_LABELS else ""
+            if new.get("key") == successor:  # as upstream, an empty key gets only the error for its syntax
                 was["key"] = new["key"]
     return affinity == expected
 

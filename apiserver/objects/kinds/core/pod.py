@@ -12,7 +12,7 @@ from typing import Any
 
 from apiserver.errors import Cause
 from apiserver.features import is_enabled
-from apiserver.objects.kinds.core.pod_row import TABLE
+from apiserver.objects.kinds.core.pod_row import TABLE, row_conditions
 from apiserver.objects.kinds.core.pod_status import (
     complete_status,
     default_status,
@@ -22,6 +22,7 @@ from apiserver.objects.kinds.core.pod_status import (
 from apiserver.objects.kinds.core.pod_subresources import SUBRESOURCE_STRATEGIES
 from apiserver.objects.kinds.core.pod_update import validate_update
 from apiserver.objects.kinds.declare import declare
+from apiserver.objects.kinds.fields import optional
 from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.pod_template.annotations import drop_obsolete_annotations, validate_pod_annotations
 from apiserver.objects.kinds.pod_template.containers import validate_image_whitespace
@@ -40,7 +41,7 @@ from apiserver.objects.kinds.pod_template.template import (
 from apiserver.objects.kinds.pod_template.volumes import validate_ephemeral_claims
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import keep_status, replace_status, restore
-from apiserver.objects.meta import Object, forbidden, missing
+from apiserver.objects.meta import Object, check_dns1123_subdomain, forbidden, missing
 from apiserver.objects.placement.nodes import pod_affinity_terms
 from apiserver.objects.placement.references import MIRROR
 from apiserver.objects.placement.resources import default_requests
@@ -134,14 +135,16 @@ def _grace_s(pod: Object, requested_s: int | None) -> int:
 
 def _validate(pod: Object) -> list[Cause]:
     spec = pod.get("spec") or {}
-    causes = validate_pod_spec(spec, "spec")
+    causes: list[Cause] = []
     has_ephemeral_volume = False
     for index, volume in enumerate(spec.get("volumes") or ()):
         has_ephemeral_volume |= "ephemeral" in volume
         if volume.get("image") is not None and not volume["image"].get("reference"):  # a template may leave it out
             causes.append(missing(f"spec.volumes[{index}].image.reference"))
-    if has_ephemeral_volume and pod["metadata"].get("name"):
-        causes += validate_ephemeral_claims(spec["volumes"], pod["metadata"]["name"])
+    name = pod["metadata"].get("name", "") if has_ephemeral_volume else ""
+    causes = validate_pod_spec(spec, "spec", name) + causes
+    if name:
+        causes += validate_ephemeral_claims(spec["volumes"], name)
     for field in ("containers", "initContainers"):
         for index, container in enumerate(spec.get(field) or ()):
             image = container.get("image")
@@ -150,8 +153,8 @@ def _validate(pod: Object) -> list[Cause]:
     annotations = pod["metadata"].get("annotations")
     if annotations:
         causes += validate_pod_annotations(annotations, spec, "metadata.annotations")
-        if MIRROR in annotations and spec.get("resourceClaims"):
-            causes.append(forbidden("[]", "static pods do not support resource claims"))
+        if MIRROR in annotations:
+            causes += _validate_static(spec)
         if is_new(pod):
             causes += validate_profiles_match(annotations, spec, "spec")
     if not spec.get("serviceAccountName"):
@@ -160,6 +163,18 @@ def _validate(pod: Object) -> list[Cause]:
         causes.append(forbidden("spec.nodeName", "cannot be set until all schedulingGates have been cleared"))
     if spec.get("ephemeralContainers") and is_new(pod):
         causes.append(forbidden("spec.ephemeralContainers", "cannot be set on create"))
+    return causes
+
+
+def _validate_static(spec: Object) -> list[Cause]:
+    return [forbidden("[]", "static pods do not support resource claims")] if spec.get("resourceClaims") else []
+
+
+def _validate_kept(pod: Object) -> list[Cause]:
+    """Validates an unchanged spec. A Binding stores any node name, and a new annotation can make the pod static."""
+    causes = optional(pod["spec"].get("nodeName"), "spec.nodeName", check_dns1123_subdomain)
+    if MIRROR in (pod["metadata"].get("annotations") or ()):
+        causes += _validate_static(pod["spec"])
     return causes
 
 
@@ -190,6 +205,7 @@ RESOURCE = declare(
     "v1 pods",
     subresources_without_table=("ephemeralcontainers", "resize"),
     table=TABLE,
+    row_conditions=row_conditions,
     tracks_generation=True,
     returns_deleted=True,
     shares_fields=True,
@@ -214,6 +230,7 @@ RESOURCE = declare(
     grace_s=_grace_s,
     subresource_strategies=SUBRESOURCE_STRATEGIES,
     validate=_validate,
+    validate_kept=_validate_kept,
     validate_update=validate_update,
     validate_status=validate_status,
     warn_before_create=warnings_for_app_armor,

@@ -175,4 +175,15 @@ def _format_readiness_gates(pod: Object) -> str:
     return f"{sum(is_condition_true(pod, gate.get('conditionType', '')) for gate in gates)}/{len(gates)}"
 
 
+_COMPLETED = {"Succeeded": "The pod has completed successfully.", "Failed": "The pod failed."}
+
+
+def row_conditions(pod: Object) -> list[Object] | None:
+    """Returns the condition that marks the row of a terminated pod."""
+    phase = (pod.get("status") or {}).get("phase", "")
+    if phase not in _COMPLETED:
+        return None
+    return [{"type": "Completed", "status": "True", "reason": phase, "message": _COMPLETED[phase]}]
+
+
 TABLE = Table(_COLUMNS, _row)

@@ -90,7 +90,7 @@ def validate_status(pod: Object, old: Object) -> list[Cause]:
             causes += _validate_restarts(status[field], before.get(field) or [], pod["spec"], field)
             causes += _validate_users(status[field], f"status.{field}", pod["spec"])
     hosts = status.get("hostIPs")
-    if hosts and hosts[0].get("ip") != status.get("hostIP"):
+    if hosts and hosts[0].get("ip", "") != status.get("hostIP", ""):
         causes.append(invalid("status.hostIPs[0].ip", hosts[0].get("ip", ""), "must be equal to `hostIP`"))
     for field in ("podIPs", "hostIPs"):
         if status.get(field) and status[field] != before.get(field):

@@ -90,12 +90,16 @@ def _copy_resources(spec: Object, new: Object) -> None:
     default_pod_resources(spec)
     for field in _CONTAINER_LISTS:
         for container, wanted in zip(spec.get(field) or (), new.get(field) or (), strict=True):
+            if container.get("name") != wanted.get("name"):
+                spec[field] = new[field]  # validation rejects it
+                break
             restore(container, wanted, *_RESIZED)
 
 
 def _prepare_resize(pod: Object, old: Object) -> None:
-    """Prepares a resize. Does nothing if containers were added, removed or moved, which validation rejects."""
-    if not any(_validate_container_order(pod["spec"], old["spec"])):
+    """Prepares a resize. Does nothing if containers were added or removed, which validation rejects."""
+    spec, before = pod["spec"], old["spec"]
+    if all(len(spec.get(field) or ()) == len(before.get(field) or ()) for field in _CONTAINER_LISTS):
         _prepare_with(_copy_resources)(pod, old)
 
 

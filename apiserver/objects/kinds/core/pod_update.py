@@ -53,9 +53,10 @@ def validate_update(pod: Object, old: Object) -> list[Cause]:
         why = "existing toleration can not be modified except its tolerationSeconds"
         causes.append(forbidden("spec.tolerations", why))
     gates = [gate.get("name") for gate in before.get("schedulingGates") or ()]
-    for index, gate in enumerate(spec.get("schedulingGates") or ()):
-        if gate.get("name") not in gates:
-            why = f"only deletion is allowed, but found new scheduling gate '{gate.get('name')}'"
+    last_indexes = {gate.get("name"): index for index, gate in enumerate(spec.get("schedulingGates") or ())}
+    for name, index in last_indexes.items():
+        if name not in gates:
+            why = f"only deletion is allowed, but found new scheduling gate '{name}'"
             causes.append(forbidden(f"spec.schedulingGates[{index}].name", why))
     rest = _without_mutable_fields(spec, before)
     if gates:

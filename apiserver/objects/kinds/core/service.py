@@ -51,6 +51,7 @@ from apiserver.objects.meta import (
     check_dns1123_subdomain,
     duplicate,
     forbidden,
+    internal,
     invalid,
     missing,
     parse_legacy_ip,
@@ -222,7 +223,7 @@ def validate_addresses(spec: Object, known: Collection[str] = ()) -> list[Cause]
     malformed: list[Cause] = []
     for index, address in enumerate(addresses):
         if (index, address) != (0, HEADLESS):
-            malformed += [] if address in known and address != HEADLESS else ip(address, f"{path}[{index}]")
+            malformed += [] if address in known else ip(address, f"{path}[{index}]")
         elif len(addresses) > 1:
             malformed.append(invalid(path, addresses, "'None' must be the first and only value"))
     causes += malformed
@@ -232,11 +233,14 @@ def validate_addresses(spec: Object, known: Collection[str] = ()) -> list[Cause]
 
 
 def _validate_versions(addresses: list[str], families: list[str]) -> Causes:
-    actual = [f"IPv{parse_legacy_ip(address).version}" for address in addresses]
-    if len(actual) > 1 and len(set(actual)) == 1:
+    actual = ["" if address == HEADLESS else f"IPv{parse_legacy_ip(address).version}" for address in addresses]
+    if HEADLESS in addresses:  # an update has moved it from the first place
+        why = f"failed to check for dual stack with error:invalid IP[{addresses.index(HEADLESS)}]: {HEADLESS}"
+        yield internal("spec.clusterIPs", why)
+    if len(actual) > 1 and (len(set(actual)) == 1 or HEADLESS in addresses):
         yield invalid("spec.clusterIPs", addresses, "may specify no more than one IP for each IP family")
     for index, (family, wanted) in enumerate(zip(actual, families, strict=False)):
-        if wanted in FAMILIES and family != wanted:
+        if wanted in FAMILIES and (family or "IPv4") != wanted:
             why = f"expected an {wanted} value as indicated by `ipFamilies[{index}]`"
             yield invalid(f"spec.clusterIPs[{index}]", addresses[index], why)
 

@@ -38,7 +38,7 @@ RESOURCE = declare(
     "resource.k8s.io/v1 deviceclasses",
     table=ONLY_AGE,
     tracks_generation=True,
-    raw_field=RawField("spec.config.*.opaque.parameters"),
+    raw_fields=(RawField("spec.config.*.opaque.parameters"),),
     returns_deleted=True,
     check_name=check_long_name,
     validate=_validate,

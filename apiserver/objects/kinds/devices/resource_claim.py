@@ -210,7 +210,10 @@ RESOURCE = declare(
     returns_deleted=True,
     validate=lambda claim: validate_claim(nested(claim, "spec"), "spec"),
     validate_update=immutable_fields("spec"),
-    raw_field=RawField("spec.devices.config.*.opaque.parameters", immutable="spec"),
+    raw_fields=(
+        RawField("spec.devices.config.*.opaque.parameters", immutable="spec"),
+        RawField("status.allocation.devices.config.*.opaque.parameters", immutable="status.allocation"),
+    ),
     validate_status=_validate_status,
     validation_cost=lambda claim: claim_validation_cost(nested(claim, "spec")),
 )

@@ -34,6 +34,6 @@ RESOURCE = declare(
     returns_deleted=True,
     validate=_validate,
     validate_update=immutable_fields("spec"),
-    raw_field=RawField("spec.spec.devices.config.*.opaque.parameters", immutable="spec"),
+    raw_fields=(RawField("spec.spec.devices.config.*.opaque.parameters", immutable="spec"),),
     validation_cost=lambda template: claim_validation_cost(nested(nested(template, "spec"), "spec")),
 )

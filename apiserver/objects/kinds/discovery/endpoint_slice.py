@@ -28,6 +28,7 @@ from apiserver.objects.meta import (
     Object,
     check_dns1123_label,
     check_dns1123_subdomain,
+    deep_copy,
     invalid,
     missing,
     parse_legacy_ip,
@@ -81,7 +82,9 @@ def _validate(endpoint_slice: Object) -> list[Cause]:
 
 def _validate_update(endpoint_slice: Object, old: Object) -> list[Cause]:
     """Validates an update. Unchanged endpoints stay valid."""
-    causes = [] if endpoint_slice.get("endpoints") == old.get("endpoints") else [*_validate_endpoints(endpoint_slice)]
+    stored = {"endpoints": deep_copy(endpoint_slice.get("endpoints"))}
+    _drop_topology(stored)
+    causes = [] if stored["endpoints"] == old.get("endpoints") else [*_validate_endpoints(endpoint_slice)]
     return causes + unchanged(endpoint_slice.get("addressType"), "addressType", old.get("addressType"))
 
 
@@ -156,7 +159,9 @@ def _warn(endpoint_slice: Object, old: Object | None) -> list[str]:
 
 
 def _format_ports(ports: list[Object]) -> str:
-    return truncated_list([str(port["port"]) if port.get("port") is not None else "*" for port in ports], UNSET)
+    return truncated_list(
+        [str(port["port"]) if port.get("port") is not None else port.get("name", "*") for port in ports], UNSET
+    )
 
 
 def _format_addresses(endpoints: list[Object]) -> str:

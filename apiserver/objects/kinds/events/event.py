@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from apiserver.errors import Causes
 from apiserver.objects.kinds.core.event import RESOURCE as CORE_EVENTS
-from apiserver.objects.kinds.core.event import validate_common_event_fields
+from apiserver.objects.kinds.core.event import validate_common_event_fields, without_zero_times
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.metadata import Validator, check_path_segment, validate_metadata_update
 from apiserver.objects.kinds.resource import HubConversion
@@ -85,6 +85,7 @@ def _validate_change(event: Object, old: Object) -> Causes:
     yield from validate_metadata_update(event["metadata"], old["metadata"])
     if event.get("series") != old.get("series"):
         yield from _validate_series(event.get("series"))
+    event = without_zero_times(event)
     for field, zero in _IMMUTABLE.items():
         value = event.get(field) or zero
         if value != (old.get(field) or zero):
@@ -97,6 +98,7 @@ RESOURCE = declare(
     is_garbage_collected=False,
     hub=HubConversion(CORE_EVENTS, _to_core, _from_core, has_own_strategy=True),
     validate=_validate,
+    as_encoded=without_zero_times,
     validate_change=_validate_change,
     field_labels={
         label.replace("involvedObject.", "regarding.").replace("reportingComponent", "reportingController"): read

@@ -121,8 +121,13 @@ _MAX_SEARCH_CHARS = 2048
 _valid_cache: ResultCache[bool] = ResultCache()
 
 
-def validate_pod_spec(spec: Object, path: str) -> list[Cause]:
-    """Validates a PodSpec. Caches valid specs, because the pods of a workload differ only in their node."""
+def validate_pod_spec(spec: Object, path: str, pod_name: str = "") -> list[Cause]:
+    """Validates a PodSpec. Caches valid specs, because the pods of a workload differ only in their node.
+
+    `pod_name` is needed only for a pod with ephemeral volumes, whose PVCs are named after it.
+    """
+    if pod_name and validate_volumes(spec["volumes"], path, pod_name)[1]:  # the cache does not know the name
+        return _check_pod_spec(spec, path, pod_name)
     node = spec.get("nodeName")
     key = None if node and check_dns1123_subdomain(node) else _valid_cache.key_of("", {**spec, "nodeName": ""})
     if _valid_cache.find(key):
@@ -133,9 +138,9 @@ def validate_pod_spec(spec: Object, path: str) -> list[Cause]:
     return causes
 
 
-def _check_pod_spec(spec: Object, path: str) -> list[Cause]:
+def _check_pod_spec(spec: Object, path: str, pod_name: str = "") -> list[Cause]:
     get: Callable[..., Any] = spec.get
-    volumes, causes = validate_volumes(get("volumes") or [], f"{path}.volumes")
+    volumes, causes = validate_volumes(get("volumes") or [], f"{path}.volumes", pod_name)
     claims: tuple[str, ...] = ()
     if get("resourceClaims"):
         claims = tuple(claim.get("name", "") for claim in get("resourceClaims"))

@@ -84,8 +84,8 @@ def default_volume_source(source: Object) -> None:
 # Validation -----------------------------------------------------------------------------------------------------------
 
 
-def validate_volumes(given: list[Object], path: str) -> tuple[Mapping[str, Object], list[Cause]]:
-    """Returns the valid volumes by name, and the errors of the invalid ones."""
+def validate_volumes(given: list[Object], path: str, pod_name: str = "") -> tuple[Mapping[str, Object], list[Cause]]:
+    """Returns the valid volumes by name, and the errors of the invalid ones. `pod_name` is "" for a template."""
     causes: list[Cause] = []
     volumes: dict[str, Object] = {}
     for index, volume in enumerate(given):
@@ -93,6 +93,9 @@ def validate_volumes(given: list[Object], path: str) -> tuple[Mapping[str, Objec
         errors = validate_volume_source(volume, where)
         if "iscsi" in volume:
             errors += validate_iscsi_length(volume, name, f"{where}.name", name)
+        if pod_name and name and "ephemeral" in volume:
+            for why in check_dns1123_subdomain(f"{pod_name}-{name}"):
+                errors.append(invalid(f"{where}.name", name, f"PVC name {shown(f'{pod_name}-{name}')}: {why}"))
         if not name:
             errors.append(missing(f"{where}.name"))
         for why in check_dns1123_label(name) if name else ():
@@ -107,13 +110,10 @@ def validate_volumes(given: list[Object], path: str) -> tuple[Mapping[str, Objec
 
 
 def validate_ephemeral_claims(volumes: list[Object], pod_name: str) -> Causes:
-    """Validates the names of the PVCs that are created for the ephemeral volumes of a pod."""
+    """Rejects references to the PVCs that are created for the ephemeral volumes of a pod."""
     generated = {f"{pod_name}-{volume.get('name', '')}" for volume in volumes if "ephemeral" in volume}
     for index, volume in enumerate(volumes):
-        where, name = f"spec.volumes[{index}]", volume.get("name", "")
-        if name and "ephemeral" in volume:
-            for why in check_dns1123_subdomain(f"{pod_name}-{name}"):
-                yield invalid(f"{where}.name", name, f"PVC name {shown(f'{pod_name}-{name}')}: {why}")
+        where = f"spec.volumes[{index}]"
         claim_name = (volume.get("persistentVolumeClaim") or {}).get("claimName")
         if claim_name in generated:
             why = "must not reference a PVC that gets created for an ephemeral volume"

@@ -10,7 +10,7 @@ from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import choice, forbid_change, label_name, unchanged, unique
 from apiserver.objects.kinds.selectors import deprecated_label_warning
-from apiserver.objects.kinds.strategy import default_fields
+from apiserver.objects.kinds.strategy import default_fields, without_empty
 from apiserver.objects.kinds.tables import AGE, NAME, Cell, column, name_of, table_of
 from apiserver.objects.meta import Object, duplicate, invalid, missing, too_long
 
@@ -65,7 +65,7 @@ def validate_parameters(given: Object) -> list[Cause]:
 
 def _validate_update(storage_class: Object, old: Object) -> Causes:
     for field in ("parameters", "provisioner", "reclaimPolicy"):
-        now, before = storage_class.get(field) or None, old.get(field) or None
+        now, before = storage_class.get(field), old.get(field)
         yield from forbid_change(now, field, before, f"updates to {field} are forbidden.")
     yield from unchanged(storage_class.get("volumeBindingMode"), "volumeBindingMode", old.get("volumeBindingMode"))
 
@@ -106,6 +106,7 @@ RESOURCE = declare(
     returns_deleted=True,
     defaults=default_fields({"reclaimPolicy": "Delete", "volumeBindingMode": "Immediate"}),
     validate=_validate,
+    as_encoded=without_empty("parameters"),
     validate_update=_validate_update,
     warn=_warn,
 )

@@ -70,7 +70,7 @@ class Comparison:
         request, real = step
         self.counts[verb_of(request)][real.code] += 1
         differences = compare(request, real, ours)
-        reasons = [explain(scenario, request, difference) for difference in differences]
+        reasons = [explain(scenario, request, real, difference) for difference in differences]
         if diverging := next((known for known in reasons if known and known.diverges), None):
             reasons = [diverging] * len(differences)
         self.equal += not differences

@@ -20,6 +20,7 @@ ACCEPTED, STORED, REPORTED = "accepted", "stored", "reported"
 REPEATED_CAUSE = "only real repeats a cause"
 
 _NODE_PORT = re.compile(rf"(?<=:){DYNAMIC_PORT}(?=/)")
+_TOKEN_VOLUME = re.compile("kube-api-access-[a-z0-9]{5}")  # each server chooses its own name
 _VARIABLE_PARTS = re.compile(r'"(?:[^"\\]|\\.)*"|\[[^\]]*\]|\{.*\}|\bx?-?\d+\b')
 
 
@@ -126,7 +127,10 @@ def _compare_errors(real: Response, ours: Response) -> Iterator[Difference]:
 
 def _causes(response: Response) -> list[tuple[str, str, str]]:
     causes: list[Object] = (response.body.get("details") or {}).get("causes") or []
-    return [(cause.get("field", ""), cause.get("reason", ""), cause.get("message", "")) for cause in causes]
+    return [
+        (_TOKEN_VOLUME.sub("<name>", cause.get("field", "")), cause.get("reason", ""), cause.get("message", ""))
+        for cause in causes
+    ]
 
 
 def _message(response: Response) -> str:

@@ -177,6 +177,8 @@ class Session:
 
     def _remember(self, request: Request, created: Object) -> None:
         path, metadata = request.url.partition("?")[0], created.get("metadata", {})
+        if created.get("kind") == "Table" and has_controller(path):  # the session must still wait for the controller
+            metadata = {**metadata, "name": created["rows"][0]["cells"][0]}
         if "resourceVersion" in metadata and "name" in metadata:
             self._created.append(f"{path}/{metadata['name']}" if request.method == "POST" else path)
 
@@ -229,6 +231,8 @@ def has_controller(path: str) -> bool:
 
 
 def _is_settled(obj: Object) -> bool:
+    if obj.get("reason") == "NotFound":  # no controller will write an object that is gone
+        return True
     conditions = obj.get("status", {}).get("conditions") or ()
     return any(
         item["type"] == "Available" or (item["type"], item["status"]) == ("Established", "True") for item in conditions

@@ -4,12 +4,16 @@
 
     python -m tests.apiserver.differential.kinds.run --record tests/apiserver/differential/kinds/testdata/sample.jsonl.xz \\
         --seed 58 --requests 2400
+
+rare.jsonl.xz has the scenarios of the seeds 1 and 7 that once showed a difference. `--record FILE --seed N --only ID$
+--requests 1` records one more, and `cat FILE >> rare.jsonl.xz` adds it. The seed must be odd.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -21,7 +25,7 @@ from tests.apiserver.differential.kinds.comparison import Comparison
 from tests.apiserver.differential.kinds.recorder import Recorded, record
 from tests.apiserver.differential.kinds.run import replay_file
 from tests.apiserver.differential.kinds.servers import with_our_server
-from tests.apiserver.differential.kinds.session import Request
+from tests.apiserver.differential.kinds.session import JSON, Request, Session
 from tests.apiserver.differential.kinds.values import TESTDATA
 
 SAMPLE = TESTDATA / "sample.jsonl.xz"
@@ -55,6 +59,28 @@ def test_the_responses_equal_those_of_kube_apiserver():
     assert not comparison.findings, "\n".join(comparison.report(400))
     assert comparison.requests > 2000
     assert len(comparison.counts) == 10, "a verb is missing"
+
+
+@pytest.mark.integration
+def test_the_responses_to_rare_requests_equal_those_of_kube_apiserver():
+    comparison = replay_file(TESTDATA / "rare.jsonl.xz")
+    assert not comparison.findings, "\n".join(comparison.report(400))
+    assert comparison.requests > 1000
+
+
+async def test_a_session_does_not_wait_for_the_controller_of_a_deleted_object():
+    replies = [
+        (201, {"metadata": {"name": "a", "resourceVersion": "2"}}),
+        (404, {"kind": "Status", "status": "Failure", "reason": "NotFound"}),
+    ]
+
+    async def request(*arguments: Any, **options: Any) -> SimpleNamespace:
+        status, body = replies.pop(0)
+        return SimpleNamespace(status=status, headers={"Content-Type": JSON}, body=json.dumps(body).encode())
+
+    session = Session(SimpleNamespace(request=request))  # type: ignore[arg-type]
+    await session.send([Request("POST", "/apis/apiregistration.k8s.io/v1/apiservices")])
+    assert not replies
 
 
 def test_planted_faults_are_found():

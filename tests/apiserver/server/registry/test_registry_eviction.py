@@ -53,7 +53,7 @@ async def test_evictions_delete_the_pod_and_give_the_reason(api):
     (condition,) = [each for each in pod["status"]["conditions"] if each["type"] == "DisruptionTarget"]
     assert (condition["status"], condition["reason"]) == ("True", "EvictionByEvictionAPI")
     assert condition["message"] == "Eviction API: evicting"
-    assert condition["observedGeneration"] == 1
+    assert "observedGeneration" not in condition
 
 
 async def test_an_eviction_with_invalid_options_adds_the_condition_but_does_not_delete(api):

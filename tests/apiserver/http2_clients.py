@@ -97,7 +97,7 @@ class Stream:
         connection = self._client.h2
         while body:
             await self._client.wait(
-                lambda: self.reset_code is not None or connection.local_flow_control_window(self.id)
+                lambda: self.reset_code is not None or connection.local_flow_control_window(self.id) > 0
             )
             if self.reset_code is not None:
                 return

@@ -3,7 +3,8 @@
 connections              the HTTP server
 http1, http2             the two framings, which implement the interface in `channels`
 exchanges                one request and its response, in either framing
-parsing                  parses requests, and reads their bodies
+parsing                  parses requests
+uploads                  reads request bodies, and limits the memory of unfinished ones
 timeouts                 request timeouts
 pipeline                 the handler chain that every request passes through
 switch                   passes requests to the current server, which a restore replaces

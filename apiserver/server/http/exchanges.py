@@ -28,11 +28,12 @@ from apiserver.errors import bad_request
 from apiserver.objects.meta import deadline_exceeded
 from apiserver.server.http.channels import Channel, Fields
 from apiserver.server.http.chunked_lists import THREAD_BYTES
-from apiserver.server.http.parsing import BodyReader, Headers, ParsedUrl, read_url
+from apiserver.server.http.parsing import Headers, ParsedUrl, read_url
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request, request_timeout_s
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, BodyStream, Response, status_response, warning_values
 from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import RequestTimeout
+from apiserver.server.http.uploads import BodyReader
 from apiserver.server.storage import EncodedLines
 from kvcluster.support.timing import unpatched
 

@@ -5,7 +5,7 @@
 All output of one turn of the event loop is one write, so the events for many watches of a client share TLS records.
 
 A connection's memory is bounded by its number of streams. The body of a request gets no window beyond STREAM_WINDOW_BYTES
-until the pipeline reads it, and is discarded once the response begins.
+until the pipeline reads it, and is discarded once the response begins. uploads.py limits the bodies of all connections.
 
 A response waits in the queue of its stream, where exchanges.py sees and limits it, so a watch
 that is not read delays no other stream.
@@ -29,6 +29,7 @@ from apiserver.server.http.channels import IDLE_TIMEOUT_S, MAX_HEADER_BYTES, Fie
 from apiserver.server.http.exchanges import Exchange, RequestHead, ServerState
 from apiserver.server.http.parsing import read_headers
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, Response, text_response
+from apiserver.server.http.uploads import Http2Uploads
 from apiserver.server.storage import EncodedLines
 from kvcluster.support.process.listening import acknowledged_bytes
 from kvcluster.support.timing import unpatched
@@ -44,6 +45,11 @@ DEFAULT_MAX_STREAMS = 100
 """kube-apiserver's limit of streams on one connection. Go's clients open another connection for further ones."""
 STREAM_WINDOW_BYTES = 256 * 1024
 """kube-apiserver's window for the body of a request (resourceBody99Percentile)."""
+CONNECTION_WINDOW_BYTES = STREAM_WINDOW_BYTES
+"""What a client can still send after its connection was throttled (uploads.py), so it is kept small.
+
+The window is replenished as data arrives, so no stream can use it up. It allows 25 MB/s at a round trip of 10 ms.
+"""
 FRAMES_PER_TURN = 64
 """The number of frames of one connection that are handled before other connections get their turn.
 
@@ -201,12 +207,14 @@ class Http2Connection(asyncio.Protocol):
         """When the connection has last opened or closed a stream, or sent its GOAWAY."""
         limits = WireLimits(
             max_concurrent_streams=settings.max_streams,
+            connection_window_bytes=CONNECTION_WINDOW_BYTES,
             stream_window_bytes=STREAM_WINDOW_BYTES,
             max_header_list_bytes=MAX_HEADER_BYTES,
             max_frames_per_receive=FRAMES_PER_TURN,
         )
         handler = RequestHandler(parse_request_headers, self._open_stream, self._reset_later)
         self.http2 = Http2(handler, is_client=False, limits=limits, on_output=self._schedule_flush)
+        self.uploads = Http2Uploads(self.http2, shared.uploads.intake)
 
     # ---- the socket ----
 
@@ -424,6 +432,7 @@ class Http2Connection(asyncio.Protocol):
     def expire(self, now_s: float) -> None:
         """Times out the requests whose deadline has passed, and an idle connection. Call it every second."""
         self.http2.decay_overhead(OVERHEAD_FRAMES_PER_SWEEP)
+        self.uploads.check()
         self.http2.check_header_block()
         if self.http2.is_closed:
             self.close()
@@ -489,7 +498,8 @@ class Http2Channel:
                 return
         if self._is_body_wanted:
             self._body += data
-            self._wake()
+            self.http2_connection.uploads.record_data(self, len(data))
+            self.wake()
 
     def on_trailers(self, end_stream: bool) -> None:
         """Handles the client's trailers, which only end its body."""
@@ -507,7 +517,7 @@ class Http2Channel:
             self.http2_connection.http2.count_overhead()
 
     def on_drain(self) -> None:
-        self._wake()
+        self.wake()
 
     def release(self) -> None:
         """Breaks the reference cycles of a stream that is closed, so that its memory is freed at once."""
@@ -516,13 +526,14 @@ class Http2Channel:
     def cancel(self) -> None:
         """Cancels the request of a stream that was closed before its response was complete."""
         self._is_cancelled = True
+        self.http2_connection.uploads.remove(self)
         self.release()
-        self._wake()
+        self.wake()
         if self.task is not None:
             self.task.cancel()
             self.task = None
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
         if self._changed is not None:
             self._changed.set()
             self._changed = None
@@ -546,12 +557,10 @@ class Http2Channel:
             self._outbox.headers(self.stream, _CONTINUE)
 
     async def read_body(self) -> bytes:
-        http2 = self.http2_connection.http2
         while not self._body and not self.stream.remote_ended:
             if self._is_cancelled:
                 raise ConnectionResetError("the stream was reset")
-            http2.release(self.stream)
-            http2.hold(self.stream)  # so the client is never more than one window ahead of the reader
+            self.http2_connection.uploads.request_window(self)
             await self._wait_for_change()
         data = bytes(self._body)
         self._body.clear()
@@ -575,9 +584,10 @@ class Http2Channel:
             self._outbox.headers(self.stream, _encode_head(status, common, own))
 
     def _discard_body(self) -> None:
-        """Frees a body that the pipeline has not read. No limit counts it, and the response may wait long for a window."""
+        """Frees a body that the pipeline has not read, because the response may wait long for a window."""
         self._is_body_wanted = False
         self._body.clear()
+        self.http2_connection.uploads.remove(self)
 
     def write(self, data: bytes) -> int:
         if self._is_cancelled:

@@ -1,10 +1,7 @@
-"""Parses the path, query and headers of a request, and reads its body within limits.
+"""Parses the path, query and headers of a request.
 
 Clients send the same headers and URLs repeatedly. The parsed results are cached, up to a limit, so that parsing most
 requests costs two dictionary lookups.
-
-The pipeline reads the body after authorization. The total size of all unfinished bodies is limited, so that slow
-clients cannot exhaust memory. At the limit, the request with the oldest unfinished body is aborted.
 """
 
 from __future__ import annotations
@@ -14,9 +11,6 @@ from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote
 
-from apiserver.errors import StatusError, too_large
-from apiserver.objects.meta import MAX_BODY_BYTES
-from apiserver.server.http.channels import Channel
 from apiserver.server.http.media import MAX_ACCEPT_CHARS, accepts_gzip
 from apiserver.server.http.query import collect_query
 
@@ -101,54 +95,3 @@ def _read_headers(raw: tuple[tuple[bytes, bytes], ...]) -> Headers:
         values["accept"] = values["accept"][:MAX_ACCEPT_CHARS]
     expects = values.get("expect", "").lower() == "100-continue"
     return Headers(values, accepts_gzip(values.get("accept-encoding", "")), expects)
-
-
-# Bodies ---------------------------------------------------------------------------------------------------------------
-
-MAX_UNFINISHED_BYTES = 64 * 1024 * 1024
-"""The total size of the bodies that are still arriving: 21 of the maximum size.
-
-Beyond it, the oldest of their requests are aborted.
-"""
-
-
-class BodyReader:
-    """Reads request bodies. `unfinished` has the bytes received of each incomplete body, by channel, oldest first."""
-
-    def __init__(self) -> None:
-        self.unfinished: dict[Channel, int] = {}
-        self._total = 0
-
-    async def read(self, channel: Channel, headers: Headers) -> bytes:
-        """Reads a body. Raises RequestEntityTooLarge, or BadRequest if the body is not valid HTTP."""
-        if int(headers.values.get("content-length", "0")) > MAX_BODY_BYTES:
-            raise _too_large_error()
-        if headers.expects_continue:
-            channel.send_continue()
-        chunks: list[bytes] = []
-        size = 0
-        try:
-            while True:
-                chunk = await channel.read_body()
-                size += len(chunk)
-                if size > MAX_BODY_BYTES:
-                    raise _too_large_error()
-                chunks.append(chunk)
-                if channel.is_body_complete:
-                    break
-                self._track_unfinished(channel, len(chunk))
-        finally:
-            self._total -= self.unfinished.pop(channel, 0)
-        return chunks[0] if len(chunks) == 1 else b"".join(chunks)
-
-    def _track_unfinished(self, channel: Channel, size: int) -> None:
-        self.unfinished[channel] = self.unfinished.get(channel, 0) + size
-        self._total += size
-        while self._total > MAX_UNFINISHED_BYTES:
-            oldest = next(iter(self.unfinished))
-            self._total -= self.unfinished.pop(oldest)
-            oldest.abort()
-
-
-def _too_large_error() -> StatusError:
-    return too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")

@@ -36,6 +36,19 @@ const headers = { ":method": "POST", ":path": new URL(url).pathname, "content-ty
 const stream = session.request(headers).on("close", () => session.close());
 fs.createReadStream(file).pipe(stream).pipe(process.stdout);
 """
+BURST_WITH_NODE = """
+const [url, pem, count] = process.argv.slice(1);
+const key = require("node:fs").readFileSync(pem);
+const session = require("node:http2").connect(url, { cert: key, key, rejectUnauthorized: false, maxSessionMemory: 1000 });
+const body = Buffer.from('{"metadata": {"generateName": "burst"}}'.padEnd(2_000_000));
+let open = Number(count);
+for (let i = 0; i < count; i++) {
+  const headers = { ":method": "POST", ":path": new URL(url).pathname, "content-type": "application/json" };
+  if (i % 2) headers["content-length"] = body.length;
+  const stream = session.request(headers).on("response", (response) => console.log(`${response[":status"]}`));
+  stream.on("close", () => --open || session.close()).resume().end(body);
+}
+"""
 JSON = "content-type: application/json"
 
 
@@ -62,14 +75,28 @@ def manifest(tmp_path: Path) -> Path:
     return path
 
 
+@pytest.fixture
+def pem(kube: LocalCluster, tmp_path: Path) -> Path:
+    """A file with the certificate and the key of the administrator."""
+    user = yaml.safe_load(kube.kubeconfig_path.read_text())["users"][0]["user"]
+    path = tmp_path / "admin.pem"
+    path.write_bytes(b64decode(user["client-certificate-data"]) + b64decode(user["client-key-data"]))
+    return path
+
+
+def test_a_burst_of_large_writes_succeeds(kube: LocalCluster, pem: Path):
+    """Node interleaves the bodies, which are together half as large again as the limit on unfinished ones."""
+    node = find_binary("node")
+    if node is None:
+        pytest.skip("node is not installed")
+    assert run([node, "--eval", BURST_WITH_NODE, kube.url + CONFIGMAPS, str(pem), "50"]).split() == ["201"] * 50
+
+
 @pytest.mark.parametrize("client", ["curl", "nghttp", "node"])
-def test_a_general_client_finishes_its_request_after_goaway(kube: LocalCluster, manifest: Path, tmp_path, client: str):
+def test_a_general_client_finishes_its_request_after_goaway(kube: LocalCluster, manifest: Path, pem, client: str):
     binary = find_binary(client)
     if binary is None:
         pytest.skip(f"{client} is not installed")
-    user = yaml.safe_load(kube.kubeconfig_path.read_text())["users"][0]["user"]
-    pem = tmp_path / "admin.pem"
-    pem.write_bytes(b64decode(user["client-certificate-data"]) + b64decode(user["client-key-data"]))
     arguments = list_post_arguments(client, kube.url + CONFIGMAPS, manifest, pem)
     with kube.goaway(verb="create", resource="configmaps"):
         created = json.loads(run([binary, *arguments]))

@@ -17,7 +17,7 @@ import pytest
 
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
-from apiserver.server.http import connections, exchanges, http2, parsing
+from apiserver.server.http import connections, exchanges, http2
 from kvcluster.support.errors import UnusedFaultError
 from kvcluster.wire import frames
 from kvcluster.wire.blocks import encode_block
@@ -220,16 +220,6 @@ async def test_large_responses_do_not_wait_for_the_next_check_of_that_limit(http
     async with connect_http2(await open_tls(http.server), window_bytes=1000) as client:
         streams = [client.open("GET", f"{CONFIGMAPS}/large") for _ in range(10)]
         await client.wait(lambda: sum(stream.reset_code == frames.INTERNAL_ERROR for stream in streams) >= 8)
-
-
-async def test_the_limit_on_unfinished_bodies_resets_the_oldest_stream(http: Http, client: Http2Client, monkeypatch):
-    monkeypatch.setattr(parsing, "MAX_UNFINISHED_BYTES", 1500)
-    streams = [client.open("POST", CONFIGMAPS, JSON, has_body=True) for _ in range(2)]
-    for stream in streams:
-        await stream.send(b" " * 1000, end=False)
-        await check_usable(client)
-    await streams[1].send(b'{"metadata": {"name": "a"}}')
-    assert (await streams[1].status(), streams[0].reset_code) == (201, frames.INTERNAL_ERROR)
 
 
 async def test_a_request_that_waits_gets_no_window_beyond_the_first(client: Http2Client, faults: ApiFaults):

@@ -9,7 +9,7 @@ import pytest
 
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.server import ApiServer
-from apiserver.server.http.parsing import MAX_UNFINISHED_BYTES
+from apiserver.server.http.uploads import MAX_UNFINISHED_BYTES
 from kvcluster import AsyncCluster
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, Http, Wire, open_wire, serve
 from tests.waiting import WAIT_S

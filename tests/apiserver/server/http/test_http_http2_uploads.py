@@ -1,0 +1,139 @@
+"""Over HTTP/2, the limit on unfinished bodies makes clients wait. The limit is lowered to the size of two bodies."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack
+
+import pytest
+
+from apiserver.objects.meta import MAX_BODY_BYTES
+from apiserver.server.http import uploads
+from apiserver.server.http.http2 import STREAM_WINDOW_BYTES
+from kvcluster.wire import frames
+from kvcluster.wire.intake import SLOW_CHECKS, ServerIntake
+from tests.apiserver.http2_clients import Http2Client, Stream, connect_http2, open_tls
+from tests.apiserver.server.http.conftest import CONFIGMAPS, Http, serve, until
+
+BODY_BYTES = 400_000
+LIMIT_BYTES = 2 * BODY_BYTES
+PER_CONNECTION_BYTES = 512 * 1024
+"""What a connection may send beyond the limit, according to docs/security.md."""
+OBJECT = b'{"metadata": {"generateName": "a"}}'
+Connect = Callable[[], Awaitable[Http2Client]]
+
+
+@pytest.fixture
+async def http(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Http]:
+    monkeypatch.setattr(uploads, "THROTTLE_BYTES", LIMIT_BYTES)
+    monkeypatch.setattr(uploads, "MAX_UNFINISHED_BYTES", 3 * LIMIT_BYTES)
+    monkeypatch.setattr("apiserver.server.http.connections.SWEEP_S", 3600)  # the tests run the checks
+    async with serve() as http:
+        await http.create("first")  # the first connection creates the HTTP server
+        yield http
+
+
+@pytest.fixture
+async def connect(http: Http) -> AsyncIterator[Connect]:
+    url = await open_tls(http.server)
+    async with AsyncExitStack() as stack:
+        yield lambda: stack.enter_async_context(connect_http2(url))
+
+
+@pytest.fixture
+def intake(http: Http) -> ServerIntake:
+    return http.connections._shared.uploads.intake
+
+
+def begin(client: Http2Client, length: int | None) -> Stream:
+    headers = [("content-type", "application/json")]
+    if length is not None:
+        headers.append(("content-length", str(length)))
+    return client.open("POST", CONFIGMAPS, headers, has_body=True)
+
+
+async def create(client: Http2Client, size_bytes: int = BODY_BYTES, *, has_length: bool = True) -> int:
+    stream = begin(client, size_bytes if has_length else None)
+    await stream.send(OBJECT.ljust(size_bytes))
+    return await stream.status()
+
+
+async def stall(client: Http2Client, count: int, *, has_length: bool = True) -> dict[Stream, int]:
+    """Sends bodies in turns, as far as the windows allow, but not their ends. Returns the sent bytes of each."""
+    sent = {begin(client, BODY_BYTES if has_length else None): 0 for _ in range(count)}
+    while True:
+        before = dict(sent)
+        for stream in sent:
+            size = min(client.h2.local_flow_control_window(stream.id), BODY_BYTES - len(OBJECT) - sent[stream], 30_000)
+            if size > 0:
+                await stream.send(b" " * size, end=False)
+                sent[stream] += size
+        await client.open("GET", "/healthz").read()  # afterwards, the readers of the bodies have had their turn
+        if sent == before:
+            return sent
+
+
+async def finish(stream: Stream, sent_bytes: int) -> int:
+    await stream.send(OBJECT.rjust(BODY_BYTES - sent_bytes))
+    return await stream.status()
+
+
+@pytest.mark.parametrize("has_length", [True, False])
+@pytest.mark.parametrize(("connections", "streams"), [(1, 20), (5, 5), (20, 1)])
+async def test_half_received_bodies_stay_within_the_limit_and_all_succeed(
+    connect: Connect, intake: ServerIntake, connections: int, streams: int, has_length: bool
+):
+    sent: dict[Stream, int] = {}
+    for _ in range(connections):
+        sent |= await stall(await connect(), streams, has_length=has_length)
+    assert LIMIT_BYTES < sum(sent.values()) <= 2 * LIMIT_BYTES + connections * PER_CONNECTION_BYTES
+    assert set(await asyncio.gather(*map(finish, sent, sent.values()))) == {201}
+    assert (intake.size_bytes, intake.granted_bytes) == (0, 0)
+
+
+async def test_one_stalled_connection_delays_no_other(connect: Connect):
+    await stall(await connect(), 10)
+    assert await create(await connect()) == 201
+
+
+async def test_many_stalled_connections_delay_only_large_bodies_and_only_for_some_checks(http: Http, connect: Connect):
+    stalled = [*await stall(await connect(), 10), *await stall(await connect(), 10)]
+    client = await connect()
+    [(stream, sent_bytes)] = (await stall(client, 1)).items()
+    assert client.h2.local_flow_control_window(stream.id) <= 0
+    assert await create(client, 50_000) == 201
+    await http.create("over-http1", filler="x" * BODY_BYTES)
+    for _ in range(SLOW_CHECKS + 1):
+        http.connections.expire(0)
+    assert await finish(stream, sent_bytes) == 201
+    await until(lambda: any(each.reset_code == frames.INTERNAL_ERROR for each in stalled))
+
+
+@pytest.mark.parametrize("ending", ["reset", "disconnect", "timeout"])
+async def test_a_request_that_ends_early_frees_its_room(http: Http, connect: Connect, intake: ServerIntake, ending):
+    client = await connect()
+    streams = await stall(client, 10)
+    assert intake.granted_bytes
+    if ending == "reset":
+        for stream in streams:
+            stream.cancel()
+    elif ending == "disconnect":
+        client.writer.transport.abort()
+    else:
+        http.connections.expire(asyncio.get_running_loop().time() + 61)
+    await until(lambda: (intake.size_bytes, intake.granted_bytes) == (0, 0))
+
+
+async def test_the_windows_are_restored_after_a_burst(http: Http, connect: Connect):
+    client = await connect()
+    sent = await stall(client, 10)
+    await asyncio.gather(*map(finish, sent, sent.values()))
+    assert client.h2.remote_settings.initial_window_size < STREAM_WINDOW_BYTES
+    http.connections.expire(0)
+    await client.wait(lambda: client.h2.remote_settings.initial_window_size == STREAM_WINDOW_BYTES)
+    assert await create(client) == 201
+
+
+async def test_a_throttled_body_without_a_length_is_rejected_when_it_is_too_large(connect: Connect):
+    assert await create(await connect(), 2 * MAX_BODY_BYTES, has_length=False) == 413

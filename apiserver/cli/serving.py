@@ -23,6 +23,7 @@ from apiserver.server.http import Extension
 from kvcluster.cli.running import UsageError
 from kvcluster.client import Client as KvClient
 from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.gc_tuning import GcTuner
 from kvcluster.support.terminal import echo
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock
 
@@ -51,6 +52,8 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
                 server = await stack.enter_async_context(_serving(options, kv, store, clock or "real"))
             if options.admin_kubeconfig is not None:
                 _write_admin_kubeconfig(options.admin_kubeconfig, server)
+            if store is None:  # a hosted store has a tuner already
+                GcTuner().start()  # otherwise collections keep visiting the decoded objects of the watch caches
             gc.freeze()
             gc.enable()  # cli/__init__.py disabled GC during startup
             echo(f"serving on {server.url}", flush=True)

@@ -91,7 +91,10 @@ class LabelSelector(NamedTuple):
         if self.is_nothing:
             return False
         present = labels or {}
-        return all(requirement.matches(present) for requirement in self.requirements)
+        for requirement in self.requirements:  # noqa: SIM110 - a generator would cost more than a usual selector
+            if not requirement.matches(present):
+                return False
+        return True
 
     def __str__(self) -> str:
         return ",".join(str(requirement) for requirement in self.requirements)

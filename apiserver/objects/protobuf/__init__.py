@@ -12,11 +12,13 @@ from apiserver.objects.protobuf.encoder import encode_message
 from apiserver.objects.protobuf.envelope import (
     MAGIC,
     MEDIA_TYPE,
+    MessageParts,
     decode_object,
     encode_items,
     encode_list,
     encode_object,
     frame_list,
+    measure_items,
     open_envelope,
     watch_frame,
     wrap,

@@ -9,7 +9,7 @@ Upstream: apimachinery/pkg/runtime/serializer/protobuf.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from apiserver.objects.protobuf.decoder import decode_message
@@ -20,6 +20,10 @@ from kvcluster.support.encoding.varints import encode_varint, read_varint
 MAGIC = b"k8s\x00"
 MEDIA_TYPE = "application/vnd.kubernetes.protobuf"
 _MAGIC_IN_ERRORS = "[107 56 115 0]"
+_ITEM_TAG = tag_of(2, BYTES)
+
+MessageParts = Sequence[bytes]
+"""An encoded message in consecutive parts. A list joins the parts of all its items at once, so it copies them only once."""
 
 
 class Envelope(NamedTuple):
@@ -98,16 +102,29 @@ def decode_object(message_name: str, data: bytes) -> dict[str, Any]:
     return {"kind": kind, "apiVersion": api_version, **decode_message(message_name, message)}
 
 
-def encode_list(api_version: str, kind: str, metadata: dict[str, Any], messages: Iterable[bytes]) -> bytes:
+def encode_list(api_version: str, kind: str, metadata: dict[str, Any], messages: Iterable[MessageParts]) -> bytes:
     """Encodes a list in its envelope. `messages` are the encoded items."""
-    items = encode_items(messages)
-    head, tail = frame_list(api_version, kind, metadata, len(items))
-    return b"".join((head, items, tail))
+    items = _frame_items(messages)
+    head, tail = frame_list(api_version, kind, metadata, sum(map(len, items)))
+    return b"".join((head, *items, tail))
 
 
-def encode_items(messages: Iterable[bytes]) -> bytes:
+def encode_items(messages: Iterable[MessageParts]) -> bytes:
     """Encodes a batch of list items."""
-    return b"".join([delimited(2, message) for message in messages])
+    return b"".join(_frame_items(messages))
+
+
+def measure_items(messages: Iterable[MessageParts]) -> int:
+    """Returns the length of `encode_items(messages)`, without copying the messages."""
+    return sum(map(len, _frame_items(messages)))
+
+
+def _frame_items(messages: Iterable[MessageParts]) -> list[bytes]:
+    framed: list[bytes] = []
+    for parts in messages:
+        framed.append(_ITEM_TAG + encode_varint(sum(map(len, parts))))
+        framed += parts
+    return framed
 
 
 def frame_list(api_version: str, kind: str, metadata: dict[str, Any], items_bytes: int) -> tuple[bytes, bytes]:

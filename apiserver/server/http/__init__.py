@@ -11,6 +11,7 @@ switch                   passes requests to the current server, which a restore 
 routes                   finds the handler of a request
 requests, responses      Request and RequestInfo; responses with objects, lists and errors
 chunked_lists            streaming encoding of large lists
+compression              gzip for responses
 access                   authentication, authorization and origin checks
 in_flight                max-in-flight limits, and the seats reserved for Leases and system components
 cold_caches              429 for the first watch of a custom resource, with realistic delays

@@ -11,11 +11,11 @@ Upstream: the feature gates StreamingCollectionEncodingToJSON and StreamingColle
 
 from __future__ import annotations
 
-import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
 from typing import NamedTuple, Protocol
 
 from apiserver.objects.meta import offload
+from apiserver.server.http.compression import create_compressor
 from apiserver.server.storage import EncodedLines, SharedChunks, Stored, end_of_chunk
 from kvcluster.support.timing import unpatched
 
@@ -27,7 +27,7 @@ A smaller list is cheaper as one write; a larger one would be copied whole for e
 THREAD_BYTES = 512 * 1024
 """The minimum size of a body or a chunk for compressing in a thread.
 
-Below it, compression takes a few milliseconds, which is not worth the handover.
+Below it, compression takes at most a few milliseconds, which is not worth the handover.
 """
 
 Encode = Callable[[Sequence[Stored]], Awaitable[bytes]]
@@ -95,7 +95,7 @@ class CompressedList(ChunkedList):
     """A ChunkedList that is compressed with gzip at level 1, as in kube-apiserver."""
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
-        compressor = zlib.compressobj(1, zlib.DEFLATED, zlib.MAX_WBITS | 16)
+        compressor = create_compressor()
         async for chunk in self._chunks():
             if len(chunk) < THREAD_BYTES:
                 compressed = compressor.compress(chunk)

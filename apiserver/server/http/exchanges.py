@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
@@ -28,6 +27,7 @@ from apiserver.errors import bad_request
 from apiserver.objects.meta import deadline_exceeded
 from apiserver.server.http.channels import Channel, Fields
 from apiserver.server.http.chunked_lists import THREAD_BYTES
+from apiserver.server.http.compression import compress
 from apiserver.server.http.parsing import Headers, ParsedUrl, read_url
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request, request_timeout_s
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, BodyStream, Response, status_response, warning_values
@@ -352,12 +352,11 @@ async def _compress(response: Response) -> Response:
     """Compresses the body with gzip at level 1, like kube-apiserver, unless it is already encoded."""
     if "Content-Encoding" in response.headers:
         return response
-    body = response.whole_body
-    compressed = _gzip(body) if len(body) < THREAD_BYTES else await asyncio.to_thread(_gzip, body)
+    if len(response.body) + len(response.rest) < THREAD_BYTES:
+        compressed = compress(response.body, response.rest)
+    else:
+        compressed = await asyncio.to_thread(compress, response.body, response.rest)
     headers = copy(response.headers)
     headers["Content-Encoding"] = "gzip"
     headers["Vary"] = f"{headers['Vary']}, Accept-Encoding" if headers.get("Vary") else "Accept-Encoding"
     return response._replace(body=compressed, headers=headers, rest=b"")
-
-
-_gzip = partial(zlib.compress, level=1, wbits=zlib.MAX_WBITS | 16)

@@ -38,6 +38,7 @@ from apiserver.objects.meta import (
 )
 from apiserver.objects.protobuf import (
     MAGIC,
+    MessageParts,
     decode_message,
     encode_items,
     encode_list,
@@ -45,6 +46,7 @@ from apiserver.objects.protobuf import (
     encode_object,
     frame_list,
     has_message,
+    measure_items,
     open_envelope,
     wrap,
 )
@@ -312,7 +314,7 @@ class Responder:
         elif form != OBJECT:
             body = self._encode_form(partial_object_list([stored.obj for stored in items], metadata))
         elif media == PROTOBUF:
-            messages = [protobuf_message(resource, stored) for stored in items]
+            messages = [_protobuf_parts(resource, stored) for stored in items]
             body = encode_list(resource.api_version, resource.list_kind, metadata, messages)
         elif media == YAML:
             body = encode_yaml(
@@ -420,19 +422,20 @@ class Responder:
         """
         resource, is_full_object = self._resource, self.format.form == OBJECT
 
-        def write(batch: Sequence[Stored]) -> bytes:
+        def list_messages(batch: Sequence[Stored]) -> Sequence[MessageParts]:
             if is_full_object:
-                return encode_items([protobuf_message(resource, stored) for stored in batch])
+                return [_protobuf_parts(resource, stored) for stored in batch]
             forms = (hide_annotations(partial_object(stored.obj), resource.field_annotations) for stored in batch)
-            return encode_items([encode_message(PARTIAL_MESSAGE, form) for form in forms])
+            return [[encode_message(PARTIAL_MESSAGE, form)] for form in forms]
 
         async def encode_batch(batch: Sequence[Stored]) -> bytes:
-            return await offload(self.encoding_cost(batch), write, batch)
+            return encode_items(await offload(self.encoding_cost(batch), list_messages, batch))
 
         size = start = 0
         while start < len(items):
             end = end_of_chunk(items, start, SLOW_CHUNK_BYTES)
-            size += len(await encode_batch(items[start:end]))
+            batch = items[start:end]
+            size += measure_items(await offload(self.encoding_cost(batch), list_messages, batch))
             start = end
             await unpatched.sleep(0)
         api_version, kind = (
@@ -495,29 +498,34 @@ def _join_items(resource: Resource, items: Sequence[Stored]) -> bytes:
 
 
 def protobuf_message(resource: Resource, stored: Stored) -> bytes:
-    """Returns the object's protobuf message, without an envelope.
+    """Returns the object's protobuf message, without an envelope."""
+    return b"".join(_protobuf_parts(resource, stored))
+
+
+def _protobuf_parts(resource: Resource, stored: Stored) -> MessageParts:
+    """Returns the cached parts of the object's protobuf message.
 
     A message is the concatenation of its fields. The spec is encoded separately, because it is most of a pod, and few
     writes change it: the next version of the object usually takes over its bytes.
     """
-    name = resource.schema_name
     # Local variables, because this may run in a thread while the watch cache drops the encoded forms.
     around_spec, spec = stored.message, stored.spec_message
     if around_spec is None or spec is None:
+        name = resource.schema_name
         others = stored.obj.copy()
         metadata = encode_message(name, {"metadata": others.pop("metadata")})
         spec_value = others.pop("spec", None)
         if spec is None:
             spec = stored.spec_message = encode_message(name, {"spec": spec_value})
         around_spec = stored.message = metadata, encode_message(name, others)
-    return b"".join((around_spec[0], spec, around_spec[1]))
+    return around_spec[0], spec, around_spec[1]
 
 
 async def encode_messages(resource: Resource, items: Sequence[Stored]) -> None:
     """Encodes the protobuf messages of a long list in batches, yielding to other requests between them."""
     for start in range(0, len(items) - ENCODE_BATCH_SIZE, ENCODE_BATCH_SIZE):
         for stored in items[start : start + ENCODE_BATCH_SIZE]:
-            protobuf_message(resource, stored)
+            _protobuf_parts(resource, stored)
         await unpatched.sleep(0)
 
 

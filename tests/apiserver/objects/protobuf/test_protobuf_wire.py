@@ -63,7 +63,7 @@ def test_numbers_can_be_packed_or_not():
 
 def test_lists_and_watch_frames_contain_encoded_messages():
     pod = encode_message("core.v1.Pod", POD)
-    listed = open_envelope(encode_list("v1", "PodList", {"resourceVersion": "7"}, [pod, pod]))
+    listed = open_envelope(encode_list("v1", "PodList", {"resourceVersion": "7"}, [[pod], [pod[:3], pod[3:]]]))
     assert listed.kind == "PodList"
     found = decode_message("core.v1.PodList", listed.message)
     assert found == {"metadata": {"resourceVersion": "7"}, "items": [POD, POD]}

@@ -1,0 +1,26 @@
+"""Responses are valid gzip, with ISA-L and without it."""
+
+from __future__ import annotations
+
+import gzip
+import runpy
+import sys
+from random import Random
+
+import pytest
+
+from apiserver.server.http import compression
+
+
+@pytest.mark.parametrize("hides_isal", [False, True])
+def test_a_body_in_parts_is_one_gzip_stream(monkeypatch: pytest.MonkeyPatch, hides_isal: bool):
+    if hides_isal:
+        monkeypatch.setitem(sys.modules, "isal", None)
+    compress = runpy.run_path(compression.__file__)["compress"]
+    parts = [b"", b"head", Random(1).randbytes(300_000), b"", b"item" * 300_000, b""]
+    assert gzip.decompress(compress(*parts)) == b"".join(parts)
+
+
+def test_isal_is_used_where_it_is_installed():
+    isal_zlib = pytest.importorskip("isal.isal_zlib")
+    assert type(compression.create_compressor()) is type(isal_zlib.compressobj())

@@ -129,7 +129,17 @@ def _default(crd: Object) -> None:
         service.setdefault("port", 443)
     if spec.get("preserveUnknownFields") is False:
         del spec["preserveUnknownFields"]
-    _drop_empty_webhook(crd)  # before managedFields are computed, so that nobody owns it
+    if find_field(spec, "conversion.webhook.conversionReviewVersions") is None:
+        _drop_empty_webhook(crd)  # before managedFields are computed, so that nobody owns it
+    _default_stored_versions(crd)
+
+
+def _default_stored(crd: Object) -> None:
+    _drop_empty_webhook(crd)
+    _default_stored_versions(crd)
+
+
+def _default_stored_versions(crd: Object) -> None:
     status = crd.get("status") or {}
     if not status.get("storedVersions") and (stored := _storage_versions(crd)):
         crd["status"] = {**status, "storedVersions": stored}
@@ -319,7 +329,7 @@ _declared = declare(
 RESOURCE = replace(
     _declared,
     validate=_validate,
-    default_stored=_drop_empty_webhook,
+    default_stored=_default_stored,
     generation_changed=_generation_changed,
     is_stored_as_json=True,
 )

@@ -49,6 +49,9 @@ def _prepare_status_update(request: Object, old: Object) -> None:
     decisions = {
         condition["type"]: condition for condition in _conditions(old) if condition.get("type") in (_APPROVED, _DENIED)
     }
+    for kind, count in Counter(condition.get("type") for condition in _conditions(request)).items():
+        if count > 1:  # validation rejects the conditions as they were sent
+            decisions.pop(kind, None)
     if status.get("conditions"):
         status["conditions"] = [decisions.get(condition.get("type"), condition) for condition in status["conditions"]]
 

@@ -6,7 +6,8 @@
     runner            runs the sides of a case in alternating pairs, and records the result
     report            turns results into ratios, tables and plots
 
-    servers           starts kvcluster and etcd, and reads their CPU time and memory
+    meters            reads the CPU time of processes, or counts their instructions
+    servers           starts kvcluster and etcd, and reads their memory
     control_planes    starts our control plane and that of Kubernetes
     envtest_binaries  starts two binaries as envtest does
     phases            builds and drives a client in Go

@@ -13,15 +13,20 @@ from pathlib import Path
 
 from benchmarks.case import ROOT, Case
 from benchmarks.cases import CASES
+from benchmarks.meters import INSTRUCTIONS, require_valgrind
 from benchmarks.report import build_table, describe_run, publish
-from benchmarks.runner import PACKAGES, find_before, find_checkout, run_case
+from benchmarks.runner import PACKAGES, find_before, find_checkout, run_case, with_instruction_counts
 
 
 def build_parser(cases: Sequence[Case]) -> argparse.ArgumentParser:
+    epilog = ["cases (* can count instructions):"]
+    for case in cases:
+        mark = "*" if case.metered_rows else " "
+        epilog.append(f"  {mark} {case.name:22}{case.question}")
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks",
         description=__doc__,
-        epilog="cases:\n" + "\n".join(f"  {case.name:22}{case.question}" for case in cases),
+        epilog="\n".join(epilog),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("names", nargs="+", metavar="NAME", help="a case, the first word of several cases, or `all`")
@@ -29,6 +34,11 @@ def build_parser(cases: Sequence[Case]) -> argparse.ArgumentParser:
     parser.add_argument("--before", metavar="COMMIT", help="also measure a commit, or a directory with both packages")
     parser.add_argument("--no-write", action="store_true", help="only print the tables")
     parser.add_argument("--quick", action="store_true", help="check the cases with one tiny pair; implies --no-write")
+    parser.add_argument(
+        "--instructions",
+        action="store_true",
+        help="count kvcluster's instructions with valgrind, at a small size and without the peer; implies --no-write",
+    )
     return parser
 
 
@@ -54,6 +64,9 @@ def main(argv: Sequence[str] | None = None, cases: Sequence[Case] = CASES, root:
         # A wrong name or a missing peer is reported now, and not after minutes of other cases.
         try:
             selected = select_cases(arguments.names, cases)
+            if arguments.instructions:
+                selected = [with_instruction_counts(case) for case in selected]
+                require_valgrind()
             for case in selected:
                 if case.describe_peer is not None:
                     case.describe_peer()
@@ -79,8 +92,10 @@ def main(argv: Sequence[str] | None = None, cases: Sequence[Case] = CASES, root:
                 failed.append(case.name)
                 continue
             print(f"\n{describe_run(result)}\n\n{build_table(case, result)}\n")
+            if arguments.instructions and not arguments.quick:
+                print(f"The servers had 1/{INSTRUCTIONS.size_divisor} of the usual number of objects.")
             print(f"{case.name} took {time.monotonic() - began_s:.0f} s.\n", flush=True)
-            if not (arguments.no_write or arguments.quick):
+            if not (arguments.no_write or arguments.quick or arguments.instructions):
                 publish(case, result, cases, root)
 
     if failed:

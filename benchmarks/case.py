@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+from benchmarks.meters import CPU_TIME, Meter
+
 ROOT = Path(__file__).parent.parent
 
 Figures = dict[str, float]
@@ -19,10 +21,12 @@ class Side(NamedTuple):
     Attributes:
         packages: The directory with the packages `kvcluster` and `apiserver` of one commit. None means the peer.
         is_quick: Whether to use a tiny size, which only shows that the case works.
+        meter: How to measure the work of the servers. It is always `CPU_TIME` in a case without `metered_rows`.
     """
 
     packages: Path | None
     is_quick: bool = False
+    meter: Meter = CPU_TIME
 
 
 class Row(NamedTuple):
@@ -74,6 +78,8 @@ class Case:
         describe_peer: Returns the name and the version of the peer, and raises RuntimeError if the peer is missing. None if
             the case has no peer.
         rows: The rows of its table.
+        metered_rows: The rows of its table with `--instructions`: the figures that `measure` reads with `Side.meter`. Their
+            unit is the one that they have as CPU times: "s", "ms" or "µs".
         curves: The plots of its picture.
         pairs: The default number of pairs. The defaults keep a run of all cases below 15 minutes on two cores.
     """
@@ -83,5 +89,6 @@ class Case:
     measure: Callable[[Side], Figures]
     describe_peer: Callable[[], str] | None
     rows: Sequence[Row] = ()
+    metered_rows: Sequence[Row] = ()
     curves: Sequence[Curve] = ()
     pairs: int = 3

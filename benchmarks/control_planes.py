@@ -22,6 +22,7 @@ from pathlib import Path
 
 from apiserver.client import Client, HttpTransport, load_kubeconfig
 from benchmarks.case import ROOT
+from benchmarks.meters import CPU_TIME, Meter
 from benchmarks.servers import (
     START_TIMEOUT_S,
     Server,
@@ -74,11 +75,11 @@ def processes_of(root: int) -> list[int]:
 
 
 @contextmanager
-def up(nodes: int, *flags: str, packages: Path = ROOT) -> Iterator[ControlPlane]:
+def up(nodes: int, *flags: str, packages: Path = ROOT, meter: Meter = CPU_TIME) -> Iterator[ControlPlane]:
     """Runs `apiserver up` from a directory of packages, and yields when all nodes are ready."""
     with tempfile.TemporaryDirectory() as directory:
         kubeconfig = Path(directory) / "kubeconfig"
-        command = [*python_with(packages), "-m", "apiserver", "up", "--json", f"--nodes={nodes}"]
+        command = [*python_with(packages, meter), "-m", "apiserver", "up", "--json", f"--nodes={nodes}"]
         command.append(f"--kubeconfig={kubeconfig}")
         process = subprocess.Popen([*command, *flags], stdout=subprocess.PIPE)
         assert process.stdout is not None
@@ -91,19 +92,19 @@ def up(nodes: int, *flags: str, packages: Path = ROOT) -> Iterator[ControlPlane]
             process.communicate()
 
 
-def start_api_server(packages: Path | None) -> AbstractContextManager[ControlPlane]:
+def start_api_server(packages: Path | None, meter: Meter = CPU_TIME) -> AbstractContextManager[ControlPlane]:
     """Runs only an API server and its store: ours from a directory of packages, or kube-apiserver and etcd for None."""
     if packages is None:
         return kubernetes("--feature-gates=WatchList=true", only_api=True)
-    return serve(*SECURE_FLAGS, packages=packages)
+    return serve(*SECURE_FLAGS, packages=packages, meter=meter)
 
 
 @contextmanager
-def serve(*flags: str, packages: Path) -> Iterator[ControlPlane]:
+def serve(*flags: str, packages: Path, meter: Meter = CPU_TIME) -> Iterator[ControlPlane]:
     """Runs only our API server and its store, as two processes that import the directory `packages`."""
-    with kvcluster_server(packages=packages) as store, tempfile.TemporaryDirectory() as directory:
+    with kvcluster_server(packages=packages, meter=meter) as store, tempfile.TemporaryDirectory() as directory:
         kubeconfig = Path(directory) / "kubeconfig"
-        command = [*python_with(packages), "-m", "apiserver", "serve", *flags]
+        command = [*python_with(packages, meter), "-m", "apiserver", "serve", *flags]
         command += [f"--etcd-servers=http://{store.endpoint}", "--port=0", f"--admin-kubeconfig={kubeconfig}"]
         with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
             assert process.stdout is not None
@@ -222,7 +223,7 @@ def _write_files(directory: Path, url: str) -> None:
 def _wait_for(what: str, directory: Path, processes: list[subprocess.Popen[bytes]]) -> None:
     """Waits until `kubectl get` succeeds with the argument `what`."""
     command = [find_binary("kubectl"), f"--kubeconfig={directory / 'kubeconfig'}", "get", what]
-    deadline = time.monotonic() + 3 * START_TIMEOUT_S
+    deadline = time.monotonic() + START_TIMEOUT_S
     while subprocess.run(command, capture_output=True).returncode:
         if time.monotonic() > deadline or any(process.poll() is not None for process in processes):
             logs = [path.read_text()[-1000:] for path in directory.glob("*.log")]

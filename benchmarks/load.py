@@ -8,7 +8,8 @@ from collections.abc import Awaitable, Callable, Collection
 from dataclasses import replace
 from typing import NamedTuple
 
-from benchmarks.servers import Server, cpu_s
+from benchmarks.meters import CPU_TIME, Meter, cpu_s
+from benchmarks.servers import Server
 from kvcluster.bench import Plan, run_plan
 
 PUTS = Plan(workload="put", conns=4, clients=32, total=20_000, warm_up_s=0.3, val_size=256, key_space_size=1000)
@@ -30,16 +31,27 @@ class Load(NamedTuple):
     cpu_us: float
 
 
-def run_load(server: Server, plan: Plan) -> Load:
-    """Runs a load test, and prints the load tester's doubts about it. Raises RuntimeError unless the test passes."""
+def run_load(server: Server, plan: Plan, meter: Meter = CPU_TIME) -> Load:
+    """Runs a load test, and prints the load tester's doubts about it.
+
+    The load tester reads CPU times itself, and leaves out its setup and its warm-up. Another meter is read before and after the
+    whole test, so the plan should then have no warm-up.
+
+    Raises:
+        RuntimeError: The test has not passed.
+    """
     plan = replace(plan, endpoints=list(server.endpoints), server_pids=list(server.pids))
+    work_before = meter.read(server.pids)
     result = asyncio.run(run_plan(plan)).to_json()
     if result["outcome"] != "passed" or result["errors"]:
         raise RuntimeError(f"{plan.workload} on {server.name}: {result['error_messages'] or result['claims']}")
     for doubt in result["doubts"]:
         print(f"  {plan.workload} on {server.name} is doubtful: {doubt}", file=sys.stderr)
-    spent_s = sum(member["cpu_s"] for member in result["servers"])
-    return Load(result["throughput"], spent_s / result["operations"] * 1e6)
+    if meter is CPU_TIME:
+        work = sum(member["cpu_s"] for member in result["servers"])
+    else:
+        work = meter.read(server.pids) - work_before
+    return Load(result["throughput"], work / result["operations"] * 1e6)
 
 
 async def call_all(request: Callable[[int], Awaitable[object]], numbers: range, pids: Collection[int]) -> float:

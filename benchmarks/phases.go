@@ -8,10 +8,21 @@ package main
 import (
 	"fmt"
 	"log"
+	"os"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 )
+
+// scaled returns a number of objects or operations, divided by the environment variable SIZE_DIVISOR if that is set.
+func scaled(size int) int {
+	divisor, isSet := os.LookupEnv("SIZE_DIVISOR")
+	if !isSet {
+		return size
+	}
+	return size / must(strconv.Atoi(divisor))
+}
 
 // phase runs operation(0) to operation(total-1) from several concurrent callers. The phase lasts until `waits` have returned.
 func phase(name string, total, callers int, operation func(i int), waits ...func()) {

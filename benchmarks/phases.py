@@ -15,7 +15,8 @@ from functools import cache
 from pathlib import Path
 
 from benchmarks.case import ROOT, Figures, Row
-from benchmarks.servers import cpu_s, peak_rss_mb, rss_mb
+from benchmarks.meters import CPU_TIME, Meter
+from benchmarks.servers import peak_rss_mb, rss_mb
 
 DEBIAN_GOPATH = "/usr/share/gocode"
 ETCD_CLIENT = "go.etcd.io/etcd/client/v3"
@@ -59,13 +60,21 @@ def list_rows(titles: Mapping[str, str], common: Collection[str], subject: str) 
     return rows
 
 
-def run_phases(command: Sequence[str], phases: Iterable[str], pids: Collection[int]) -> Figures:
+def list_metered_rows(titles: Mapping[str, str]) -> list[Row]:
+    """Returns a row for the work of the servers in each phase of `run_phases`, from the titles of the phases."""
+    return [Row(f"{phase} cpu_us", title, "µs") for phase, title in titles.items()]
+
+
+def run_phases(
+    command: Sequence[str], phases: Iterable[str], pids: Collection[int], meter: Meter = CPU_TIME
+) -> Figures:
     """Runs a client against a new server.
 
     Args:
         command: The client and its arguments.
         phases: The phases of the client in their order: all of them, or only the first ones.
         pids: The processes of the server. Their CPU times are added up, and so is their memory.
+        meter: The meter with which the server was started.
 
     Returns:
         "peak_mb", and three figures for each phase: "PHASE per_s", and the server's CPU time ("PHASE cpu_us") and the
@@ -75,20 +84,23 @@ def run_phases(command: Sequence[str], phases: Iterable[str], pids: Collection[i
         RuntimeError: The client has failed.
     """
     figures = {}
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+    environment = {**os.environ, "SIZE_DIVISOR": str(meter.size_divisor)}
+    with subprocess.Popen(
+        command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as process:
         assert process.stdout is not None
         try:
             for phase in phases:
                 before_mb = rss_mb(pids)
-                before_s = cpu_s(pids)
+                work_before = meter.read(pids)
                 print("run", file=process.stdin, flush=True)
                 line = process.stdout.readline()
-                spent_s = cpu_s(pids) - before_s
+                work = meter.read(pids) - work_before
                 if not line.startswith(f"{phase} "):
                     raise RuntimeError(f"the phase {phase} has failed")
                 _, operations, seconds = line.split()
                 figures[f"{phase} per_s"] = int(operations) / float(seconds)
-                figures[f"{phase} cpu_us"] = spent_s / int(operations) * 1e6
+                figures[f"{phase} cpu_us"] = work / int(operations) * 1e6
                 figures[f"{phase} memory_kb"] = (rss_mb(pids) - before_mb) / int(operations) * 1e3
         finally:
             process.kill()

@@ -10,15 +10,20 @@ import datetime
 import json
 import platform
 import subprocess
-from dataclasses import asdict, dataclass
+import sys
+import sysconfig
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
 
-from benchmarks.case import ROOT, Case, Side
+from benchmarks.case import ROOT, Case, Figures, Side
+from benchmarks.meters import INSTRUCTIONS
 
 PACKAGES = ("apiserver", "kvcluster")
 NOW, BEFORE, PEER = "now", "before", "peer"
 """The names of the sides: this checkout, the commit of `--before`, and etcd or Kubernetes."""
+COUNT_UNITS = {"s": "billion instructions", "ms": "million instructions", "µs": "thousand instructions"}
+"""What the unit of a CPU time becomes if the meter reads billions of instructions instead of seconds."""
 
 Samples = dict[str, list[float]]
 """The values of one figure by side, with one value for each pair."""
@@ -37,7 +42,7 @@ class Result:
 
     Attributes:
         date: The day of the run, such as "2026-12-29".
-        host: The CPUs, and the versions of Python and of the operating system.
+        host: The CPUs, the build of Python, and the version of the kernel.
         versions: The commit, or the peer's name and version, of each side that was measured.
         figures: The samples of each figure.
     """
@@ -79,6 +84,21 @@ def run_case(case: Case, now: Version, before: Version | None, pairs: int, *, is
                 samples.setdefault(side, []).append(round(value, 3))
         order.reverse()  # so that a host that becomes slower or faster favors no side
     return Result(datetime.date.today().isoformat(), _describe_host(), versions, figures)
+
+
+def with_instruction_counts(case: Case) -> Case:
+    """Returns a variant of a case that counts instructions, in one pair. Raises ValueError if the case cannot count them.
+
+    The variant has no peer: an instruction of Python and one of Go differ too much in their time.
+    """
+    if not case.metered_rows:
+        raise ValueError(f"{case.name} cannot count instructions; `--help` marks the cases that can")
+
+    def measure(side: Side) -> Figures:
+        return case.measure(side._replace(meter=INSTRUCTIONS))
+
+    rows = [row._replace(unit=COUNT_UNITS[row.unit]) for row in case.metered_rows]
+    return replace(case, measure=measure, describe_peer=None, rows=rows, curves=(), pairs=1)
 
 
 def find_checkout() -> Version:
@@ -123,4 +143,16 @@ def _describe_host() -> str:
     models = [line.partition(":")[2].strip() for line in lines if line.startswith("model name")]
     cpus = f"{len(models)} × {models[0]}" if models else platform.machine()
     kernel = platform.release().partition("-")[0]
-    return f"{cpus}, CPython {platform.python_version()}, Linux {kernel}"
+    return f"{cpus}, CPython {platform.python_version()} {_describe_python_build()}, Linux {kernel}"
+
+
+def _describe_python_build() -> str:
+    """Says who has built this Python, or else how. Builds of one version differ in speed by a tenth or more."""
+    if "conda-forge" in sys.version:
+        return "of conda-forge"
+    # The flags say nothing about a distribution's Python: on Debian they are those of the shared library, which it does not use.
+    if sys.base_prefix == "/usr":
+        return f"of {platform.freedesktop_os_release()['PRETTY_NAME']}"
+    if "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or ""):
+        return "with profile-guided optimization"
+    return "without profile-guided optimization"

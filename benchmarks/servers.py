@@ -1,7 +1,7 @@
-"""Starts the servers under test, kvcluster and etcd, and reads their CPU time and memory.
+"""Starts the servers under test, kvcluster and etcd, and reads their memory.
 
 By default both keep their data in memory: kvcluster has no data directory, and etcd writes to tmpfs with --unsafe-no-fsync.
-With on_disk=True both wait for an fsync before they acknowledge a write. Reading CPU time and memory needs Linux.
+With on_disk=True both wait for an fsync before they acknowledge a write. Reading memory needs Linux.
 
 The etcd binary is the one that the environment variable ETCD names, or else the first on the PATH. Prefer a recent one: a
 single member of 3.5.1 acknowledges writes before its fsync has completed (etcd issue 14370).
@@ -26,8 +26,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.case import ROOT
+from benchmarks.meters import CPU_TIME, Meter
 
-START_TIMEOUT_S = 20.0
+START_TIMEOUT_S = 60.0
+"""The time that a server has to become healthy. It is enough for three members under valgrind, on two cores."""
 POLL_S = 0.005
 """The time between two health checks. It is the resolution with which the start of a store is measured."""
 
@@ -53,13 +55,6 @@ Opener = Callable[[], AbstractContextManager[Server]]
 """Starts a new server, and stops it at the end of the `with` block."""
 
 
-def cpu_s(pids: Iterable[int]) -> float:
-    """Returns the CPU time of running processes, including their threads that have exited. Raises OSError."""
-    # /proc counts in ticks of 10 ms, but the CPU clock of a process counts nanoseconds. Python lacks
-    # clock_getcpuclockid(3), so this is the ID that it returns on Linux.
-    return sum(time.clock_gettime((~pid << 3) | 2) for pid in pids)
-
-
 def exited_children_cpu_s() -> float:
     """Returns the CPU time of all children of this process that have exited and have been waited for."""
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
@@ -82,9 +77,10 @@ def _read_megabytes(pid: int, field: str) -> float:
     return kibibytes * 1024 / 1e6
 
 
-def python_with(packages: Path) -> list[str]:
+def python_with(packages: Path, meter: Meter = CPU_TIME) -> list[str]:
     """Returns the command of a Python that imports kvcluster from a directory, whatever the current directory is."""
-    return ["env", f"PYTHONPATH={packages}", sys.executable, "-P"]
+    # The checkout comes second, for a process that measures itself with `benchmarks.meters`.
+    return ["env", f"PYTHONPATH={packages}{os.pathsep}{ROOT}", *meter.launcher, sys.executable, "-P"]
 
 
 def free_port() -> int:
@@ -149,18 +145,22 @@ def member_flags(members: int) -> tuple[list[int], list[list[str]]]:
     ]  # fmt: skip
 
 
-def start_store(packages: Path | None, members: int = 1, *, on_disk: bool = False) -> AbstractContextManager[Server]:
+def start_store(
+    packages: Path | None, members: int = 1, *, on_disk: bool = False, meter: Meter = CPU_TIME
+) -> AbstractContextManager[Server]:
     """Runs kvcluster from a directory of packages, or etcd for None."""
     if packages is None:
         return etcd_server(members, on_disk=on_disk)
-    return kvcluster_server(members, on_disk=on_disk, packages=packages)
+    return kvcluster_server(members, on_disk=on_disk, packages=packages, meter=meter)
 
 
 @contextmanager
-def kvcluster_server(members: int = 1, *, on_disk: bool = False, packages: Path = ROOT) -> Iterator[Server]:
+def kvcluster_server(
+    members: int = 1, *, on_disk: bool = False, packages: Path = ROOT, meter: Meter = CPU_TIME
+) -> Iterator[Server]:
     """Runs kvcluster from a directory of packages."""
     clients, flags = member_flags(members)
-    commands = [[*python_with(packages), "-m", "kvcluster", "serve", *each] for each in flags]
+    commands = [[*python_with(packages, meter), "-m", "kvcluster", "serve", *each] for each in flags]
     with disk_dir() as directory:
         if on_disk:
             commands = [

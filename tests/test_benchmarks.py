@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
+import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -13,12 +15,14 @@ import pytest
 from benchmarks.__main__ import main
 from benchmarks.case import ROOT, Case, Curve, Figures, Row, Side
 from benchmarks.cases import CASES, kubernetes, ordinary
+from benchmarks.meters import INSTRUCTIONS
 from benchmarks.phases import run_phases
 from benchmarks.report import build_pages
 
 pytestmark = [pytest.mark.integration, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
 
 PUT = Row("put", "a put", "/s")
+needs_valgrind = pytest.mark.skipif(shutil.which("valgrind") is None, reason="needs valgrind")
 
 
 @pytest.fixture
@@ -83,7 +87,10 @@ def test_a_trial_writes_nothing(checkout: Path, flag: str):
     assert not list((checkout / "benchmarks/results").iterdir())
 
 
-@pytest.mark.parametrize("arguments", [["demo", "typo"], ["demo", "--pairs=0"], ["demo", "--before=no-such-commit"]])
+@pytest.mark.parametrize(
+    "arguments",
+    [["demo", "typo"], ["demo", "--pairs=0"], ["demo", "--before=no-such-commit"], ["demo", "--instructions"]],
+)
 def test_a_wrong_argument_is_reported_before_anything_is_measured(checkout: Path, arguments: list[str]):
     values: dict[str, list[float]] = {"now": [1], "peer": [1]}
     with pytest.raises(SystemExit, match="2"):
@@ -105,6 +112,61 @@ def test_curves_are_published_as_a_picture(checkout: Path):
 def test_a_real_case_measures_each_row(capsys: pytest.CaptureFixture):
     assert main(["simulate", "--quick"]) == 0
     assert len(re.findall(r"\| [\d.]+ s \|", capsys.readouterr().out)) == 3
+
+
+SUMS_IN_THREADS = """
+import sys, _thread
+
+def work(line):
+    print(sum(range(1000, 1000 + int(line))), flush=True)
+
+print("ready", flush=True)
+for line in sys.stdin:
+    _thread.start_new_thread(work, (line,))
+"""
+
+
+@needs_valgrind
+def test_twice_the_work_is_twice_the_instructions(checkout: Path, capsys: pytest.CaptureFixture):
+    def measure(side: Side) -> Figures:
+        assert side.packages is not None, "the peer is left out"
+        command = [*side.meter.launcher, sys.executable, "-S", "-c", SUMS_IN_THREADS]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+            assert process.stdout is not None
+            process.stdout.readline()
+            work_before = side.meter.read([process.pid])
+            for _ in range(2 if side.packages == ROOT else 1):
+                print(100_000, file=process.stdin, flush=True)
+                process.stdout.readline()
+            return {"sum": (side.meter.read([process.pid]) - work_before) * 1e3}
+
+    case = Case("demo-one", "How fast?", measure, lambda: "etcd 3.6.6", metered_rows=[Row("sum", "a sum", "ms")])
+
+    assert main(["demo", "--instructions", f"--before={checkout / 'old'}"], [case], checkout) == 0
+
+    [ratio] = re.findall(r"\| a sum \| [\d.]+ million instructions \| .+ \| \*\*(.+)\*\*", capsys.readouterr().out)
+    assert float(ratio) == pytest.approx(2, abs=0.05)
+    assert not list((checkout / "benchmarks/results").iterdir())
+
+
+@needs_valgrind
+def test_a_process_without_valgrind_is_an_error_and_not_zero_instructions():
+    with pytest.raises(RuntimeError, match="cannot be counted"):
+        INSTRUCTIONS.read([os.getpid()])
+
+
+def test_a_missing_valgrind_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(SystemExit, match="2"):
+        main(["simulate", "--instructions"])
+    assert "install the package valgrind" in capsys.readouterr().err
+
+
+def test_a_table_names_the_build_of_python(checkout: Path):
+    main(["all"], [build_case("demo-one", {"now": [1], "peer": [1]})], checkout)
+
+    page = (checkout / "benchmarks/README.md").read_text()
+    assert re.search(r"CPython \S+ (of \w|with(out)? profile-guided optimization)", page)
 
 
 def test_both_pages_show_the_saved_results():

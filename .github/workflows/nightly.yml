@@ -44,6 +44,6 @@ jobs:
       - name: Prepare the runner for the tests of real nodes
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends nftables iproute2 uidmap busybox-static nginx-light containernetworking-plugins podman docker-registry faketime
+          sudo apt-get install --yes --no-install-recommends nftables iproute2 uidmap busybox-static nginx-light containernetworking-plugins podman docker-registry faketime valgrind
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: make ${{ matrix.target }}

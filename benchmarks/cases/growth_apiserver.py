@@ -12,7 +12,8 @@ from apiserver.client import Client
 from benchmarks.case import Case, Curve, Figures, Side
 from benchmarks.control_planes import ControlPlane, kubernetes_name, start_api_server
 from benchmarks.load import STRIDE, call_all
-from benchmarks.servers import cpu_s, rss_mb
+from benchmarks.meters import cpu_s
+from benchmarks.servers import rss_mb
 
 CPU = "µs of CPU"
 OBJECTS = (1_000, 4_000, 16_000)

@@ -25,11 +25,12 @@ import (
 
 const (
 	namespace = "default"
-	// The pods are spread evenly over this many values of the label `tier`.
-	tiers = 50
 	// A phase fails if the server has not finished its work this long after the last request.
 	timeout = 5 * time.Minute
 )
+
+// The pods are spread evenly over this many values of the label `tier`.
+var tiers = scaled(50)
 
 var ctx = context.Background()
 
@@ -55,7 +56,7 @@ func main() {
 
 // api writes and reads 1,500 pods that all differ, while one client watches them.
 func api(client *kubernetes.Clientset) {
-	const count = 1500
+	count := scaled(1500)
 	pods := client.CoreV1().Pods(namespace)
 	created := make([]*core.Pod, count)
 
@@ -91,7 +92,7 @@ func api(client *kubernetes.Clientset) {
 	phase("get-pod", 2*count, 16, func(i int) {
 		must(pods.Get(ctx, podName(i%count), meta.GetOptions{}))
 	})
-	phase("list-by-label", 400, 8, func(i int) {
+	phase("list-by-label", scaled(400), 8, func(i int) {
 		options := meta.ListOptions{LabelSelector: fmt.Sprintf("tier=t%d", i%tiers)}
 		expectItems(count/tiers, len(must(pods.List(ctx, options)).Items))
 	})
@@ -110,10 +111,10 @@ func api(client *kubernetes.Clientset) {
 		options := meta.PatchOptions{FieldManager: "load"}
 		must(client.AppsV1().Deployments(namespace).Patch(ctx, name, types.ApplyPatchType, []byte(body), options))
 	}
-	phase("apply-new-deployment", 500, 16, func(i int) {
+	phase("apply-new-deployment", scaled(500), 16, func(i int) {
 		applyDeployment(i, 0)
 	})
-	phase("apply-changed-deployment", 500, 16, func(i int) {
+	phase("apply-changed-deployment", scaled(500), 16, func(i int) {
 		applyDeployment(i, 1)
 	})
 	phase("delete-pod", count, 16, func(i int) {
@@ -123,7 +124,7 @@ func api(client *kubernetes.Clientset) {
 
 // selectors reads single pods among 4,000 small ones, as kubelets and the operators of single applications do.
 func selectors(client *kubernetes.Clientset) {
-	const count, watches = 4000, 2000
+	count, watches := scaled(4000), scaled(2000)
 	pods := client.CoreV1().Pods(namespace)
 	allPods := client.CoreV1().Pods(meta.NamespaceAll)
 	// kube-apiserver keeps changes for 75 s. If the pods take longer on a busy host, the resumes fail with 410.
@@ -136,11 +137,11 @@ func selectors(client *kubernetes.Clientset) {
 			"spec":{"nodeName":"n%d","containers":[{"name":"app","image":"example.com/app:1"}]}}`, podName(i), i, i)
 		must(pods.Create(ctx, decode[core.Pod](pod), meta.CreateOptions{}))
 	})
-	phase("list-of-node", 300, 8, func(i int) {
+	phase("list-of-node", scaled(300), 8, func(i int) {
 		options := meta.ListOptions{FieldSelector: onNode(i), ResourceVersion: "0"}
 		expectItems(1, len(must(allPods.List(ctx, options)).Items))
 	})
-	phase("watch-list-of-node", 300, 8, func(i int) {
+	phase("watch-list-of-node", scaled(300), 8, func(i int) {
 		sendInitialEvents := true
 		events := must(allPods.Watch(ctx, meta.ListOptions{
 			FieldSelector:        onNode(i),
@@ -152,7 +153,7 @@ func selectors(client *kubernetes.Clientset) {
 		expectEvent(events, watch.Added)
 		expectEvent(events, watch.Bookmark)
 	})
-	phase("resume-of-node", 300, 8, func(i int) {
+	phase("resume-of-node", scaled(300), 8, func(i int) {
 		events := must(allPods.Watch(ctx, meta.ListOptions{FieldSelector: onNode(i), ResourceVersion: versionWithoutPods}))
 		defer events.Stop()
 		expectEvent(events, watch.Added)
@@ -173,18 +174,18 @@ func selectors(client *kubernetes.Clientset) {
 			}
 		}()
 	})
-	const patches = 500
+	patches := scaled(500)
 	phase("patch-under-watches", patches, 16, func(i int) {
 		patch := []byte(`{"metadata":{"annotations":{"seen":"yes"}}}`)
 		must(pods.Patch(ctx, podName(i), types.MergePatchType, patch, meta.PatchOptions{}))
 	}, func() {
-		waitUntil("each patch has reached its watcher", time.Millisecond, func() bool { return modified.Load() == patches })
+		waitUntil("each patch has reached its watcher", time.Millisecond, func() bool { return modified.Load() == int64(patches) })
 	})
 }
 
 // watches opens 1,000 watches of one client on the same objects, and then changes one object.
 func watches(client *kubernetes.Clientset) {
-	const count, changes = 1000, 100
+	count, changes := scaled(1000), 100
 	configMaps := client.CoreV1().ConfigMaps(namespace)
 	created := must(configMaps.Create(ctx, &core.ConfigMap{ObjectMeta: meta.ObjectMeta{Name: "watched"}}, meta.CreateOptions{}))
 	options := meta.ListOptions{ResourceVersion: created.ResourceVersion}
@@ -212,7 +213,7 @@ func watches(client *kubernetes.Clientset) {
 
 // scheduler creates 1,000 nodes, and then applications of three replicas: first without constraints, then with spreading.
 func scheduler(client *kubernetes.Clientset) {
-	const count, replicas = 900, 3
+	count, replicas := scaled(900), 3
 	nodes := client.CoreV1().Nodes()
 	pods := client.CoreV1().Pods(namespace)
 	waitForBindings := func() {
@@ -221,7 +222,7 @@ func scheduler(client *kubernetes.Clientset) {
 		})
 	}
 
-	phase("create-node", 1000, 16, func(i int) {
+	phase("create-node", scaled(1000), 16, func(i int) {
 		name := fmt.Sprintf("n%d", i)
 		node := fmt.Sprintf(`{"metadata":{"name":%q,"labels":{"kubernetes.io/hostname":%q,"topology.kubernetes.io/zone":"z%d"}},
 			"status":{"capacity":{"cpu":"%d","memory":"64Gi","pods":"110"},"conditions":[{"type":"Ready","status":"True"}]}}`,

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from benchmarks.case import Case, Figures, Row, Side
 from benchmarks.control_planes import SECURE_FLAGS, ControlPlane, kubernetes, kubernetes_name, start_api_server, up
-from benchmarks.phases import build_client, list_rows, run_phases
+from benchmarks.phases import build_client, list_metered_rows, list_rows, run_phases
 
 CLIENT = Path(__file__).with_suffix(".go")
 COMMON_PHASES = ("create-pod", "list-all")
@@ -76,13 +76,13 @@ SCENARIOS = {
 }
 
 
-def start_control_plane(scenario: str, packages: Path | None) -> AbstractContextManager[ControlPlane]:
-    """Starts our control plane from a directory of packages, or Kubernetes' own for None. No controllers run."""
+def start_control_plane(scenario: str, side: Side) -> AbstractContextManager[ControlPlane]:
+    """Starts the control plane of one side. No controllers run."""
     if scenario != "scheduler":
-        return start_api_server(packages)
-    if packages is None:
+        return start_api_server(side.packages, side.meter)
+    if side.packages is None:
         return kubernetes("--feature-gates=WatchList=true", controllers=False)
-    return up(0, "--controllers=", *SECURE_FLAGS, packages=packages)
+    return up(0, "--controllers=", *SECURE_FLAGS, packages=side.packages, meter=side.meter)
 
 
 def measure(scenario: str, side: Side) -> Figures:
@@ -90,8 +90,8 @@ def measure(scenario: str, side: Side) -> Figures:
     phases = list(SCENARIOS[scenario].phases)
     if side.is_quick:
         phases = phases[:1]
-    with start_control_plane(scenario, side.packages) as plane:
-        return run_phases([str(client), scenario, str(plane.kubeconfig)], phases, plane.pids())
+    with start_control_plane(scenario, side) as plane:
+        return run_phases([str(client), scenario, str(plane.kubeconfig)], phases, plane.pids(), side.meter)
 
 
 CASES = [
@@ -101,6 +101,7 @@ CASES = [
         partial(measure, name),
         kubernetes_name,
         rows=[*list_rows(scenario.phases, COMMON_PHASES, "the control plane"), *scenario.more_rows],
+        metered_rows=list_metered_rows(scenario.phases),
         pairs=2,
     )
     for name, scenario in SCENARIOS.items()

@@ -13,9 +13,9 @@ import (
 	etcd "go.etcd.io/etcd/client/v3"
 )
 
-const (
-	pods       = 100000
-	namespaces = 200
+var (
+	pods       = scaled(100000)
+	namespaces = scaled(200)
 	// The pods of a namespace, and also the default page size of Kubernetes' clients.
 	pageKeys = pods / namespaces
 )
@@ -27,7 +27,7 @@ func main() {
 		return must(client.Get(ctx, key, options...))
 	}
 
-	phase("put-one-caller", 5000, 1, func(i int) {
+	phase("put-one-caller", scaled(5000), 1, func(i int) {
 		must(client.Put(ctx, fmt.Sprintf("/small/%d", i%100), randomValue(256)))
 	})
 	phase("txn-100-puts", pods/100, 8, func(i int) {
@@ -38,37 +38,37 @@ func main() {
 		must(client.Txn(ctx).Then(puts...).Commit())
 	})
 	oldRevision := get("x").Header.Revision
-	phase("get-then-swap-4k", 15000, 32, func(int) {
+	phase("get-then-swap-4k", scaled(15000), 32, func(int) {
 		key := podKey(rand.Intn(pods))
 		unchanged := etcd.Compare(etcd.ModRevision(key), "=", get(key).Kvs[0].ModRevision)
 		must(client.Txn(ctx).If(unchanged).Then(etcd.OpPut(key, randomValue(4000))).Else(etcd.OpGet(key)).Commit())
 	})
-	phase("range-500", 400, 8, func(i int) {
+	phase("range-500", scaled(400), 8, func(i int) {
 		expectItems(pageKeys, len(get(namespace(i), etcd.WithPrefix()).Kvs))
 	})
-	phase("range-500-keys-only", 400, 8, func(i int) {
+	phase("range-500-keys-only", scaled(400), 8, func(i int) {
 		expectItems(pageKeys, len(get(namespace(i), etcd.WithPrefix(), etcd.WithKeysOnly()).Kvs))
 	})
-	phase("page-at-old-revision", 60, 4, func(i int) {
+	phase("page-at-old-revision", scaled(60), 4, func(i int) {
 		page := get(namespace(i), etcd.WithRange("/registry/pods0"), etcd.WithLimit(pageKeys), etcd.WithRev(oldRevision))
 		expectItems(pageKeys, len(page.Kvs))
 		expectItems(pods-i*pageKeys, int(page.Count))
 	})
-	phase("count-100000", 60, 4, func(int) {
+	phase("count-100000", scaled(60), 4, func(int) {
 		expectItems(pods, int(get("/registry/pods/", etcd.WithPrefix(), etcd.WithCountOnly()).Count))
 	})
-	phase("oldest-of-500", 400, 8, func(i int) {
+	phase("oldest-of-500", scaled(400), 8, func(i int) {
 		expectItems(1, len(get(namespace(i), etcd.WithFirstCreate()...).Kvs))
 	})
-	phase("lease-put-revoke", 5000, 32, func(i int) {
+	phase("lease-put-revoke", scaled(5000), 32, func(i int) {
 		lease := must(client.Grant(ctx, 60)).ID
 		must(client.Put(ctx, fmt.Sprintf("/services/%d", i), "x", etcd.WithLease(lease)))
 		must(client.Revoke(ctx, lease))
 	})
-	phase("put-100k-bytes", 1000, 8, func(i int) {
+	phase("put-100k-bytes", scaled(1000), 8, func(i int) {
 		must(client.Put(ctx, fmt.Sprintf("/big/%d", i%20), randomValue(100000)))
 	})
-	phase("delete-500", 100, 4, func(i int) {
+	phase("delete-500", scaled(100), 4, func(i int) {
 		expectItems(pageKeys, int(must(client.Delete(ctx, namespace(i), etcd.WithPrefix())).Deleted))
 	})
 	phase("compact", 1, 1, func(int) {

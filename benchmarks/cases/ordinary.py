@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from benchmarks.case import Case, Figures, Side
-from benchmarks.phases import build_client, list_rows, run_phases
+from benchmarks.phases import build_client, list_metered_rows, list_rows, run_phases
 from benchmarks.servers import etcd_name, start_store
 
 CLIENT = Path(__file__).with_suffix(".go")
@@ -32,8 +32,8 @@ def measure(side: Side) -> Figures:
     phases = list(PHASES)
     if side.is_quick:
         phases = phases[:1]
-    with start_store(side.packages) as server:
-        return run_phases([str(client), server.endpoint], phases, server.pids)
+    with start_store(side.packages, meter=side.meter) as server:
+        return run_phases([str(client), server.endpoint], phases, server.pids, side.meter)
 
 
 CASE = Case(
@@ -42,4 +42,5 @@ CASE = Case(
     measure,
     etcd_name,
     rows=list_rows(PHASES, COMMON_PHASES, "the store"),
+    metered_rows=list_metered_rows(PHASES),
 )

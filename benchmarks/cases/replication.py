@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from benchmarks.case import Case, Figures, Row, Side
 from benchmarks.load import PUTS, run_load
+from benchmarks.meters import INSTRUCTIONS
 from benchmarks.servers import etcd_name, start_store
 from kvcluster.bench import Plan
 
@@ -42,11 +43,13 @@ SETUPS = [
 def measure(side: Side) -> Figures:
     figures = {}
     for setup in SETUPS:
-        with start_store(side.packages, setup.members, on_disk=setup.on_disk) as server:
+        with start_store(side.packages, setup.members, on_disk=setup.on_disk, meter=side.meter) as server:
             for title, plan in setup.plans.items():
                 if side.is_quick:
                     plan = replace(plan, total=100, warm_up_s=0)
-                load = run_load(server, plan)
+                elif side.meter is INSTRUCTIONS:
+                    plan = replace(plan, total=plan.total // side.meter.size_divisor, warm_up_s=0)
+                load = run_load(server, plan, side.meter)
                 figures[f"{title} per_s"] = load.per_s
                 figures[f"{title} cpu_us"] = load.cpu_us
     return figures
@@ -58,4 +61,5 @@ CASE = Case(
     measure,
     etcd_name,
     rows=[Row(f"{title} per_s", title, "/s", f"{title} cpu_us") for setup in SETUPS for title in setup.plans],
+    metered_rows=[Row(f"{title} cpu_us", title, "µs") for setup in SETUPS for title in setup.plans],
 )

@@ -16,25 +16,28 @@ from pathlib import Path
 
 from benchmarks.case import ROOT, Case, Figures, Row, Side
 from benchmarks.cases.pipeline_crd import make_crd
+from benchmarks.meters import CPU_TIME, Meter
 from benchmarks.servers import exited_children_cpu_s, python_with
 
 CRDS = 10
 TESTS = 50
 MANY_TESTS = """
-import gc, json, os, time
+import gc, json, os
 import pytest
+from benchmarks.meters import METERS
 
+METER = METERS[os.environ["METER"]]
 WARM_UP, TESTS = 3, int(os.environ["TESTS"])
 repeated = pytest.mark.parametrize("number", range(WARM_UP + TESTS))
-began_s, cpu_ms = {}, {}
+work_before, cpu_ms = {}, {}
 
 def record(kind, number):
     if number == WARM_UP - 1:
         gc.collect()
-        began_s[kind] = time.process_time()
+        work_before[kind] = METER.read([os.getpid()])
     elif number == WARM_UP + TESTS - 1:
         gc.collect()
-        cpu_ms[kind] = (time.process_time() - began_s[kind]) / TESTS * 1e3
+        cpu_ms[kind] = (METER.read([os.getpid()]) - work_before[kind]) / TESTS * 1e3
         with open("cpu_ms.json", "w") as file:
             json.dump(cpu_ms, file)
 
@@ -70,11 +73,11 @@ def write_suite(directory: Path) -> None:
     (directory / "test_one.py").write_text(ONE_TEST)
 
 
-def run_pytest(suite: Path, packages: Path, selection: str, tests: int) -> None:
+def run_pytest(suite: Path, packages: Path, selection: str, tests: int, meter: Meter = CPU_TIME) -> None:
     """Runs the selected test `tests` times, with the packages in a directory. Raises RuntimeError if it fails."""
-    environment = {**os.environ, "TESTS": str(tests), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    environment = {**os.environ, "TESTS": str(tests), "METER": meter.name, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)  # pytest caches the modules that it rewrites, as for a user
-    command = [*python_with(packages), "-m", "pytest", "-q", "-p", "kvcluster.pytest_plugin", selection]
+    command = [*python_with(packages, meter), "-m", "pytest", "-q", "-p", "kvcluster.pytest_plugin", selection]
     run = subprocess.run(command, cwd=suite, env=environment, stdout=subprocess.PIPE, text=True, check=False)
     if run.returncode:
         raise RuntimeError(f"the tests have failed with the packages in {packages}:\n{run.stdout}")
@@ -82,14 +85,14 @@ def run_pytest(suite: Path, packages: Path, selection: str, tests: int) -> None:
 
 def measure(side: Side) -> Figures:
     assert side.packages is not None
-    tests = 1 if side.is_quick else TESTS
+    tests = 1 if side.is_quick else TESTS // side.meter.size_divisor
     cpu_ms: Figures = {}
     with tempfile.TemporaryDirectory() as directory:
         suite = Path(directory)
         write_suite(suite)
         # Each kind has its own process, because what one leaves in memory slows the garbage collector for the next.
         for kind in ("write", "crds", "web"):
-            run_pytest(suite, side.packages, f"test_many.py::test_{kind}", tests)
+            run_pytest(suite, side.packages, f"test_many.py::test_{kind}", tests, side.meter)
             cpu_ms |= json.loads((suite / "cpu_ms.json").read_text())
 
         before_s = exited_children_cpu_s()
@@ -98,15 +101,16 @@ def measure(side: Side) -> Figures:
     return cpu_ms
 
 
+TEST_ROWS = [
+    Row("write", "a test that applies a ConfigMap", "ms"),
+    Row("crds", f"the same, with {CRDS} large CRDs in `apply=`", "ms"),
+    Row("web", "a test that applies examples/web.yaml, and waits", "ms"),
+]
 CASE = Case(
     "resets",
     "What does a test with the fixture `kube` cost?",
     measure,
     describe_peer=None,
-    rows=[
-        Row("write", "a test that applies a ConfigMap", "ms"),
-        Row("crds", f"the same, with {CRDS} large CRDs in `apply=`", "ms"),
-        Row("web", "a test that applies examples/web.yaml, and waits", "ms"),
-        Row("process", "a whole pytest process with one test of the first kind", "ms"),
-    ],
+    rows=[*TEST_ROWS, Row("process", "a whole pytest process with one test of the first kind", "ms")],
+    metered_rows=TEST_ROWS,
 )

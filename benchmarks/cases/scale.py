@@ -10,7 +10,8 @@ from apiserver.client.watching import wait_for
 from apiserver.objects.meta import Object
 from benchmarks.case import Case, Figures, Row, Side
 from benchmarks.control_planes import ControlPlane, kubernetes_name, kubernetes_with, up
-from benchmarks.servers import cpu_s, rss_mb
+from benchmarks.meters import Meter, cpu_s
+from benchmarks.servers import rss_mb
 
 NODES = 1000
 PODS = 2000
@@ -28,7 +29,7 @@ def build_deployment(replicas: int) -> Object:
     return {"metadata": {"name": "web"}, "spec": spec}
 
 
-async def measure_cluster(plane: ControlPlane, nodes: int, pods: int, period_s: float) -> Figures:
+async def measure_cluster(plane: ControlPlane, nodes: int, pods: int, period_s: float, meter: Meter) -> Figures:
     def are_usable(found: Collection[Object]) -> bool:
         return len(found) == nodes and all(is_ready(node) and not node["spec"].get("taints") for node in found)
 
@@ -47,21 +48,24 @@ async def measure_cluster(plane: ControlPlane, nodes: int, pods: int, period_s: 
         idle_share = (cpu_s(pids) - before_s) / period_s
 
         # The idle share is not subtracted: a busy cluster does less of that work, so the difference could even be negative.
-        before_s = cpu_s(pids)
+        work_before = meter.read(pids)
         await client.create("apps/v1/deployments", build_deployment(pods), NAMESPACE)
         await wait_for(client, "apps/v1/deployments", is_available, NAMESPACE)
-        pods_s = cpu_s(pids) - before_s
-        return {"start": start_s, "idle": idle_share * 100, "pod": pods_s / pods * 1e3, "memory": rss_mb(pids)}
+        work = meter.read(pids) - work_before
+        return {"start": start_s, "idle": idle_share * 100, "pod": work / pods * 1e3, "memory": rss_mb(pids)}
 
 
 def measure(side: Side) -> Figures:
-    nodes, pods, period_s = (5, 20, 1.0) if side.is_quick else (NODES, PODS, LEASE_PERIOD_S)
+    if side.is_quick:
+        nodes, pods, period_s = 5, 20, 1.0
+    else:
+        nodes, pods, period_s = NODES // side.meter.size_divisor, PODS // side.meter.size_divisor, LEASE_PERIOD_S
     if side.packages is None:
         cluster = kubernetes_with(nodes)
     else:
-        cluster = up(nodes, packages=side.packages)
+        cluster = up(nodes, packages=side.packages, meter=side.meter)
     with cluster as plane:
-        return asyncio.run(measure_cluster(plane, nodes, pods, period_s))
+        return asyncio.run(measure_cluster(plane, nodes, pods, period_s, side.meter))
 
 
 CASE = Case(
@@ -75,5 +79,6 @@ CASE = Case(
         Row("pod", "CPU time for a pod of a Deployment, until it is available", "ms"),
         Row("memory", f"memory with {NODES:,} nodes and {PODS:,} pods", "MB"),
     ],
+    metered_rows=[Row("pod", "a pod of a Deployment, until it is available", "ms")],
     pairs=1,
 )

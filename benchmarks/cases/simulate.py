@@ -22,12 +22,23 @@ ROWS = [
 
 def measure(side: Side) -> Figures:
     assert side.packages is not None
-    nodes, pods = (50, 10) if side.is_quick else (5000, 300)
+    if side.is_quick:
+        nodes, pods = 50, 10
+    else:
+        nodes, pods = 5000 // side.meter.size_divisor, 300 // side.meter.size_divisor
     figures = {}
     for row in ROWS:
-        command = [*python_with(side.packages), str(SCRIPT), row.figure, str(nodes), str(pods)]
+        command = [*python_with(side.packages, side.meter), str(SCRIPT)]
+        command += [row.figure, str(nodes), str(pods), side.meter.name]
         figures[row.figure] = float(subprocess.check_output(command))
     return figures
 
 
-CASE = Case("simulate", "How long does it take to simulate scheduling?", measure, describe_peer=None, rows=ROWS)
+CASE = Case(
+    "simulate",
+    "How long does it take to simulate scheduling?",
+    measure,
+    describe_peer=None,
+    rows=ROWS,
+    metered_rows=ROWS,
+)

@@ -1,15 +1,16 @@
-"""Runs one workload of simulate.py, and prints the CPU time of `simulate` in seconds. Arguments: WORKLOAD NODES PODS
+"""Runs one workload of simulate.py, and prints the work of `simulate` as a meter reads it. Arguments: WORKLOAD NODES PODS METER
 
 It imports only the public API, so that it also runs with the packages of an older commit.
 """
 
 from __future__ import annotations
 
+import os
 import sys
-import time
 from typing import Any
 
 from apiserver.scheduler import simulate
+from benchmarks.meters import METERS, Meter
 
 Object = dict[str, Any]
 
@@ -26,20 +27,20 @@ def build_pod(name: str, variant: int, **spec: Any) -> Object:
     return {"metadata": {"name": name, "labels": {"app": f"a{variant}"}}, "spec": {"containers": [container], **spec}}
 
 
-def main(workload: str, node_count: int, pod_count: int) -> None:
+def main(workload: str, node_count: int, pod_count: int, meter: Meter) -> None:
     nodes = [build_node(number) for number in range(node_count)]
     pods = [build_pod(f"p{number}", 0 if workload == "equal" else number) for number in range(pod_count)]
     if workload == "occupied":
         pods += [build_pod(f"bound-{number}", number, nodeName=f"n{number}") for number in range(node_count)]
     simulate(nodes[:1], pods[:1])  # imports the plugins
 
-    began_s = time.process_time()
+    work_before = meter.read([os.getpid()])
     placements = simulate(nodes, pods)
-    cpu_s = time.process_time() - began_s
+    work = meter.read([os.getpid()]) - work_before
     assert len(placements) == pod_count
     assert all(placement.node for placement in placements)
-    print(cpu_s)
+    print(work)
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], int(sys.argv[2]), int(sys.argv[3]))
+    main(sys.argv[1], int(sys.argv[2]), int(sys.argv[3]), METERS[sys.argv[4]])

@@ -13,8 +13,8 @@ from pathlib import Path
 from benchmarks.case import Case, Figures, Row, Side
 from benchmarks.control_planes import find_binary, kubernetes, kubernetes_name, processes_of
 from benchmarks.envtest_binaries import Environment
+from benchmarks.meters import cpu_s
 from benchmarks.servers import (
-    cpu_s,
     etcd_binary,
     etcd_name,
     exited_children_cpu_s,

@@ -50,7 +50,7 @@ func main() {
 		expectItems(pageKeys, len(get(namespace(i), etcd.WithPrefix(), etcd.WithKeysOnly()).Kvs))
 	})
 	phase("page-at-old-revision", scaled(60), 4, func(i int) {
-		page := get(namespace(i), etcd.WithRange("/registry/pods0"), etcd.WithLimit(pageKeys), etcd.WithRev(oldRevision))
+		page := get(namespace(i), etcd.WithRange("/registry/pods0"), etcd.WithLimit(int64(pageKeys)), etcd.WithRev(oldRevision))
 		expectItems(pageKeys, len(page.Kvs))
 		expectItems(pods-i*pageKeys, int(page.Count))
 	})

@@ -4,6 +4,7 @@ To add a flag, add a field. An etcd flag that this server cannot honour is rejec
 only if clients cannot notice it (cli/flags.py lists both groups).
 """
 
+import math
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple
@@ -327,5 +328,7 @@ class ServerConfig:
             raise ConfigError(f"--bcrypt-cost: {self.bcrypt_cost} is not between 4 and 31")
         if self.auth_token_ttl_s < 1:
             raise ConfigError(f"--auth-token-ttl: {self.auth_token_ttl_s} must be at least 1 second")
+        if not math.isfinite(self.watch_progress_notify_interval_s):
+            raise ConfigError("--watch-progress-notify-interval: must be finite")
         if self.watch_progress_notify_interval_s < 0.1:
             raise ConfigError("--watch-progress-notify-interval: must be at least 100ms")

@@ -12,6 +12,7 @@ Upstream: the failure cases of etcd's tests/functional.
 
 from __future__ import annotations
 
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
@@ -97,6 +98,8 @@ class ClusterFaults(ABC, Generic[Id]):
     @checked
     async def delay_member(self, member: MemberRef, delay_s: float) -> None:
         """Adds latency to all messages between a member and its peers. See `Cluster.delay_member`."""
+        if not math.isfinite(delay_s):
+            raise ValueError(f"the delay must be finite, not {delay_s:g}")
         if delay_s < 0:
             raise ValueError(f"the delay must not be negative: {delay_s:g} s")
         (name,) = await self._resolve(member)

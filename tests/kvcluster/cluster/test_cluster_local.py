@@ -244,6 +244,8 @@ async def test_invalid_arguments_are_rejected():
         await three.faults.drop(0, 10)
     with pytest.raises(ValueError, match="must not be negative: -2 s"):
         await three.faults.delay_member(0, -2)
+    with pytest.raises(ValueError, match="must be finite, not nan"):
+        await three.faults.delay_member(0, float("nan"))
 
 
 async def test_a_backup_replaces_the_data_but_not_the_members():

@@ -73,6 +73,7 @@ def test_members_derive_the_same_ids_from_the_initial_cluster():
         ({"max_txn_ops": 0}, "--max-txn-ops: 0 must be at least 1"),
         ({"max_concurrent_streams": -1}, "--max-concurrent-streams: -1 is not between 0 and"),
         ({"watch_progress_notify_interval_s": 0.0}, "--watch-progress-notify-interval: must be at least 100ms"),
+        ({"watch_progress_notify_interval_s": float("inf")}, "--watch-progress-notify-interval: must be finite"),
         ({"transport": "quic"}, '--transport: "quic" is not one of native, grpcio'),
         ({"auto_compaction_retention": "soon"}, '--auto-compaction-retention: "soon" is not a duration'),
     ],

@@ -16,6 +16,7 @@ from apiserver.objects.kinds.core.service_update import (
     LOAD_BALANCER,
     NODE_PORT,
     is_externally_accessible,
+    is_only_headless,
     needs_health_check_node_port,
     prepare_update,
     validate_update,
@@ -56,7 +57,7 @@ from apiserver.objects.meta import (
     missing,
     parse_legacy_ip,
 )
-from apiserver.objects.placement.services import HEADLESS, is_headless
+from apiserver.objects.placement.services import HEADLESS
 
 FAMILIES = ("IPv4", "IPv6")
 
@@ -120,7 +121,7 @@ def _validate(service: Object) -> Causes:
     if mode is not None and annotations.get(_TOPOLOGY_HINTS, mode) != mode:
         why = f"must match annotations[{_TOPOLOGY_HINTS}] when both are specified"
         yield invalid(f"metadata.annotations[{_TOPOLOGY_MODE}]", mode, why)
-    if not ports and type_ != EXTERNAL_NAME and not is_headless(spec):
+    if not ports and type_ != EXTERNAL_NAME and not is_only_headless(spec):
         yield missing("spec.ports")
     yield from _validate_type(spec, type_)
     yield from _validate_ports(ports)
@@ -138,8 +139,13 @@ def _validate(service: Object) -> Causes:
     yield from _validate_traffic_policies(spec)
 
 
+def _validate_kept(service: Object) -> list[Cause]:
+    """Validates an unchanged spec. `_canonicalize` can have given a Service of type ExternalName forbidden clusterIPs."""
+    return list(_validate_type(service["spec"], service["spec"]["type"]))
+
+
 def _validate_type(spec: Object, type_: str) -> Causes:
-    if type_ in (LOAD_BALANCER, NODE_PORT) and spec.get("clusterIPs") == [HEADLESS]:
+    if type_ in (LOAD_BALANCER, NODE_PORT) and is_only_headless(spec):
         yield invalid("spec.clusterIPs[0]", HEADLESS, f"may not be set to 'None' for {type_} services")
     if type_ == EXTERNAL_NAME:
         for field in ("clusterIPs", "ipFamilies", "ipFamilyPolicy"):
@@ -367,6 +373,7 @@ RESOURCE = declare(
     validates_annotations=True,
     validate=_validate,
     validate_update=validate_update,
+    validate_kept=_validate_kept,
     validate_status=_validate_status,
     canonicalize=_canonicalize,
     warn=_warn,

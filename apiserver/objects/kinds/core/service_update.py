@@ -11,11 +11,16 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects.kinds.strategy import keep_status, restore
 from apiserver.objects.meta import Object, forbidden, invalid
-from apiserver.objects.placement.services import is_headless
+from apiserver.objects.placement.services import HEADLESS
 
 CLUSTER_IP, NODE_PORT, LOAD_BALANCER, EXTERNAL_NAME = "ClusterIP", "NodePort", "LoadBalancer", "ExternalName"
 
 _SET_ONCE = "may not change once set"
+
+
+def is_only_headless(spec: Object) -> bool:
+    """Returns whether validation takes a Service for headless. It does not if an address follows "None" in clusterIPs."""
+    return spec.get("clusterIPs") == [HEADLESS]
 
 
 def has_node_ports(spec: Object) -> bool:
@@ -118,9 +123,9 @@ def validate_update(service: Object, old: Object) -> Causes:
     """Validates an update. The primary cluster IP and IP family are immutable; a secondary one can be added or removed."""
     spec, before = service["spec"], old.get("spec") or {}
     if EXTERNAL_NAME not in (spec.get("type"), before.get("type")):
-        if not (is_headless(spec) and is_headless(before)):
+        if not (is_only_headless(spec) and is_only_headless(before)):
             yield from _validate_cluster_ips(spec.get("clusterIPs") or [], before.get("clusterIPs") or [])
-        if not is_headless(spec) and not is_headless(before):
+        if not is_only_headless(spec) and not is_only_headless(before):
             yield from _validate_families(spec, before.get("ipFamilies") or [])
     if spec.get("type") == before.get("type") == LOAD_BALANCER:
         old_class, new_class = before.get("loadBalancerClass"), spec.get("loadBalancerClass")

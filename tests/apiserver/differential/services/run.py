@@ -15,14 +15,14 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from apiserver.client import HttpTransport, load_kubeconfig
+from apiserver.client import HttpTransport, Object, Transport, load_kubeconfig
 from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from benchmarks.control_planes import kubernetes
 from kvcluster import AsyncCluster
 from tests.apiserver.differential import recordings
 from tests.apiserver.differential.fields import differing_fields
-from tests.apiserver.differential.services.scenarios import generate
+from tests.apiserver.differential.services.scenarios import REQUESTED_ADDRESSES, Step, generate
 from tests.apiserver.differential.services.session import NETWORKS, play
 from tests.apiserver.servers import running
 
@@ -35,9 +35,22 @@ async def record(cluster: str, seed: int, count: int) -> list[Any]:
     with kubernetes(*flags, only_api=True) as plane:
         transport = HttpTransport.from_kubeconfig(load_kubeconfig(plane.kubeconfig))
         try:
-            return [(steps, await play(transport, steps)) for steps in islice(generate(seed), count)]
+            return [(steps, await _play_without_leftovers(transport, steps)) for steps in islice(generate(seed), count)]
         finally:
             await transport.close()
+
+
+async def _play_without_leftovers(transport: Transport, steps: list[Step]) -> list[Object]:
+    """Plays a scenario on kube-apiserver, and plays it again if an earlier scenario may have left an address allocated.
+
+    The repair controller of kube-apiserver can create an IPAddress that outlives its Service (docs/limits.md).
+    """
+    responses = await play(transport, steps)
+    if "provided IP is already allocated" not in json.dumps(responses):
+        return responses
+    for address in REQUESTED_ADDRESSES:
+        await transport.request("DELETE", f"/apis/networking.k8s.io/v1/ipaddresses/{address}")
+    return await play(transport, steps)
 
 
 async def replay(cluster: str, recorded: Iterable[Any]) -> list[str]:

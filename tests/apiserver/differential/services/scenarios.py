@@ -16,6 +16,7 @@ _TYPES = ("ClusterIP", "headless", "NodePort", "LoadBalancer", "ExternalName")
 _VERBS = ("replace", "edit", "merge patch", "strategic patch", "apply")
 # Requested addresses and ports are in the static bands, from which neither server allocates.
 _V4, _V6 = "10.96.0.20", "fd00:96::20"
+REQUESTED_ADDRESSES = (_V4, _V6)
 _NODE_PORTS = (STORED, STORED, 30001, 30001, 30002, 80)
 _ALLOCATED: dict[str, list[Any]] = {
     "clusterIP": [STORED, STORED, STORED, "", None, _V4, _V6, "None", "1.2.3.4"],

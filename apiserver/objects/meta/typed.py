@@ -61,7 +61,9 @@ ZERO_TIMES = ("0001-01-01T00:00:00Z", "0001-01-01T00:00:00.000000Z")
 """Go's zero time as a Time and as a MicroTime. Go encodes both as null."""
 _KEEP_ZERO_TIMES = ("core.v1.Event", "events.v1.Event", "events.v1.EventSeries")
 """The types whose validation distinguishes a zero time from null. See the hook `as_encoded` of a Resource."""
-_KEEP_EMPTY = frozenset((("core.v1.ConfigMap", "binaryData"), ("storage.v1.StorageClass", "parameters")))
+_KEEP_EMPTY = frozenset(
+    (("core.v1.ConfigMap", "binaryData"), ("core.v1.Secret", "data"), ("storage.v1.StorageClass", "parameters"))
+)
 """Likewise, the immutable fields for which an empty map differs from none, because upstream uses reflect.DeepEqual."""
 _BASE64 = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/")
 

@@ -16,7 +16,7 @@ from apiserver.objects.kinds.core.config_map import MAX_DATA_BYTES, decoded_byte
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import unchanged
 from apiserver.objects.kinds.resource import field_reader
-from apiserver.objects.kinds.strategy import set_missing
+from apiserver.objects.kinds.strategy import set_missing, without_empty
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import Object, invalid, missing, too_long
 
@@ -95,6 +95,7 @@ RESOURCE = declare(
     defaults=_default,
     validates_annotations=True,
     validate=_validate,
+    as_encoded=without_empty("data"),
     validate_update=_validate_update,
     warn=_warn,
 )

@@ -99,11 +99,13 @@ def to_cel(value: Any, schema: Schema, *, is_resource: bool = False) -> Any:
         return _convert_list(value, schema, schema.items)
     if value is None and not schema.nullable:
         raise EvaluationError("invalid data, got null for schema with nullable=false")
-    if value is None or _JSON_TYPES[kind] in schema.types:
+    # `schema.types` is empty for the default of an int-or-string, but rules still see its type.
+    types = ("integer", "string") if schema.int_or_string else schema.types
+    if value is None or _JSON_TYPES[kind] in types:
         return value
     if kind is int and type_ == "number":
         return float(value)
-    if not schema.types:
+    if not types:
         return _Untyped(value)
     raise EvaluationError(_describe_mismatch(schema, _GO_TYPES[kind]))
 

@@ -304,3 +304,21 @@ def test_a_path_reads_no_more_values_than_it_returns():
 
     assert len(compile_path("[*][*]")([Counted(range(1000))] * 100)) == 10_000
     assert Counted.read <= 10_001
+
+
+@pytest.mark.parametrize(
+    ("default", "rule", "error"),
+    [
+        (100, "double(self) > 1.0", None),
+        ("5%", "type(self) == string", None),
+        (100, "type(self) != int", "failed rule"),
+        (1.5, "self == self", "expected XIntOrString value to be either a string or integer"),
+    ],
+)
+def test_rules_see_the_type_of_an_int_or_string_default(default, rule, error):
+    port = {"x-kubernetes-int-or-string": True, "default": default, "x-kubernetes-validations": [{"rule": rule}]}
+    messages = error_messages(validate_schema(_root(port=port), "s"))
+    if error is None:
+        assert messages == []
+    else:
+        assert error in messages[0]

@@ -109,6 +109,11 @@ _MAX_INTEGER = 2**64
 """The upper bound of the integers that orjson encodes."""
 
 
+def is_go_float(value: Any) -> bool:
+    """Returns whether Go decodes a JSON value as a float64, as it does an integer that does not fit into an int64."""
+    return type(value) is float or (type(value) is int and not -(2**63) <= value < 2**63)
+
+
 def go_float(value: int | float) -> int | float:
     """Returns a float64 as Go writes it in JSON: without a fraction and an exponent if it is an integer."""
     if isinstance(value, int) and -(2**53) <= value <= 2**53:

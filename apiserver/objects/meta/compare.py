@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from apiserver.objects.meta.codec import equal_json
+from apiserver.objects.meta.codec import equal_json, is_go_float
 from apiserver.objects.meta.field_set import LEAF, SELF, Node, make_node, sort_steps, union
 from apiserver.objects.meta.shape import LEAF as LEAF_SHAPE
 from apiserver.objects.meta.shape import LIST_MAP, SET, STRUCT, UNKNOWN, Shape, field_set_of
@@ -42,10 +42,11 @@ def compare(shape: Shape, old: dict[str, Any], new: dict[str, Any]) -> tuple[Nod
 
 
 def _compare_values(label: str, shape: Shape, old: Any, new: Any, changed: Node, removed: Node) -> None:
-    """Compares two values that differ."""
+    """Compares two values that differ as JSON."""
     kind = shape.kind
     if kind == LEAF_SHAPE:
-        changed[label] = LEAF
+        if not equal_values(old, new):
+            changed[label] = LEAF
         return
     # If one value is null and the other a list or map, null means an empty one.
     empty: Any = [] if kind in (LIST_MAP, SET) else {}
@@ -61,6 +62,8 @@ def _compare_values(label: str, shape: Shape, old: Any, new: Any, changed: Node,
             return
     elif isinstance(old, dict) and isinstance(new, dict):
         below = compare(shape, old, new)
+    elif equal_values(old, new):
+        return
     else:  # without a schema, the type of a value may change
         changed[label] = field_set_of(shape, new)
         gone = field_set_of(shape, old)
@@ -71,6 +74,20 @@ def _compare_values(label: str, shape: Shape, old: Any, new: Any, changed: Node,
         changed[label] = below[0]
     if below[1]:
         removed[label] = below[1]
+
+
+def equal_values(old: Any, new: Any) -> bool:
+    """Works like `equal_json`, but rounds an integer to compare it with a float. Upstream: value.Equals.
+
+    A float beyond 2^53 is stored with its shortest digits, and read as an integer that need not be its exact value.
+    """
+    if isinstance(old, dict) and isinstance(new, dict):
+        return old.keys() == new.keys() and all(map(equal_values, old.values(), map(new.get, old)))
+    if isinstance(old, list) and isinstance(new, list):
+        return len(old) == len(new) and all(map(equal_values, old, new))
+    if type(old) in (int, float) and type(new) in (int, float) and (is_go_float(old) or is_go_float(new)):
+        return float(old) == float(new)
+    return equal_json(old, new)
 
 
 def _compare_lists(shape: Shape, old: list[Any], new: list[Any]) -> tuple[Node, Node]:
@@ -87,7 +104,8 @@ def _compare_lists(shape: Shape, old: list[Any], new: list[Any]) -> tuple[Node, 
             if len(known) == len(values) == 1:
                 _compare_values(label, item, known[0], values[0], changed, removed)
             elif len(known) > 1 and len(values) > 1:
-                changed[label] = LEAF
+                if not equal_values(known, values):
+                    changed[label] = LEAF
             else:  # the item is duplicated in only one of the lists
                 changed[label], removed[label] = _item_fields(shape, values), _item_fields(shape, known)
     for label, values in before.items():

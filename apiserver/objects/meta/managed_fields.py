@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from apiserver.errors import StatusError, bad_request
 from apiserver.objects.meta.apply_merge import find_schema_errors, fits_shape, format_errors, merge
 from apiserver.objects.meta.codec import parse_json
-from apiserver.objects.meta.compare import adapt_to_schema, compare, fields_of
+from apiserver.objects.meta.compare import adapt_to_schema, compare, equal_values, fields_of
 from apiserver.objects.meta.field_set import (
     LEAF,
     SELF,
@@ -470,6 +470,8 @@ def _apply(
             merged = _prune(shape, merged, last, {**owners, manager: owners[manager]._replace(fields=named)}, writer)
     changed, removed = compare(shape, live, merged)
     has_changes = bool(changed or removed) or merged != live  # a new order of items changes no field
+    if has_changes and not (changed or removed) and equal_values(live, merged):  # only the rounding of numbers differs
+        merged, has_changes = live, False
     changes = {writer.api_version: (writer.writable(changed), writer.writable(removed))}
     if others:
         changes |= _compare_others(others, merged, owners, writer)

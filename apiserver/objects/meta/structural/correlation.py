@@ -11,19 +11,24 @@ from typing import Any
 
 import orjson
 
-from apiserver.objects.meta.structural.numbers import MAX_INT64, MIN_INT64
+from apiserver.objects.meta.codec import is_go_float
+from apiserver.objects.meta.structural.numbers import MAX_INT64
 from apiserver.objects.meta.structural.schema import MAP, Schema
 
 
 def deep_equal(left: Any, right: Any) -> bool:
     """Returns whether two values are equal as in Go's reflect.DeepEqual, where 1 is neither true nor 1.0."""
-    if left != right:
-        return False
     if not isinstance(left, dict | list):
-        return type(left) is type(right) or not MIN_INT64 <= left <= MAX_INT64  # Go decodes larger integers as floats
-    if orjson.dumps(left, option=orjson.OPT_SORT_KEYS) == orjson.dumps(right, option=orjson.OPT_SORT_KEYS):
+        if is_go_float(left) and is_go_float(right):
+            return float(left) == float(right)
+        return type(left) is type(right) and bool(left == right)
+    sort = orjson.OPT_SORT_KEYS
+    if left == right and orjson.dumps(left, option=sort) == orjson.dumps(right, option=sort):
         return True
-    return all(deep_equal(left[key], right[key]) for key in (left if isinstance(left, dict) else range(len(left))))
+    if isinstance(left, list):
+        return isinstance(right, list) and len(left) == len(right) and all(map(deep_equal, left, right))
+    has_same_keys = isinstance(right, dict) and left.keys() == right.keys()
+    return has_same_keys and all(deep_equal(left[key], right[key]) for key in left)
 
 
 def _key_of(item: Any, keys: tuple[str, ...]) -> bytes | None:

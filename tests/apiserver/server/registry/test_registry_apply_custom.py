@@ -195,3 +195,27 @@ async def test_whole_numbers_have_no_exponent_and_no_fraction(widgets):
     assert repr(made["spec"]) == "{'free': {'a': [1000000, 2, 2.5, '1.0']}}"
     seen = await widgets.ok("PATCH", f"{WIDGETS}/w", b'{"spec": {"free": {"a": 3.0}}}', type=MERGE)
     assert repr(seen["spec"]["free"]["a"]) == "3"
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_equal"),
+    [(-4.252623086178546e16, -4.252623086178546e16, True), (2**53 + 1, 2.0**53, True), (2**53 + 1, 2**53, False)],
+)
+async def test_field_management_rounds_an_integer_to_compare_it_with_a_float(widgets, old, new, is_equal):
+    created = await widgets.ok("POST", WIDGETS, widget(free={"number": old, "list": [{"number": old}]}))
+    patch = widget(free={"number": new, "list": [{"number": new}]})
+    patched = await widgets.ok("PATCH", f"{WIDGETS}/w?fieldManager=two", patch, type=MERGE)
+    assert (owners(patched) == owners(created)) == is_equal
+
+
+@pytest.mark.parametrize("number", [1.2345678901234567e19, 12345678901234567891])
+async def test_writing_a_number_beyond_int64_again_changes_nothing(widgets, number):
+    body = widget(free={"numbers": [number]})
+    created = await widgets.ok("POST", WIDGETS, body)
+    assert await widgets.ok("PATCH", f"{WIDGETS}/w?fieldManager=two", body, type=MERGE) == created
+
+
+async def test_an_apply_that_only_rounds_a_number_keeps_the_stored_one(widgets):
+    created = await widgets.ok("POST", WIDGETS, widget(free={"number": 2**63 - 1}))
+    status, applied = await widgets.apply(f"{WIDGETS}/w", widget(free={"number": 2**63}))
+    assert (status, applied["spec"]) == (200, created["spec"])

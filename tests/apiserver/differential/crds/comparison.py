@@ -25,6 +25,9 @@ REPAIRS = 4
 """How often a rejected CRD is repaired before it is given up."""
 MAX_ABORTED = 20
 """After more requests without a response, the real server counts as down, and the run fails."""
+REPETITIONS = 100
+"""How often a request with a random response is repeated. Go starts at a key of a small map in 1 of 8 cases or more."""
+MAP_ORDER = "random: whether a rule first meets an invalid value in a map, or one that decides its result"
 
 
 class Finding(NamedTuple):
@@ -57,7 +60,26 @@ class Pair(NamedTuple):
             raise ours
         if isinstance(real, BaseException):
             raise AbortedError(real) if isinstance(real, ServerUnreachableError) else real
-        return Outcome(real, ours, compare(request, real, ours))
+        difference = compare(request, real, ours)
+        if difference and _may_depend_on_map_order(real, ours) and await self._real_also_sends(request, ours):
+            difference = difference._replace(reason=MAP_ORDER)
+        return Outcome(real, ours, difference)
+
+    async def _real_also_sends(self, request: Request, ours: Response) -> bool:
+        """Repeats a request as a dry run, and returns whether one of the real server's responses matches ours."""
+        if not request.name:  # a session ignores the query of a CRD
+            return False
+        dry_run = request._replace(query=f"{request.query}&dryRun=All")
+        for _ in range(REPETITIONS):
+            if compare(request, await self.real.send(dry_run), ours) is None:
+                return True
+        return False
+
+
+def _may_depend_on_map_order(real: Response, ours: Response) -> bool:
+    """Returns whether both servers have rejected a request, and only one of them reports some error in a rule."""
+    differing = set(real.causes) ^ set(ours.causes)
+    return real.code == ours.code and any(" evaluating rule: " in cause.message for cause in differing)
 
 
 class Comparison:

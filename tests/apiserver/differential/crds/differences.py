@@ -30,15 +30,17 @@ class Difference(NamedTuple):
     Attributes:
         signature: A summary without names and values. Differences with the same signature probably have the same reason.
         details: One line for each cause or field that differs.
+        reason: The reason, if further requests have shown it.
     """
 
     signature: str
     details: list[str]
+    reason: str | None = None
 
     def explain(self, request: Request) -> str | None:
         """Returns the reason of this difference, if it is known."""
         text = "\n".join(f"{request.verb} {request.version}: {line}" for line in self.details)
-        return next((why for why, pattern in EXPLAINED.items() if re.search(pattern, text)), None)
+        return next((why for why, pattern in EXPLAINED.items() if re.search(pattern, text)), self.reason)
 
 
 def compare(request: Request, real: Response, ours: Response) -> Difference | None:

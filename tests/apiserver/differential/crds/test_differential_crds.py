@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from itertools import cycle
 from typing import Any
 
 import pytest
@@ -17,9 +18,10 @@ from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.differential.choices import draw_palettes
-from tests.apiserver.differential.crds.comparison import Comparison
+from tests.apiserver.differential.crds.comparison import MAP_ORDER, Comparison, Pair
 from tests.apiserver.differential.crds.minimize import minimize, size_of
-from tests.apiserver.differential.crds.scenarios import Scenario
+from tests.apiserver.differential.crds.scenarios import Request, Scenario
+from tests.apiserver.differential.crds.servers import Cause, Response
 from tests.apiserver.servers import running
 
 pytestmark = pytest.mark.integration
@@ -72,3 +74,22 @@ async def test_a_difference_is_found_and_minimized():
     assert [request.verb for request in smaller.requests] == ["create CRD", "create"]
     assert "status" in smaller.requests[-1].body
     assert size_of(smaller) < size_of(found)
+
+
+class Rejects:
+    """A session that rejects requests with each of its messages in turn."""
+
+    def __init__(self, *messages: str) -> None:
+        self._messages = cycle(messages)
+
+    async def send(self, request: Request) -> Response:
+        return Response(422, None, [Cause("spec", "FieldValueInvalid", next(self._messages))], "")
+
+
+async def test_a_difference_is_random_only_if_the_real_server_also_sends_our_response():
+    false, error = "failed rule: self == oldSelf", "invalid data evaluating rule: self == oldSelf"
+    request = Request("update", "thing")
+    random = await Pair(Rejects(false, false, error), Rejects(error)).send(request)
+    assert random.difference.explain(request) == MAP_ORDER
+    constant = await Pair(Rejects(false), Rejects(error)).send(request)
+    assert constant.difference.explain(request) is None

@@ -100,7 +100,8 @@ class CronJobController(ObjectController):
                 message = f"Saw a job that the controller did not create or forgot: {job['metadata']['name']}"
                 self._recorder.event(cron_job, "Warning", "UnexpectedJob", message)
         _set_or_remove(status, "active", kept)
-        done = [job["status"]["completionTime"] for job in jobs if find_true_condition(job, "Complete")]
+        # A completionTime is null if a client has set it to Go's zero time.
+        done = [job["status"].get("completionTime") or "" for job in jobs if find_true_condition(job, "Complete")]
         latest = max([*done, status.get("lastSuccessfulTime") or ""])
         _set_or_remove(status, "lastSuccessfulTime", latest)
 

@@ -31,9 +31,8 @@ async def advance(world, seconds: float, steps: int = 1) -> None:
         await world.settle()
 
 
-async def finish(world, name: str, type: str = "Complete") -> None:
+async def finish(world, name: str, type: str = "Complete", now: str = "2023-11-14T23:00:00Z") -> None:
     """Sets the status of a finished Job. `type` is "Complete" or "Failed"."""
-    now = "2023-11-14T23:00:00Z"
     reason = {"Complete": "CompletionsReached", "Failed": "BackoffLimitExceeded"}[type]
     before = {"Complete": "SuccessCriteriaMet", "Failed": "FailureTarget"}[type]
     conditions = [{"type": t, "status": "True", "reason": reason, "lastTransitionTime": now} for t in (before, type)]
@@ -165,3 +164,15 @@ async def test_an_active_reference_without_a_uid_is_dropped(crons):
     await crons.client.patch_status(CRON_JOBS, "tick", active, "default", patch_type="merge")
     await crons.settle()
     assert not (await status(crons)).get("active")
+
+
+async def test_a_job_that_has_completed_at_gos_zero_time_does_not_stop_its_cron_job(crons):
+    await crons.client.create(CRON_JOBS, cron_job())
+    await crons.settle()
+    await advance(crons, 101.0)
+    (name,) = await crons.names(JOBS)
+
+    await finish(crons, name, now="0001-01-01T00:00:00Z")
+    await advance(crons, 300.0)
+
+    assert len(await crons.names(JOBS)) == 2

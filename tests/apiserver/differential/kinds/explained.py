@@ -122,7 +122,7 @@ EXPLAINED = [
     Explanation(
         "the operation test of a JSON patch fails on kube-apiserver unless <, > and & are escaped as by Go",
         "",
-        r"PATCH application/json-patch\+json ",
+        r"PATCH application/json-patch\+json (?!reported real \d+ \w*, ours 5)",
         diverges=True,
         request=r'"op": "test", "path": "[^"]*", "value": ((?!"op":).)*( [<>]=? |&)',
         response="the server rejected our request due to an error in our request",

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from apiserver.client import Object
+from apiserver.objects.meta import find_field
 from tests.apiserver.differential.fields import FieldDifference, differing_fields
 
 SHOWN_FIELDS, SHOWN_CHARS = 3, 400
@@ -20,6 +21,7 @@ class Report:
     def __init__(self) -> None:
         self.codes: Counter[str] = Counter()
         self.reviews = 0
+        self.clock_dependent = 0
         self.differences: dict[str, list[list[str]]] = defaultdict(list)  # examples by the first field that differs
 
     def add(self, scenario: Object, outcomes: list[Object]) -> None:
@@ -30,6 +32,9 @@ class Report:
             self.codes[str(real["response"].get("code", "none"))] += 1
             self.reviews += len(real["reviews"])
             if fields := compare(real, ours):
+                if number and _depends_on_clock(case, scenario["outcomes"][number - 1], real, fields):
+                    self.clock_dependent += 1
+                    return
                 example = [f"{scenario['seed']}, case {number}", json.dumps(case), *map(str, fields[:SHOWN_FIELDS])]
                 self.differences[re.sub(r"\[\d+\]", "", fields[0].path)].append(example)
                 if _reduce(real["stored"]) != _reduce(ours["stored"]):
@@ -41,6 +46,8 @@ class Report:
             lines.append(f"{len(examples):,} times: {path} in {'; '.join(example[0] for example in examples)}")
             lines += [f"  {line}" for line in examples[0][1:]]
         lines.append("status codes: " + ", ".join(f"{code}: {count:,}" for code, count in sorted(self.codes.items())))
+        if self.clock_dependent:
+            lines.append(f"explained, {self.clock_dependent:,} times: the clock decides whether a Scale drops a time")
         count = sum(map(len, self.differences.values()))
         lines.append(f"{self.codes.total():,} cases, {self.reviews:,} reviews, {count:,} cases differ")
         return "\n".join(line[:SHOWN_CHARS] for line in lines)
@@ -54,6 +61,21 @@ def compare(real: Object, ours: Object) -> list[FieldDifference]:
         responses = differing_fields(_reduce(real["response"]), _reduce(ours["response"]), ".response")
         return [FieldDifference(".calls", *calls), *responses]
     return list(_compare_fields(real, ours))
+
+
+def _depends_on_clock(case: Object, previous: Object, real: Object, fields: list[FieldDifference]) -> bool:
+    """Returns whether the only difference is the time of the replicas' manager, after a Scale that has kept them.
+
+    Such a write drops that time, but is stored only if that reorders managedFields. Their order depends on whether
+    the earlier writes fell into the same second.
+    """
+    match = re.fullmatch(r"\.stored\.metadata\.managedFields\[(\d+)\]\.time", fields[0].path)
+    if match is None or len(fields) > 1 or not case["url"].partition("?")[0].endswith("/scale"):
+        return False
+    entries = real["stored"]["metadata"]["managedFields"]
+    owns_only_replicas = entries[int(match[1])]["fieldsV1"] == {"f:spec": {"f:replicas": {}}}
+    old_replicas, new_replicas = (find_field(outcome, "stored.spec.replicas") for outcome in (previous, real))
+    return len(entries) > 1 and owns_only_replicas and old_replicas == new_replicas
 
 
 def _without_repetitions(outcome: Object) -> Object:

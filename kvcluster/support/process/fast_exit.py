@@ -18,7 +18,9 @@ def fast_exit() -> Iterator[None]:
 
     Python itself would free every object one by one, which takes 4 s after 147,000 events. Functions registered with
     atexit still run. Ctrl-C, for example during the imports, exits with INTERRUPTED and without a traceback.
+    A standard stream that the parent has closed is opened on /dev/null, so that the exit does not fail.
     """
+    _open_closed_streams()
     code = 1
 
     def exit_now() -> None:
@@ -36,3 +38,13 @@ def fast_exit() -> Iterator[None]:
     except SystemExit as error:
         code = error.code if isinstance(error.code, int) else int(error.code is not None)
         raise
+
+
+def _open_closed_streams() -> None:
+    # Otherwise the event loop would get one of the descriptors 0 to 2, and libuv asserts that it never closes one of them.
+    # A new descriptor has the lowest free number, so each stream gets its own number in this order.
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        if getattr(sys, name) is None:
+            descriptor = os.open(os.devnull, os.O_RDWR)
+            os.set_inheritable(descriptor, True)
+            setattr(sys, name, os.fdopen(descriptor, mode, encoding="utf-8"))

@@ -64,6 +64,15 @@ def serving(environment: dict[str, str], *arguments: str) -> Iterator[tuple[subp
 # -- up, status, down -----------------------------------------------------------------------------------------------
 
 
+def test_up_succeeds_without_standard_streams(kvcluster: Command, environment: dict[str, str]):
+    up = [sys.executable, "-m", "kvcluster", "up", "--base-port=0", "--members=1"]
+    try:
+        subprocess.run(["sh", "-c", '"$@" <&- >&- 2>&-', "sh", *up], env=environment, timeout=WAIT_S, check=True)
+        assert kvcluster("status").code == 0
+    finally:
+        kvcluster("down")
+
+
 def test_up_status_down(kvcluster: Command, tmp_path: Path):
     up = kvcluster("up", "--base-port", "0")
     assert up.code == 0, up.err

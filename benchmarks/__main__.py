@@ -65,6 +65,8 @@ def main(argv: Sequence[str] | None = None, cases: Sequence[Case] = CASES, root:
         try:
             selected = select_cases(arguments.names, cases)
             if arguments.instructions:
+                if arguments.names == ["all"]:
+                    selected = [case for case in selected if case.metered_rows]
                 selected = [with_instruction_counts(case) for case in selected]
                 require_valgrind()
             for case in selected:
@@ -93,7 +95,7 @@ def main(argv: Sequence[str] | None = None, cases: Sequence[Case] = CASES, root:
                 continue
             print(f"\n{describe_run(result)}\n\n{build_table(case, result)}\n")
             if arguments.instructions and not arguments.quick:
-                print(f"The servers had 1/{INSTRUCTIONS.size_divisor} of the usual number of objects.")
+                print(f"The case ran at 1/{INSTRUCTIONS.size_divisor} of its size. The titles name the full size.")
             print(f"{case.name} took {time.monotonic() - began_s:.0f} s.\n", flush=True)
             if not (arguments.no_write or arguments.quick or arguments.instructions):
                 publish(case, result, cases, root)

@@ -44,16 +44,18 @@ def count_instructions(pids: Iterable[int]) -> float:
     """Returns the billions of instructions that processes have executed since the first call for each of them.
 
     Raises:
-        RuntimeError: One of the processes does not run under callgrind.
+        RuntimeError: One of the processes does not run under callgrind, or callgrind has not responded.
     """
     instructions = 0
     for pid in pids:
-        _control_callgrind("--instr=on", pid)
         status = _control_callgrind("-e", pid)
-        if "Totals:" not in status:
-            raise RuntimeError(f"the instructions of process {pid} cannot be counted: {status.strip()}")
+        if "instrumentation is switched off" in status:  # this is the first call
+            _control_callgrind("--instr=on", pid)
+            continue
         # Each thread that has run since the first call has a line such as "Th 1  36,182,170", also after its exit.
         thread_counts = re.findall(r"^ +Th *\d+ +([\d,]+)", status, re.MULTILINE)
+        if not thread_counts:
+            raise RuntimeError(f"the instructions of process {pid} cannot be counted: {status.strip()}")
         instructions += sum(int(count.replace(",", "")) for count in thread_counts)
     return instructions / 1e9
 

@@ -141,8 +141,9 @@ def test_twice_the_work_is_twice_the_instructions(checkout: Path, capsys: pytest
             return {"sum": (side.meter.read([process.pid]) - work_before) * 1e3}
 
     case = Case("demo-one", "How fast?", measure, lambda: "etcd 3.6.6", metered_rows=[Row("sum", "a sum", "ms")])
+    cases = [case, build_case("demo-two", {"now": [], "peer": []})]  # `all` leaves out a case that cannot count
 
-    assert main(["demo", "--instructions", f"--before={checkout / 'old'}"], [case], checkout) == 0
+    assert main(["all", "--instructions", f"--before={checkout / 'old'}"], cases, checkout) == 0
 
     [ratio] = re.findall(r"\| a sum \| [\d.]+ million instructions \| .+ \| \*\*(.+)\*\*", capsys.readouterr().out)
     assert float(ratio) == pytest.approx(2, abs=0.05)

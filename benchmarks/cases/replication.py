@@ -48,7 +48,8 @@ def measure(side: Side) -> Figures:
                 if side.is_quick:
                     plan = replace(plan, total=100, warm_up_s=0)
                 elif side.meter is INSTRUCTIONS:
-                    plan = replace(plan, total=plan.total // side.meter.size_divisor, warm_up_s=0)
+                    # The count includes the puts that create the keys of the gets, so there are few keys.
+                    plan = replace(plan, total=plan.total // side.meter.size_divisor, warm_up_s=0, key_space_size=10)
                 load = run_load(server, plan, side.meter)
                 figures[f"{title} per_s"] = load.per_s
                 figures[f"{title} cpu_us"] = load.cpu_us

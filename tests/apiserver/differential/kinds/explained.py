@@ -134,7 +134,7 @@ EXPLAINED = [
         request=r'"managedFields": \[\{.*"(time": |\w+": [^"])',
     ),
     Explanation(
-        "kube-apiserver reviews a token that it cannot parse as a request without a token",
+        "kube-apiserver gives the review of an invalid token another status in rare cases",
         "/tokenreviews/",
         r"POST \S+ stored (status|user)\.",
         response='"username": "system:anonymous"',

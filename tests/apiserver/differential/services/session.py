@@ -23,7 +23,9 @@ _REQUESTS = {
     "apply": ("PATCH", "/s", "application/apply-patch+yaml"),
     "status": ("PATCH", "/s/status", _MERGE_PATCH),
 }
-_DYNAMIC = re.compile(r"10\.96\.[1-9]\d*\.\d+|fd00:96::[0-9a-f]{3,4}|(?<!30000-)\b(?!3000\d|3276[89]|3277\d)3[012]\d{3}\b")
+_DYNAMIC = re.compile(
+    r"10\.96\.[1-9]\d*\.\d+|fd00:96::[0-9a-f]{3,4}|(?<!30000-)\b(?!3000\d|3276[89]|3277\d)3[012]\d{3}\b"
+)
 """The addresses and node ports that a server chooses."""
 
 

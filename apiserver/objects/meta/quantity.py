@@ -26,7 +26,7 @@ DECIMAL_SI = "DecimalSI"
 BINARY_SI = "BinarySI"
 DECIMAL_EXPONENT = "DecimalExponent"
 
-_SHAPE = re.compile(r"([+-]?+)([0-9]*+)(?:\.([0-9]*+))?+([eEinumkKMGTP]*+[-+]?+[0-9]*+)")
+_SHAPE = re.compile(r"([+-]?+)([0-9]*+)(?>\.([0-9]*+))?+([eEinumkKMGTP]*+[-+]?+[0-9]*+)")
 _COMPONENTS = re.compile(r"[+-]?0*([0-9]*)(?:\.([0-9]*))?(.*)")
 _EXPONENT = re.compile(r"[eE]([-+]?[0-9]+)")
 _DECIMAL_SUFFIXES = {"n": -9, "u": -6, "m": -3, "": 0, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}

@@ -23,7 +23,7 @@ UNITS_NS = {
     "ns": 1, "us": 10**3, "µs": 10**3, "μs": 10**3, "ms": 10**6, "s": 10**9, "m": 60 * 10**9, "h": 3600 * 10**9,
 }  # fmt: skip
 _COMPONENT = re.compile(r"(\d++(?:\.\d*+)?|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
-_DURATION = re.compile(f"(?:{_COMPONENT.pattern})++", re.ASCII)
+_DURATION = re.compile(f"(?>{_COMPONENT.pattern})++", re.ASCII)
 
 _MINUTE = 60
 _HOUR = 60 * _MINUTE

@@ -31,7 +31,7 @@ from apiserver.objects.meta.cel.values import Evaluation, Invalid, LazyObject, e
 from apiserver.objects.meta.structural import Schema, deep_equal
 from apiserver.objects.meta.structural.formats import parse_schema_duration
 
-_BASE64 = re.compile("(?:[-_A-Za-z0-9]{4})*+(?:[-_A-Za-z0-9]{2}==|[-_A-Za-z0-9]{3}=)?")
+_BASE64 = re.compile("(?>[-_A-Za-z0-9]{4})*+(?:[-_A-Za-z0-9]{2}==|[-_A-Za-z0-9]{3}=)?")
 _NOT_BASE64 = re.compile("[^-_A-Za-z0-9\r\n]")
 _ACCESSIBLE = re.compile(r"[A-Za-z_.\-/][A-Za-z0-9_.\-/]*")
 _ESCAPES = (("__", "__underscores__"), (".", "__dot__"), ("-", "__dash__"), ("/", "__slash__"))

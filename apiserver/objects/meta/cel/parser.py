@@ -30,7 +30,7 @@ MAX_DIGITS = 1000
 """Maximum length of an integer literal. A longer one is out of range, and Python's `int` rejects very long ones."""
 
 _TOKENS = re.compile(
-    r"""(?:[ \t\r\n\f]+|//[^\n]*)*+  # spaces and comments
+    r"""(?>[ \t\r\n\f]+|//[^\n]*)*+  # spaces and comments
     (?:(?P<string>[bB]?(?:[rR](?:\"{3}.*?\"{3}|'{3}.*?'{3}|"[^"\r\n]*"|'[^'\r\n]*')
                      |\"{3}(?:[^\\]|\\.)*?\"{3}|'{3}(?:[^\\]|\\.)*?'{3}|"(?:[^"\\\r\n]|\\.)*"|'(?:[^'\\\r\n]|\\.)*'))
     |(?P<number>0x[0-9a-fA-F]+[uU]?|\d+\.\d+(?:[eE][+-]?\d+)?|\d+[eE][+-]?\d+|\.\d+(?:[eE][+-]?\d+)?|\d+[uU]?)

@@ -28,11 +28,11 @@ MAX_FOUND = 10_000
 """Further matches of a step are dropped, because each wildcard multiplies them. A cell shows only the first."""
 
 Step = Callable[[Any], Iterator[Any]]
-_FIELD = re.compile(r"(?:[^\s.,\[\]$@{}\\]|\\.?)*+")
+_FIELD = re.compile(r"(?>[^\s.,\[\]$@{}\\]|\\.?)*+")
 _WORD = re.compile(r"[^\s.,\[\]$@{}]++")
 _NUMBER = re.compile(r"[+-]?[\d.]*+")
-_STRING = re.compile(r"'((?:[^'\\]|\\.)*+)'|\"((?:[^\"\\]|\\.)*+)\"")
-_FILTER = re.compile(r"\[\?\(((?:[^'\")]|'(?:[^'\\]|\\.)*+'|\"(?:[^\"\\]|\\.)*+\")*+)\)\]")
+_STRING = re.compile(r"'((?>[^'\\]|\\.)*+)'|\"((?>[^\"\\]|\\.)*+)\"")
+_FILTER = re.compile(r"\[\?\(((?>[^'\")]|'(?>[^'\\]|\\.)*+'|\"(?>[^\"\\]|\\.)*+\")*+)\)\]")
 _COMPARISON = re.compile(r"([^!<>=]+)([!<>=]+)(.+)")
 _SLICE = re.compile(r"(-?\d*)(:-?\d*)?(:-?\d*)?")
 

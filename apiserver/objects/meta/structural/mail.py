@@ -24,15 +24,15 @@ def _address_pattern() -> re.Pattern[str]:
     """Compiles the grammar of RFC 5322. The only capture groups are domain literals: IP addresses in brackets."""
     comment = "(?!)"
     for _ in range(MAX_COMMENT_DEPTH):
-        comment = rf"\((?:[^()\\]|\\.|{comment})*+\)"
+        comment = rf"\((?>[^()\\]|\\.|{comment})*+\)"
     space = r"[ \t]*+"
-    comments = f"{space}(?:{comment}{space})*+"
+    comments = f"{space}(?>{comment}{space})*+"
     control = r"\x00-\x08\x0a-\x1f\x7f"
     special = rf'{control} \t()<>\[\]:;@\\,"'
-    quoted = rf'"(?:[^{control}"\\]|\\[^{control}])*+"'
-    dot_atom = rf"[^{special}.]++(?:\.[^{special}.]++)*+"
+    quoted = rf'"(?>[^{control}"\\]|\\[^{control}])*+"'
+    dot_atom = rf"[^{special}.]++(?>\.[^{special}.]++)*+"
     address = rf'{space}(?:{dot_atom}|(?!""){quoted})@{space}(?:{dot_atom}|\[([^\]]*+)\])'
-    name = f"(?:(?:[^{special}]++|{quoted}){comments})++"
+    name = f"(?>(?:[^{special}]++|{quoted}){comments})++"
     mailbox = f"{space}(?:{address}|(?:{name})?<{address}>){comments}"
     return re.compile(f"{mailbox}|{space}{name}:{mailbox};{comments}", re.DOTALL)
 

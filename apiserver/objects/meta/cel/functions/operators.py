@@ -22,8 +22,8 @@ from apiserver.objects.meta.cel.values import CHARACTER, Duration, Timestamp, Ui
 from apiserver.objects.meta.times import parse_duration_ns
 
 _INTEGER = re.compile(r"([+-]?)(?=[0-9])0*+([0-9]{0,20})")
-_DOUBLE = r"""(?aix)[+-]?(?:(?:\d++(?:_\d++)*+(?:\.(?:\d++(?:_\d++)*+)?)?|\.\d++(?:_\d++)*+)(?:e[+-]?\d++(?:_\d++)*+)?
-    |(?P<hex>0x_?(?:[\da-f]++(?:_[\da-f]++)*+\.?[\da-f]*+|\.[\da-f]++)p[+-]?\d++)|(?P<infinite>inf|infinity))|nan"""
+_DOUBLE = r"""(?aix)[+-]?(?:(?:\d++(?>_\d++)*+(?:\.(?:\d++(?>_\d++)*+)?)?|\.\d++(?>_\d++)*+)(?:e[+-]?\d++(?>_\d++)*+)?
+    |(?P<hex>0x_?(?:[\da-f]++(?>_[\da-f]++)*+\.?[\da-f]*+|\.[\da-f]++)p[+-]?\d++)|(?P<infinite>inf|infinity))|nan"""
 """The syntax of Go's strconv.ParseFloat. It is compiled on first use, because few rules need it."""
 _MIN = -(2**63)
 _MAX = 2**63 - 1

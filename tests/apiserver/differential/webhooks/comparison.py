@@ -115,6 +115,9 @@ def _reduce(value: Any) -> Any:
         return {"username": value["username"], "groups": sorted(value["groups"])}
     if value.get("kind") == "Event" and "metadata" in value:
         reduced["metadata"].pop("managedFields", None)
+    elif value.get("kind") == "Namespace" and find_field(value, "metadata.deletionTimestamp"):
+        # A delete that changes the finalizers of a namespace gives them the random order of a Go map.
+        reduced["metadata"].get("finalizers", []).sort()
     elif value.get("kind") == "EventList":
         for item in reduced["items"] or ():
             item["metadata"].pop("managedFields", None)

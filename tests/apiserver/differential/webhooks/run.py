@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import json
 import os
 import sys
 from collections.abc import AsyncIterator, Iterable
@@ -38,8 +39,11 @@ async def playing(transport: HttpTransport) -> AsyncIterator[Player]:
         await transport.close()
 
 
-async def record(ours: Player, report: Report, generated: Iterable[Object], cases: int) -> list[Object]:
-    """Plays generated scenarios on both servers. Returns them, each with the `outcomes` of kube-apiserver."""
+async def record(ours: Player, report: Report, generated: Iterable[Object], cases: int) -> list[str]:
+    """Plays generated scenarios on both servers. Returns them as JSON, each with the `outcomes` of kube-apiserver.
+
+    As objects, they would prolong the pauses of the garbage collector. This process serves the webhooks, which could time out.
+    """
     os.environ.setdefault("GOGC", "400")  # kube-apiserver collects its garbage less often
     scenarios = []
     # With a watch cache, it may first try a write on a stale object, and review that too.
@@ -48,7 +52,7 @@ async def record(ours: Player, report: Report, generated: Iterable[Object], case
             for scenario in takewhile(lambda _: report.codes.total() < cases, generated):
                 scenario["outcomes"], outcomes = await asyncio.gather(real.play(scenario), ours.play(scenario))
                 report.add(scenario, outcomes)
-                scenarios.append(scenario)
+                scenarios.append(json.dumps(scenario))
     return scenarios
 
 
@@ -70,7 +74,7 @@ async def main() -> int:
                 generated = (generate(f"{arguments.seed}-{number}") for number in count())
                 scenarios = await record(ours, report, sample() if arguments.sample else generated, arguments.cases)
                 if arguments.save:
-                    recordings.save(arguments.save, scenarios)
+                    recordings.save(arguments.save, map(json.loads, scenarios))
     print(report)
     return 1 if report.differences else 0
 

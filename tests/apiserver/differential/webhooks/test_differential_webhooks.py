@@ -15,7 +15,7 @@ from apiserver.config import ApiServerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.differential import recordings
-from tests.apiserver.differential.webhooks.comparison import Report
+from tests.apiserver.differential.webhooks.comparison import Report, compare
 from tests.apiserver.differential.webhooks.endpoint import serve_webhooks
 from tests.apiserver.differential.webhooks.player import Player
 from tests.apiserver.differential.webhooks.scenarios import generate
@@ -73,3 +73,12 @@ def test_only_a_scale_that_keeps_the_replicas_explains_a_missing_time(url, repli
     report = Report()
     report.add(scenario, [first, outcome(replicas)])
     assert bool(report.differences) != is_explained
+
+
+def test_only_a_deleted_namespace_may_have_its_finalizers_in_another_order():
+    def outcome(finalizers, **metadata):
+        stored = {"kind": "Namespace", "metadata": {"finalizers": finalizers, **metadata}}
+        return {"reviews": [], "response": {"code": 200}, "stored": stored}
+
+    assert compare(outcome(["a", "b"]), outcome(["b", "a"]))
+    assert not compare(outcome(["a", "b"], deletionTimestamp="$TIME"), outcome(["b", "a"], deletionTimestamp="$TIME"))

@@ -45,7 +45,7 @@ def _compare_values(label: str, shape: Shape, old: Any, new: Any, changed: Node,
     """Compares two values that differ as JSON."""
     kind = shape.kind
     if kind == LEAF_SHAPE:
-        if not equal_values(old, new):
+        if not shape.has_floats or not equal_values(old, new):
             changed[label] = LEAF
         return
     # If one value is null and the other a list or map, null means an empty one.

@@ -22,7 +22,18 @@ import orjson
 from apiserver.objects.meta.field_set import LEAF as LEAF_NODE
 from apiserver.objects.meta.field_set import SELF, Node, item_label, sort_steps
 from apiserver.objects.meta.result_cache import SizedCache
-from apiserver.objects.meta.schema import BOOLEAN, INT32, INT64, INT_OR_STRING, QUANTITY, RAW, STRING, Field, Type
+from apiserver.objects.meta.schema import (
+    BOOLEAN,
+    DOUBLE,
+    INT32,
+    INT64,
+    INT_OR_STRING,
+    QUANTITY,
+    RAW,
+    STRING,
+    Field,
+    Type,
+)
 from apiserver.objects.meta.schema import LIST as LIST_TYPE
 from apiserver.objects.meta.schema import MAP as MAP_TYPE
 from apiserver.objects.meta.schema import STRUCT as STRUCT_TYPE
@@ -53,6 +64,7 @@ class Shape:
         item: The shape of items, and of fields that a STRUCT does not name.
         steps: The label and the shape of each field.
         has_optional_keys: Whether it has a LIST_MAP, at any depth, whose items may lack all keys.
+        has_floats: Whether a value can contain a float, at any depth.
         labels: A cache of the labels of items, such as `k:{"name":"c"}`.
         layouts: A cache of `find_layout`.
         fitting: The JSON of the fields that `fits_shape` has accepted.
@@ -61,7 +73,7 @@ class Shape:
     """
 
     __slots__ = (
-        "fields", "fitting", "has_optional_keys", "item", "keys", "key_defaults", "kind", "labels", "layouts",
+        "fields", "fitting", "has_floats", "has_optional_keys", "item", "keys", "key_defaults", "kind", "labels", "layouts",
         "name", "scalar_class", "steps", "type", "usual_class",
     )  # fmt: skip
 
@@ -76,6 +88,7 @@ class Shape:
         self.keys: tuple[str, ...] = ()
         self.key_defaults: dict[str, Any] = {}
         self.has_optional_keys = False
+        self.has_floats = True
         self.fitting: SizedCache[bool] = SizedCache()
         self.labels: dict[Any, str] = {}
         self.steps: dict[str, tuple[str, Shape]] = {}
@@ -192,6 +205,7 @@ def _shape(type_: Type, field: Field | None, shapes: _ShapeCache, *, is_custom: 
     children = [*shape.fields.values(), *filter(None, [shape.item])]
     lacks_defaults = shape.kind == LIST_MAP and not shape.key_defaults
     shape.has_optional_keys = lacks_defaults or any(child.has_optional_keys for child in children)
+    shape.has_floats = is_custom or type_.kind in (DOUBLE, RAW) or any(child.has_floats for child in children)
     return shape
 
 

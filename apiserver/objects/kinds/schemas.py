@@ -22,6 +22,14 @@ _OTHER_PREFIXES = {
     "apiextensions": "io.k8s.apiextensions-apiserver.pkg.apis.",
     "apiregistration": "io.k8s.kube-aggregator.pkg.apis.",
 }
+_KEEP_ZERO_TIMES = ("core.v1.Event", "events.v1.Event", "events.v1.EventSeries")
+"""The types whose validation distinguishes Go's zero time from null."""
+_KEPT_EMPTY_FIELDS = {
+    "core.v1.ConfigMap": ("binaryData",),
+    "core.v1.Secret": ("data",),
+    "storage.v1.StorageClass": ("parameters",),
+}
+"""The immutable fields for which an empty map differs from none, because upstream uses reflect.DeepEqual."""
 
 
 def load_types(version: str) -> dict[str, Any]:
@@ -32,7 +40,13 @@ def load_types(version: str) -> dict[str, Any]:
 @cache
 def types_of(version: str) -> Types:
     """Returns the types of a Kubernetes version, such as "1.34"."""
-    return Types(load_types(version))
+    return Types(load_types(version), _keep_for_validation)
+
+
+def _keep_for_validation(struct: Type) -> None:
+    """Makes decoding keep the values that validation has to see. The hook `as_encoded` of the Resource then drops them."""
+    struct.keeps_zero_times = struct.name in _KEEP_ZERO_TIMES
+    struct.kept_empty_fields = _KEPT_EMPTY_FIELDS.get(struct.name, ())
 
 
 def types() -> Types:

@@ -75,8 +75,8 @@ class Type:
     """
 
     __slots__ = (
-        "decode", "drops_zero", "fields", "go_name", "is_atomic", "item", "keeps_empty", "kind", "list_map_keys",
-        "list_type", "name", "pointers", "present", "required",
+        "decode", "drops_zero", "fields", "go_name", "is_atomic", "item", "keeps_empty", "keeps_zero_times",
+        "kept_empty_fields", "kind", "list_map_keys", "list_type", "name", "pointers", "present", "required",
     )  # fmt: skip
 
     def __init__(self, kind: str, name: str, go_name: str, item: Type | None = None) -> None:
@@ -90,6 +90,8 @@ class Type:
         self.present: tuple[str, ...] = ()  # fields that are always present
         self.pointers: tuple[str, ...] = ()  # those of them that are pointers in Go
         self.keeps_empty = False  # whether decoding keeps optional lists and maps that are empty
+        self.kept_empty_fields: tuple[str, ...] = ()  # single fields for which it does
+        self.keeps_zero_times = False  # whether decoding keeps Go's zero time, which otherwise becomes null
         self.is_atomic = False
         self.list_type = ""  # only for a list inside a list or map; otherwise see Field.list_type
         self.list_map_keys: tuple[str, ...] = ()
@@ -142,10 +144,16 @@ _building = threading.RLock()
 
 
 class Types:
-    """A registry of the types of a table, which builds them lazily."""
+    """A registry of the types of a table, which builds them lazily.
 
-    def __init__(self, table: Mapping[str, Mapping[str, Any]]) -> None:
+    Args:
+        table: The entries of the types, by name.
+        adjust: Is called with each new struct, to set what the table does not say.
+    """
+
+    def __init__(self, table: Mapping[str, Mapping[str, Any]], adjust: Callable[[Type], None] | None = None) -> None:
         self._table = table
+        self._adjust = adjust
         self._types: dict[str, Type] = {}
 
     def get(self, name: str) -> Type:
@@ -187,4 +195,6 @@ class Types:
         made.present = tuple(entry.get("p", ()))
         made.pointers = tuple(entry.get("n", ()))
         made.is_atomic = bool(entry.get("a"))
+        if self._adjust is not None:
+            self._adjust(made)
         return made

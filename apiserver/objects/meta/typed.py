@@ -59,12 +59,6 @@ _GO_KINDS = {str: "string", bool: "bool", int: "int64", float: "float64", list: 
 _GO_NAMES = {STRING: "string", BOOLEAN: "bool", INT32: "int32", INT64: "int64", DOUBLE: "float64"}
 ZERO_TIMES = ("0001-01-01T00:00:00Z", "0001-01-01T00:00:00.000000Z")
 """Go's zero time as a Time and as a MicroTime. Go encodes both as null."""
-_KEEP_ZERO_TIMES = ("core.v1.Event", "events.v1.Event", "events.v1.EventSeries")
-"""The types whose validation distinguishes a zero time from null. See the hook `as_encoded` of a Resource."""
-_KEEP_EMPTY = frozenset(
-    (("core.v1.ConfigMap", "binaryData"), ("core.v1.Secret", "data"), ("storage.v1.StorageClass", "parameters"))
-)
-"""Likewise, the immutable fields for which an empty map differs from none, because upstream uses reflect.DeepEqual."""
 _BASE64 = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/")
 
 
@@ -289,7 +283,7 @@ def _decode_struct(obj: Any, type_: Type, path: _Path, owner: Type, unknown: lis
                 obj[key] = made
             if not made:
                 is_optional_collection = (kind is LIST or kind is MAP) and key not in type_.present
-                if is_optional_collection and (type_.name, key) in _KEEP_EMPTY:
+                if is_optional_collection and key in type_.kept_empty_fields:
                     continue
                 if (is_optional_collection and not type_.keeps_empty) or key in drops_zero:
                     dropped.append(key)
@@ -399,7 +393,7 @@ def _decode_time(value: Any, type_: Type, path: _Path, owner: Type, unknown: lis
         text = canonical_time(value) if type_.kind is TIME else canonical_micro_time(value)
     except ValueError as problem:
         raise DecodeError(str(problem)) from None
-    return None if text in ZERO_TIMES and owner.name not in _KEEP_ZERO_TIMES else text
+    return None if text in ZERO_TIMES and not owner.keeps_zero_times else text
 
 
 def _decode_int_or_string(value: Any, type_: Type, path: _Path, owner: Type, unknown: list[str]) -> Any:

@@ -33,6 +33,7 @@ from apiserver.explore.results import Point
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.testing.aio import LocalBackend
+from kvcluster.support.errors import UnusedFaultError
 from kvcluster.support.faults.rules import FaultRule
 from tests.apiserver.cluster.manual_cluster import RECOVERY_S
 from tests.apiserver.cluster.manual_cluster import cluster as cluster
@@ -63,6 +64,8 @@ RETRY_S = {autoscaling: 15.0, devices: 10.0}
 """The exceptions, in which Kubernetes itself has such a long retry delay."""
 REPAIR_S = 30.0
 """How long after its goal a scenario is compared."""
+ATTEMPTS = 5
+"""How many runs a fault has to meet its request. In about one run of ten, the requests have another order or number."""
 OUTAGES_S = (60.0, 600.0)
 
 STATEFUL_SET = (
@@ -85,7 +88,7 @@ class Outcome(NamedTuple):
 
 
 def list_points(cluster: LocalBackend, retry_s: float) -> list[Point]:
-    """Returns the requests of the components in the last run, by their numbers: these runs are deterministic.
+    """Returns the requests of the components in the last run, by their numbers. Most runs send the same requests.
 
     Those in the last `retry_s` seconds are left out, because the run would end before their retry.
     """
@@ -149,10 +152,15 @@ async def find_difference(
     cluster: LocalBackend, scenario: Scenario, usual: Outcome, fault: str, point: Point, user_agent: str = OWN
 ) -> str:
     """Returns how a fault has changed the outcome; "" if it has not."""
-    try:
-        found = await run(cluster, scenario, fault, point, user_agent)
-    except AssertionError as error:
-        return str(error)
+    for attempt in range(1, ATTEMPTS + 1):
+        try:
+            found = await run(cluster, scenario, fault, point, user_agent)
+            break
+        except UnusedFaultError as error:
+            if attempt == ATTEMPTS:
+                return str(error)
+        except AssertionError as error:
+            return str(error)
     late_s = found.time_s - usual.time_s - (DELAY_S if fault == "delayed" else 0)
     if late_s > LATE_S + RETRY_S.get(scenario, 0):
         return f"it took {found.time_s:g} s instead of {usual.time_s:g} s"

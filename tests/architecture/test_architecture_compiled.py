@@ -75,7 +75,8 @@ def choose_compiler(directory: Path) -> dict[str, str]:
     wrapper = directory / "compiler"
     wrapper.write_text('#!/bin/sh\nexec tcc "$@" -w\n')
     wrapper.chmod(0o755)
-    return {"CC": str(wrapper)}
+    # By default, the linker gets the flags with which Python was built. tcc rejects those of Debian, such as -Wl,-O1.
+    return {"CC": str(wrapper), "LDSHARED": f"{wrapper} -shared"}
 
 
 @pytest.mark.integration

@@ -10,7 +10,7 @@ from typing import Any
 
 from apiserver.client import Object
 from apiserver.objects.meta import find_field
-from tests.apiserver.differential.fields import FieldDifference, differing_fields
+from tests.apiserver.differential.fields import ABSENT, FieldDifference, differing_fields
 
 SHOWN_FIELDS, SHOWN_CHARS = 3, 400
 
@@ -71,6 +71,9 @@ def _depends_on_clock(case: Object, previous: Object, real: Object, fields: list
     """
     match = re.fullmatch(r"\.stored\.metadata\.managedFields\[(\d+)\]\.time", fields[0].path)
     if match is None or len(fields) > 1 or not case["url"].partition("?")[0].endswith("/scale"):
+        return False
+    is_written = real["response"].get("code") == 200 and "dryRun=" not in case["url"]
+    if not is_written or ABSENT not in (fields[0].real, fields[0].ours):
         return False
     entries = real["stored"]["metadata"]["managedFields"]
     owns_only_replicas = entries[int(match[1])]["fieldsV1"] == {"f:spec": {"f:replicas": {}}}

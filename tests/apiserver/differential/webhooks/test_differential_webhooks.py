@@ -60,18 +60,26 @@ async def test_a_difference_in_a_review_is_found(player: Player):
 
 
 @pytest.mark.parametrize(
-    ("url", "replicas", "is_explained"), [("/o/scale?", 1, True), ("/o/scale?", 2, False), ("/o?", 1, False)]
+    ("url", "code", "replicas", "our_time", "is_explained"),
+    [
+        ("/o/scale?", 200, 1, {}, True),
+        ("/o/scale?", 200, 2, {}, False),
+        ("/o/scale?", 403, 1, {}, False),
+        ("/o/scale?", 200, 1, {"time": "another"}, False),
+        ("/o/scale?dryRun=All", 200, 1, {}, False),
+        ("/o?", 200, 1, {}, False),
+    ],
 )
-def test_only_a_scale_that_keeps_the_replicas_explains_a_missing_time(url, replicas, is_explained):
+def test_only_a_scale_that_keeps_the_replicas_explains_a_missing_time(url, code, replicas, our_time, is_explained):
     def outcome(count, **time):
         entries = [{"fieldsV1": {"f:spec": {"f:replicas": {}}}, **time}, {"fieldsV1": {"f:status": {}}}]
         stored = {"metadata": {"managedFields": entries}, "spec": {"replicas": count}}
-        return {"reviews": [], "response": {"code": 200}, "stored": stored}
+        return {"reviews": [], "response": {"code": code}, "stored": stored}
 
     first = outcome(1, time="$TIME")
     scenario = {"seed": "1", "cases": [{}, {"url": url}], "outcomes": [first, outcome(replicas, time="$TIME")]}
     report = Report()
-    report.add(scenario, [first, outcome(replicas)])
+    report.add(scenario, [first, outcome(replicas, **our_time)])
     assert bool(report.differences) != is_explained
 
 

@@ -15,6 +15,8 @@ import time
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
+_NOT_COUNTING = "instrumentation is switched off"
+
 
 class Meter(NamedTuple):
     """A way to measure work.
@@ -49,8 +51,8 @@ def count_instructions(pids: Iterable[int]) -> float:
     instructions = 0
     for pid in pids:
         status = _control_callgrind("-e", pid)
-        if "instrumentation is switched off" in status:  # this is the first call
-            _control_callgrind("--instr=on", pid)
+        if _NOT_COUNTING in status:  # this is the first call
+            _start_counting(pid)
             continue
         # Each thread that has run since the first call has a line such as "Th 1  36,182,170", also after its exit.
         thread_counts = re.findall(r"^ +Th *\d+ +([\d,]+)", status, re.MULTILINE)
@@ -58,6 +60,12 @@ def count_instructions(pids: Iterable[int]) -> float:
             raise RuntimeError(f"the instructions of process {pid} cannot be counted: {status.strip()}")
         instructions += sum(int(count.replace(",", "")) for count in thread_counts)
     return instructions / 1e9
+
+
+def _start_counting(pid: int) -> None:
+    _control_callgrind("--instr=on", pid)  # it prints "OK." without checking the result
+    if _NOT_COUNTING in _control_callgrind("-e", pid):
+        raise RuntimeError(f"the instructions of process {pid} cannot be counted: {_NOT_COUNTING}")
 
 
 def _control_callgrind(option: str, pid: int) -> str:

@@ -156,6 +156,17 @@ def test_a_process_without_valgrind_is_an_error_and_not_zero_instructions():
         INSTRUCTIONS.read([os.getpid()])
 
 
+def test_a_count_that_does_not_start_is_an_error_and_not_zero_instructions(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    control = tmp_path / "callgrind_control"
+    control.write_text("#!/bin/sh\necho instrumentation is switched off\n")
+    control.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(RuntimeError, match="cannot be counted"):
+        INSTRUCTIONS.read([os.getpid()])
+
+
 def test_a_missing_valgrind_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture):
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(SystemExit, match="2"):

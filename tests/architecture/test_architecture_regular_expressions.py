@@ -16,6 +16,7 @@ ESCAPE_OR_CLASS = re.compile(r"\\.|\[(\\.|[^\]\\])*\]")
 
 def has_unsafe_repetition(line: str) -> bool:
     """Returns whether a line of code repeats a group possessively that is not atomic, or that begins on another line."""
+    line = line.partition("re.compile(")[2] or line  # a bracket before the call belongs to Python, and begins no class
     line = ESCAPE_OR_CLASS.sub("x", line)
     open_groups = []
     for position, character in enumerate(line):
@@ -30,6 +31,7 @@ def has_unsafe_repetition(line: str) -> bool:
 
 def test_a_group_that_is_repeated_possessively_is_atomic():
     assert has_unsafe_repetition(r"(?:\d+[hm])++")
+    assert has_unsafe_repetition(r'patterns = [re.compile(r"(?:\d+h)++")]')
     for path in [*ROOT.glob("apiserver/**/*.py"), *ROOT.glob("kvcluster/**/*.py")]:
         for line in filter(POSSESSIVE_GROUP_END.search, path.read_text().splitlines()):
             assert not has_unsafe_repetition(line), f"{path.relative_to(ROOT)}: write (?>…) instead of (?:…) in {line}"

@@ -9,6 +9,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from apiserver.client import Transport
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.differential.kinds.differences import ACCEPTED, REPORTED, STORED, Difference, compare
 from tests.apiserver.differential.kinds.explained import explain
 from tests.apiserver.differential.kinds.recorder import Recorded, Step
@@ -37,8 +38,9 @@ class Comparison:
         findings: The other differences, by effect and signature.
     """
 
-    def __init__(self, transport: Transport) -> None:
+    def __init__(self, transport: Transport, clock: VirtualClock) -> None:
         self._transport = transport
+        self._clock = clock
         self.counts: defaultdict[str, Counter[int]] = defaultdict(Counter)
         self.equal = 0
         self.skipped = 0
@@ -56,6 +58,8 @@ class Comparison:
         responses: list[Response] = []
         has_diverged = False
         for batch in _batches(scenario.steps):
+            if batch[0].request.is_in_new_second:
+                await self._clock.advance(seconds=1)
             for step, ours in zip(batch, await session.send([step.request for step in batch]), strict=True):
                 has_diverged |= self._compare(scenario.id, len(responses), step, ours)
                 responses.append(ours)

@@ -76,6 +76,13 @@ def _has_panicked(response: Response) -> bool:
     return response.code >= 500 and (is_text or bool(re.search("panic|runtime error", str(response.body))))
 
 
+def _mark_new_second(steps: list[Step]) -> None:
+    """Marks the last write. If its response was a Table, for example, only a later read has shown its time."""
+    index = max(index for index, step in enumerate(steps) if step.request.method != "GET")
+    request, response = steps[index]
+    steps[index] = Step(request._replace(is_in_new_second=True), response)
+
+
 def _schedule(api: Api) -> Iterable[tuple[int, Resource]]:
     resources = [resource for resource in api.resources if "create" in resource.verbs]
     one_round = [resource for resource in resources for _ in range(_WEIGHTS.get(resource.name, 1))]
@@ -87,6 +94,7 @@ async def _play(transport: Transport, api: Api, resource: Resource, choices: Cho
     steps: list[Step] = []
 
     async def send(requests: list[Request]) -> list[Response]:
+        previous_write_time = session.last_write_time
         try:
             responses = await session.send(requests)
         except ServerUnreachableError as error:
@@ -94,6 +102,8 @@ async def _play(transport: Transport, api: Api, resource: Resource, choices: Cho
         if any(_has_panicked(response) for response in responses):
             raise AbortedError(requests)
         steps.extend(map(Step, requests, responses))
+        if previous_write_time and session.last_write_time > previous_write_time:
+            _mark_new_second(steps)
         return responses
 
     try:

@@ -18,6 +18,7 @@ import tempfile
 from pathlib import Path
 
 from apiserver.client import Transport
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.differential import recordings
 from tests.apiserver.differential.kinds.api import discover
 from tests.apiserver.differential.kinds.comparison import Comparison
@@ -48,8 +49,8 @@ async def record_file(path: Path, seed: int, requests: int, only: str) -> None:
 
 
 def replay_file(path: Path, only: str = "", requests: int = sys.maxsize, *, prints_steps: bool = False) -> Comparison:
-    async def replay(transport: Transport) -> Comparison:
-        comparison = Comparison(transport)
+    async def replay(transport: Transport, clock: VirtualClock) -> Comparison:
+        comparison = Comparison(transport, clock)
         for scenario in map(Recorded.from_row, recordings.load(path, only)):
             responses = await comparison.replay(scenario)
             for at, ((request, real), ours) in (

@@ -57,8 +57,8 @@ async def real_server(seed: int) -> AsyncIterator[Transport]:
             await transport.close()
 
 
-def with_our_server(seed: int, use: Callable[[Transport], Coroutine[Any, Any, T]]) -> T:
-    """Calls a function with our server, in this process and in virtual time, in which a watch ends without a wait."""
+def with_our_server(seed: int, use: Callable[[Transport, VirtualClock], Coroutine[Any, Any, T]]) -> T:
+    """Calls a function with our server, in this process, and with its virtual clock, by which a watch ends without a wait."""
     clock = VirtualClock("manual")
     config = ApiServerConfig(
         version="1.34",
@@ -72,7 +72,7 @@ def with_our_server(seed: int, use: Callable[[Transport], Coroutine[Any, Any, T]
         async with AsyncCluster(members=1) as store, running(ApiServer(config, store.client(), clock)) as server:
             transport = server.in_process_transport(_ADMIN)
             await _prepare(transport)
-            return await use(transport)
+            return await use(transport, clock)
 
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         return runner.run(run())

@@ -47,7 +47,11 @@ _WARNING = re.compile(r'299 - "((?:[^"\\]|\\.)*)"')
 
 
 class Request(NamedTuple):
-    """A request, independent of a server. `url` has the path and the query, and `note` says what the generator has changed."""
+    """A request, independent of a server. `url` has the path and the query, and `note` says what the generator has changed.
+
+    `is_in_new_second` says that the reference server wrote a later time into managedFields than for the earlier requests.
+    The replay then advances our clock: an apply without a change is stored if its new time reorders managedFields.
+    """
 
     method: str
     url: str
@@ -55,6 +59,7 @@ class Request(NamedTuple):
     content_type: str = JSON
     accept: str = JSON
     note: str = ""
+    is_in_new_second: bool = False
 
     @property
     def is_watch(self) -> bool:
@@ -90,10 +95,15 @@ class Response(NamedTuple):
 
 
 class Session:
-    """The requests of one scenario to one server."""
+    """The requests of one scenario to one server.
+
+    Attributes:
+        last_write_time: The latest time of the server in the managedFields of a response, or "" before the first one.
+    """
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
+        self.last_write_time = ""
         self._symbols: dict[str, str] = {}
         self._values: dict[str, str] = {}
         self._sent = 0
@@ -222,6 +232,8 @@ class Session:
             elif isinstance(inner, str) and _SERVER_TIME.fullmatch(inner):
                 value[key] = f"<time {path}.{key}>"
                 self._values[value[key]] = inner
+                if ".managedFields:" in path:
+                    self.last_write_time = max(self.last_write_time, inner)
             elif isinstance(inner, dict | list) and key != "fieldsV1":
                 self._replace_times(inner, f"{path}.{key}")
 

@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 
 from apiserver.client import Object, Transport
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.differential import recordings
 from tests.apiserver.differential.kinds.api import discover
 from tests.apiserver.differential.kinds.comparison import Comparison
@@ -94,9 +95,9 @@ def test_planted_faults_are_found():
     }
     scenario = Recorded.from_row(next(recordings.load(SAMPLE, "/statefulsets/")))
 
-    async def replay(transport: Transport) -> None:
+    async def replay(transport: Transport, clock: VirtualClock) -> None:
         for signature, change in faults.items():
-            comparison = Comparison(Faulty(transport, change))  # type: ignore[arg-type]
+            comparison = Comparison(Faulty(transport, change), clock)  # type: ignore[arg-type]
             await comparison.replay(scenario)
             assert signature in "\n".join(comparison.report(0))
 
@@ -106,7 +107,7 @@ def test_planted_faults_are_found():
 @pytest.mark.integration
 @pytest.mark.parametrize("count", [3, pytest.param(90, marks=pytest.mark.slow)])
 def test_a_seed_determines_its_scenarios(count: int):
-    async def generate(transport: Transport) -> list[Request]:
+    async def generate(transport: Transport, clock: VirtualClock) -> list[Request]:
         scenarios = record(transport, await discover(transport), seed=1)
         return [step.request for _ in range(count) for step in (await anext(scenarios)).steps]
 

@@ -248,8 +248,13 @@ def test_a_cluster_runs_until_the_components_of_its_killed_supervisor_have_exite
 
 DIE_AT_THE_SECOND_MEMBER = """
 import os, signal, sys
+started = []
 def die(event, arguments):
-    if event == "subprocess.Popen" and "--name=m1" in arguments[1]:
+    # A forked member starts when the command sends it its descriptors.
+    if event in ("socket.sendmsg", "subprocess.Popen") and "up" in sys.argv:
+        started.append(event)
+    if len(started) == 2:
+        started.clear()  # os.kill has an audit event, too
         os.kill(os.getpid(), signal.SIGKILL)
 sys.addaudithook(die)
 """

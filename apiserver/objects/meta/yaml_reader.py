@@ -237,7 +237,11 @@ def _resolve_plain(text: str) -> Any:
     if _INTEGER.fullmatch(plain):
         digits = plain.lstrip("+-")
         is_octal = len(digits) > 1 and digits[0] == "0" and digits[1].isdigit()
-        return int(plain, 8 if is_octal else 0)
+        integer = int(plain, 8 if is_octal else 0)
+        # Go tries an int64, and then a uint64, which has no sign. A larger number is a decimal float, or else a string.
+        has_sign = digits != plain
+        if -(2**63) <= integer < (2**63 if has_sign else 2**64):
+            return integer
     if _FLOAT.fullmatch(plain):
         value = float(plain)
         if isinf(value):

@@ -97,6 +97,10 @@ def test_yaml():
         ("yes", True), ("Off", False), ("n", False), ("'yes'", "yes"), ("~", None), ("", None), ("!!str 1", "1"),
         ("010", 8), ("0o10", 8), ("08", 8), ("0x1F", 31), ("-0b11", -3), ("1_000", 1000), ("+1", 1),
         ("1.0", 1), ("1e3", 1000), (".5", 0.5), ("1.2.3", "1.2.3"), ("1e999", "1e999"),
+        # Integers beyond 64 bits, as kube-apiserver 1.34.3 reads them.
+        ("1000000000000000000000000000000", 1e30), ("-10000000000000000000", -1e19), ("02000000000000000000000000", 2e24),
+        ("0x10000000000000000", "0x10000000000000000"), ("+0xffffffffffffffff", "+0xffffffffffffffff"),
+        ("-0x8000000000000001", "-0x8000000000000001"),
         ("1:30", "1:30"), ("1:1:1.5", "1:1:1.5"), ("2020-01-01", "2020-01-01"), ("=", "="), ("!!binary aGk=", "hi"),
     ],
 )  # fmt: skip
@@ -126,7 +130,15 @@ def test_long_sequences_of_numbers_and_colons_are_strings():
 
 @pytest.mark.parametrize(
     "body",
-    [b"", b"- a", b"a: [", b"a: !!python/object:os.system {}", b"a: b\n---\nc: d", b"\xff", b"a: 99999999999999999999"],
+    [
+        b"",
+        b"- a",
+        b"a: [",
+        b"a: !!python/object:os.system {}",
+        b"a: b\n---\nc: d",
+        b"\xff",
+        b"a: !!int 99999999999999999999",
+    ],
 )
 def test_invalid_yaml_is_rejected(body: bytes):
     with pytest.raises(StatusError) as caught:
@@ -141,7 +153,7 @@ def test_files_can_have_several_documents():
     assert load_documents(b"") == []
 
 
-@pytest.mark.parametrize("text", [b"a: [", b"\xff", b"a: !python/none x", b"a: 99999999999999999999"])
+@pytest.mark.parametrize("text", [b"a: [", b"\xff", b"a: !python/none x", b"a: !!int 99999999999999999999"])
 def test_invalid_files_raise_value_error(text: bytes):
     with pytest.raises(ValueError):
         load_documents(text)

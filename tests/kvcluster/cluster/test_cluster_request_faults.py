@@ -276,6 +276,27 @@ def test_optional(etcd):
     assert "you asked for Txn; the client sent Put" in report and "Keys: a\nLast requests:" in report
 
 
+def test_the_search_for_unused_faults_runs_no_code_of_other_fixtures(tmp_path: Path):
+    suite = """
+class Proxy:
+    def __getattr__(self, name):
+        raise RuntimeError("not connected")
+
+class Linter:
+    @property
+    def _checks(self):
+        raise RuntimeError("not configured")
+
+@pytest.fixture(params=[Proxy, Linter])
+def other(request):
+    return request.param()
+
+def test_other(etcd, other):
+    pass
+"""
+    assert "= 2 passed in" in run_pytest(tmp_path, suite)
+
+
 def test_a_fixture_of_the_user_adds_no_error_to_a_test_that_has_failed(tmp_path: Path):
     suite = """
 from kvcluster import Cluster

@@ -84,6 +84,21 @@ async def test_a_session_does_not_wait_for_the_controller_of_a_deleted_object():
     assert not replies
 
 
+@pytest.mark.parametrize("seconds_per_request", [0, 1])
+def test_the_recorder_marks_the_writes_that_have_reached_a_new_second(seconds_per_request: int):
+    async def record_one(transport: Transport, clock: VirtualClock) -> Recorded:
+        async def request(*arguments: Any, **options: Any) -> Any:
+            await clock.advance(seconds=seconds_per_request)
+            return await transport.request(*arguments, **options)
+
+        slow_transport: Any = SimpleNamespace(request=request)
+        return await anext(record(slow_transport, await discover(transport), seed=1, only="/configmaps/"))
+
+    marked = [request for request, _ in with_our_server(1, record_one).steps if request.is_in_new_second]
+    assert bool(marked) == bool(seconds_per_request)
+    assert all(request.method != "GET" for request in marked)
+
+
 def test_planted_faults_are_found():
     faults: dict[str, Callable[[Object], object]] = {
         "managedFields": lambda body: body["metadata"].pop("managedFields", None),

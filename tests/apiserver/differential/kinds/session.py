@@ -114,8 +114,8 @@ class Session:
         """Sends requests at the same time. Only watches, which last a second, are sent together."""
         replies = await asyncio.gather(*map(self._call, requests))
         responses = [self._read(request, reply) for request, reply in zip(requests, replies, strict=True)]
-        if responses[0].code == HTTPStatus.CREATED and requests[0].may_write:
-            await self._wait_for_controller()
+        if has_controller(requests[0].url) and requests[0].may_write and requests[0].method != "DELETE":
+            await self._wait_for_controller(requests[0])
         if "/services" in requests[0].url and requests[0].may_write:
             await self._wait_for_cache(responses[0].body)
         return responses
@@ -126,12 +126,19 @@ class Session:
             path = "/api/v1/namespaces/{namespace}/services/{name}".format_map(service["metadata"])
             await self._call(Request("GET", f"{path}?resourceVersion={version}"))
 
-    async def _wait_for_controller(self) -> None:
-        """Waits until the server's own controller has written the status of a new CRD or APIService."""
-        if self._created and has_controller(self._created[-1]):
-            async with asyncio.timeout(WAIT_S):
-                while not _is_settled(json.loads((await self._call(Request("GET", self._created[-1]))).body)):  # noqa: ASYNC110
-                    await asyncio.sleep(_POLL_S)
+    async def _wait_for_controller(self, request: Request) -> None:
+        """Waits until the server's own controller has written the status of a new CRD or APIService.
+
+        The name comes from the request, because the response to a create can be protobuf, a Table, or the error 406.
+        """
+        path = request.url.partition("?")[0]
+        if request.method == "POST":
+            path += "/" + request.body["metadata"]["name"]
+        if path not in self._created:
+            self._created.append(path)
+        async with asyncio.timeout(WAIT_S):
+            while not _is_settled(json.loads((await self._call(Request("GET", path))).body)):  # noqa: ASYNC110
+                await asyncio.sleep(_POLL_S)
 
     async def close(self) -> None:
         """Deletes what the scenario has created."""
@@ -187,8 +194,6 @@ class Session:
 
     def _remember(self, request: Request, created: Object) -> None:
         path, metadata = request.url.partition("?")[0], created.get("metadata", {})
-        if created.get("kind") == "Table" and has_controller(path):  # the session must still wait for the controller
-            metadata = {**metadata, "name": created["rows"][0]["cells"][0]}
         if "resourceVersion" in metadata and "name" in metadata:
             self._created.append(f"{path}/{metadata['name']}" if request.method == "POST" else path)
 

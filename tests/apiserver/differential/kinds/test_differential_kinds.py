@@ -80,7 +80,7 @@ async def test_a_session_does_not_wait_for_the_controller_of_a_deleted_object():
         return SimpleNamespace(status=status, headers={"Content-Type": JSON}, body=json.dumps(body).encode())
 
     session = Session(SimpleNamespace(request=request))  # type: ignore[arg-type]
-    await session.send([Request("POST", "/apis/apiregistration.k8s.io/v1/apiservices")])
+    await session.send([Request("POST", "/apis/apiregistration.k8s.io/v1/apiservices", {"metadata": {"name": "a"}})])
     assert not replies
 
 

@@ -72,6 +72,11 @@ class Request(NamedTuple):
         )
 
     @property
+    def may_create(self) -> bool:
+        """With any value of `dryRun`, a request is a dry run or is rejected."""
+        return self.method in ("POST", "PUT", "PATCH") and "dryRun" not in self.url
+
+    @property
     def _has_delete_options(self) -> bool:
         """Whether the body replaces the query, and asks for no dry run itself."""
         return self.method == "DELETE" and self.body is not None and self.body.get("dryRun") != ["All"]
@@ -114,7 +119,7 @@ class Session:
         """Sends requests at the same time. Only watches, which last a second, are sent together."""
         replies = await asyncio.gather(*map(self._call, requests))
         responses = [self._read(request, reply) for request, reply in zip(requests, replies, strict=True)]
-        if has_controller(requests[0].url) and requests[0].may_write and requests[0].method != "DELETE":
+        if has_controller(requests[0].url) and requests[0].may_create:
             await self._wait_for_controller(requests[0])
         if "/services" in requests[0].url and requests[0].may_write:
             await self._wait_for_cache(responses[0].body)

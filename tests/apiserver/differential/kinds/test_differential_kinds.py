@@ -69,18 +69,23 @@ def test_the_responses_to_rare_requests_equal_those_of_kube_apiserver():
     assert comparison.requests > 1000
 
 
-async def test_a_session_does_not_wait_for_the_controller_of_a_deleted_object():
+@pytest.mark.parametrize("is_rejected", [False, True])
+async def test_a_session_does_not_wait_for_the_controller_of_a_deleted_or_rejected_object(is_rejected: bool):
+    url = "/apis/apiregistration.k8s.io/v1/apiservices"
     replies = [
         (201, {"metadata": {"name": "a", "resourceVersion": "2"}}),
         (404, {"kind": "Status", "status": "Failure", "reason": "NotFound"}),
     ]
+    if is_rejected:
+        url += "?dryRun=x"
+        replies = [(422, {"kind": "Status", "status": "Failure", "reason": "Invalid"})]
 
     async def request(*arguments: Any, **options: Any) -> SimpleNamespace:
         status, body = replies.pop(0)
         return SimpleNamespace(status=status, headers={"Content-Type": JSON}, body=json.dumps(body).encode())
 
     session = Session(SimpleNamespace(request=request))  # type: ignore[arg-type]
-    await session.send([Request("POST", "/apis/apiregistration.k8s.io/v1/apiservices", {"metadata": {"name": "a"}})])
+    await session.send([Request("POST", url, {"metadata": {"name": "a"}})])
     assert not replies
 
 

@@ -220,9 +220,9 @@ async def test_garbage_is_rejected_and_the_server_continues(
 async def test_incomplete_request_times_out(
     server: MemberServer, limit: str, sent: bytes, received: bytes, has_aiohttp: bool
 ):
+    setattr(server.client_port.http1, limit, 0.05)
     if has_aiohttp:
         await server.client_port.http1.load()
-    setattr(server.client_port.http1, limit, 0.05)
     reader, writer = await dial(server)
     writer.write(sent)
     assert await reader.readline() == received

@@ -58,7 +58,7 @@ async def real_server(seed: int) -> AsyncIterator[Transport]:
 
 
 def with_our_server(seed: int, use: Callable[[Transport, VirtualClock], Coroutine[Any, Any, T]]) -> T:
-    """Calls a function with our server, in this process, and with its virtual clock, by which a watch ends without a wait."""
+    """Calls a function with our in-process server and its virtual clock. In virtual time, a watch ends without a wait."""
     clock = VirtualClock("manual")
     config = ApiServerConfig(
         version="1.34",

@@ -73,7 +73,7 @@ class Request(NamedTuple):
 
     @property
     def may_create(self) -> bool:
-        """With any value of `dryRun`, a request is a dry run or is rejected."""
+        """Whether the request can create an object. With any value of `dryRun`, it is a dry run or is rejected."""
         return self.method in ("POST", "PUT", "PATCH") and "dryRun" not in self.url
 
     @property

@@ -13,12 +13,11 @@ from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import kvcluster
 from apiserver.cli.running import import_aiohttp, run_command, usage_errors
 from apiserver.cli.serve_flags import DEFAULT_PREFIX, ComponentOptions, ServeOptions
 from apiserver.config import check_observer, features_of
 from apiserver.errors import StatusError
-from apiserver.server import ApiServer
+from apiserver.server import ApiServer, connect_to_store
 from apiserver.server.http import Extension
 from kvcluster.cli.running import UsageError
 from kvcluster.client import Client as KvClient
@@ -45,7 +44,7 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
         _check_options(options)
         async with AsyncExitStack() as stack:
             store = await _host_store(options, clock or "real", stack) if options.for_envtest else None
-            client = store.client() if store else await kvcluster.connect(options.etcd_servers, tls=options.etcd_tls)
+            client = store.client() if store else await connect_to_store(options.etcd_servers, options.etcd_tls)
             stack.push_async_callback(client.close)
             kv = _with_prefix(client, options.etcd_prefix)
             with usage_errors():

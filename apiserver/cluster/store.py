@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import kvcluster  # it loads AsyncCluster and the network client only when they are used
 from apiserver.cluster.store_access import StoreAccess
+from apiserver.server import connect_to_store
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
 from kvcluster.support.process.user_files import read_file
@@ -105,7 +106,7 @@ class ClusterStore:
             return self.adopted.client
         if settings.etcd_servers:
             self.urls = list(settings.etcd_servers)
-            return await kvcluster.connect(settings.etcd_servers)
+            return await connect_to_store(settings.etcd_servers)
 
         server = kvcluster.ServerConfig(quota_backend_bytes=-1)
         if settings.members == 1:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from apiserver.server.assembly.identity import Credentials
     from apiserver.server.assembly.in_process import InProcessTransport
     from apiserver.server.assembly.listener import Listener
-    from apiserver.server.assembly.server import ApiServer, SavedServer
+    from apiserver.server.assembly.server import ApiServer, SavedServer, connect_to_store
     from apiserver.server.auth import User
 else:
     __getattr__ = lazy_getattr(
@@ -30,7 +30,7 @@ else:
             "apiserver.server.assembly.identity": ["Credentials"],
             "apiserver.server.assembly.in_process": ["InProcessTransport"],
             "apiserver.server.assembly.listener": ["Listener"],
-            "apiserver.server.assembly.server": ["ApiServer", "SavedServer"],
+            "apiserver.server.assembly.server": ["ApiServer", "SavedServer", "connect_to_store"],
             "apiserver.server.auth": ["User"],
         },
     )

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from kvcluster.client.calls import UnaryCalls
     from kvcluster.client.channel import Channel, open_channel
     from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
-    from kvcluster.client.errors import TOKEN_ERRORS, UNAVAILABLE, ClientClosedError, error_of
+    from kvcluster.client.errors import TOKEN_ERRORS, UNAVAILABLE, ClientClosedError, error_of, is_retryable
     from kvcluster.client.interface import (
         Client,
         Compare,
@@ -41,6 +41,8 @@ if TYPE_CHECKING:
         PutOp,
         RangeOp,
         RangeResult,
+        TxnOp,
+        TxnResult,
         Watcher,
         prefix_end,
     )
@@ -55,7 +57,7 @@ else:
             "kvcluster.client.calls": ["UnaryCalls"],
             "kvcluster.client.channel": ["Channel", "open_channel"],
             "kvcluster.client.endpoints": ["Endpoint", "TlsConfig", "parse_endpoints"],
-            "kvcluster.client.errors": ["TOKEN_ERRORS", "UNAVAILABLE", "ClientClosedError", "error_of"],
+            "kvcluster.client.errors": ["TOKEN_ERRORS", "UNAVAILABLE", "ClientClosedError", "error_of", "is_retryable"],
             "kvcluster.client.interface": [
                 "Client",
                 "Compare",
@@ -68,6 +70,8 @@ else:
                 "PutOp",
                 "RangeOp",
                 "RangeResult",
+                "TxnOp",
+                "TxnResult",
                 "Watcher",
                 "prefix_end",
             ],

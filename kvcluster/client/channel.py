@@ -4,8 +4,8 @@
                                                    '--- lost, broken, silent, close() -------------------->'
 
 All output of one event loop iteration is written to the socket at once. Keepalive: if calls are in flight and the
-server has been silent for two intervals of KEEPALIVE_S, it is pinged. After a third silent interval the connection is
-closed. (etcd rejects more than one ping per 5 s, and pings without calls.)
+server has been silent for two intervals of KEEPALIVE_S, it is pinged. If it stays silent for `ping_timeout_s`, by
+default a third interval, the connection is closed. (etcd rejects more than one ping per 5 s, and pings without calls.)
 
 Upstream: grpc-go's internal/transport/http2_client.go.
 """
@@ -116,6 +116,7 @@ class Channel(asyncio.Protocol):
         connection: Starts calls that complete with a callback, without a task or a future.
         after_read: Called once after each read from the socket.
         on_lost: Called with the reason when the connection is lost, but not after `close`.
+        ping_timeout_s: How long a server may stay silent after a keepalive ping, before the connection is closed.
     """
 
     def __init__(
@@ -132,6 +133,7 @@ class Channel(asyncio.Protocol):
         )
         self.after_read: Callable[[], object] | None = None
         self.on_lost: Callable[[str], object] | None = None
+        self.ping_timeout_s = KEEPALIVE_S
         self._transport: asyncio.Transport | None = None
         self._flush_is_scheduled = False
         self._is_draining = False
@@ -306,7 +308,8 @@ class Channel(asyncio.Protocol):
         else:
             self._silent_intervals += 1
         self._read_count_at_keepalive = self._read_count
-        if self._silent_intervals > SILENT_INTERVALS_TO_PING:
+        silent_since_ping_s = (self._silent_intervals - SILENT_INTERVALS_TO_PING) * KEEPALIVE_S
+        if silent_since_ping_s >= self.ping_timeout_s:
             log.warning("%s did not respond to a ping; closing the connection", self.endpoint)
             self._abort()
             return

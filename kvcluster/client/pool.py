@@ -41,6 +41,8 @@ class ChannelPool:
         """The gRPC metadata of every call, which holds the auth token."""
         self.is_leader_in_doubt = False
         """Set by each failover, and cleared once the new endpoint has reached a leader (retry.py)."""
+        self.write_timeout_s: float | None = None
+        """How long a write that was sent waits for its response; None if it has no timeout of its own."""
         self._context = context
         self._endpoints = list(endpoints)
         self._channels: list[Channel | None] = [None] * len(self._endpoints)
@@ -101,6 +103,8 @@ class ChannelPool:
         if self._closed:
             channel.close()
             return
+        if self.write_timeout_s is not None:  # closing a silent connection would end the wait of a write early
+            channel.ping_timeout_s = max(channel.ping_timeout_s, self.write_timeout_s)
         previous = self._channels[index]
         if previous is not None:  # calls in flight may still complete there
             self._draining = [draining for draining in (*self._draining, previous) if not draining.is_closed]

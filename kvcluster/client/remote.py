@@ -45,6 +45,7 @@ async def connect(
     endpoints: str | Sequence[str],
     *,
     timeout_s: float = DEFAULT_TIMEOUT_S,
+    write_timeout_s: float | None = None,
     user: str = "",
     password: str = "",
     tls: TlsConfig | None = None,
@@ -58,6 +59,8 @@ async def connect(
         endpoints: A list or a comma-separated string of "http://host:port", "https://host:port", "host:port" or
             "unix:///path".
         timeout_s: The timeout in seconds for connecting, and for each call.
+        write_timeout_s: How many seconds a write that was sent waits for its response, even from a member that is
+            frozen. By default, a write has what is left of `timeout_s`. After a timeout, its outcome is unknown.
         user: The user name, if the cluster has authentication enabled.
         password: That user's password.
         tls: The certificate files for https endpoints. With them, "host:port" means https.
@@ -70,7 +73,9 @@ async def connect(
         ConnectionLostError: No endpoint accepted a connection in time.
         AuthFailedError: The user name or password is incorrect.
     """
-    client = RemoteClient(build_pool(endpoints, tls or TlsConfig()), timeout_s=timeout_s, user=user, password=password)
+    pool = build_pool(endpoints, tls or TlsConfig())
+    pool.write_timeout_s = write_timeout_s
+    client = RemoteClient(pool, timeout_s=timeout_s, user=user, password=password)
     try:
         await client._find_channel()
         if user:

@@ -92,13 +92,16 @@ async def call_with_retry(
     """Runs `attempt` on a connected channel until it succeeds or must not be retried.
 
     When `timeout_s` expires, it raises the error of the last failed attempt. It raises TimeoutError if there is none,
-    or if a write is in flight: an earlier error would wrongly say that the write had no effect.
+    or if a write is in flight: an earlier error would wrongly say that the write had no effect. If the pool has a
+    `write_timeout_s`, a write that was sent waits that long for its response instead.
     """
     last_error: Exception | None = None
     backoff = Backoff(len(pool))
+    write_timeout_s = pool.write_timeout_s
     share_s = timeout_s / min(len(pool), 3) if len(pool) > 1 else None
     try:
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout(timeout_s) as call_timeout:
+            deadline_s = call_timeout.when()
             while True:
                 endpoint, started_s, is_writing = pool.endpoint, pool.loop.time(), False
                 try:
@@ -110,6 +113,8 @@ async def call_with_retry(
                                 await _probe_leader(pool, channel)
                             if attempt_timeout is not None:
                                 attempt_timeout.reschedule(None)
+                            if write_timeout_s is not None:
+                                call_timeout.reschedule(pool.loop.time() + write_timeout_s)
                             is_writing, last_error = True, None
                         return await attempt(channel)
                 except asyncio.CancelledError:
@@ -127,6 +132,8 @@ async def call_with_retry(
                     if is_writing and not is_learner and not is_retryable(error, is_read=False):
                         raise
                     last_error = error
+                if is_writing and write_timeout_s is not None:  # the write was rejected, so none is in flight
+                    call_timeout.reschedule(deadline_s)
                 await backoff.wait()
     except TimeoutError:
         if last_error is not None and not isinstance(last_error, TimeoutError):

@@ -1,6 +1,6 @@
 """Allocates the cluster IPs and node ports of Services.
 
-services        reserves both before a Service is stored, and releases what it no longer uses
+services        allocates and releases both, in the transaction that writes a Service
 ip_families     the IP families of a Service
 cluster_ips     one IPAddress object for each IP in use
 port_requests   the node ports that a write needs

@@ -1,7 +1,8 @@
 """The cluster IP allocator for Services.
 
-An address is allocated by creating its IPAddress object, so several servers on one store never give it to two services. Addresses
-come from the networks in the server's configuration, then from those of ServiceCIDR objects.
+An address is allocated by creating its IPAddress object in the transaction that stores the Service, so several servers on one
+store never give it to two Services. Addresses come from the networks in the server's configuration, then from those of
+ServiceCIDR objects.
 
 Upstream: pkg/registry/core/service/ipallocator.
 """
@@ -33,16 +34,17 @@ from apiserver.objects.placement.services import (
     is_assignable,
     networks_of,
 )
-from apiserver.server.registry import Registry
-from apiserver.server.storage import ObjectStore, Stored, encode_value
+from apiserver.server.registry import Registry, ReservationLostError
+from apiserver.server.storage import ObjectStore, Replacement, Stored, encode_value
 
 GROUP = "networking.k8s.io"
 DEFAULT_SERVICE_CIDR = "kubernetes"
 EPOCH = "1970-01-01T00:00:00Z"
 GRACE_S = 60
-"""The grace period before a repair deletes the IPAddress of a missing Service, which may be about to be stored.
+"""The grace period before a repair releases an address or a node port that no Service has.
 
-It equals the request timeout, by which the client of that write has its response.
+kube-apiserver stores the allocations before their Service, and so may a client that creates an IPAddress. The period
+equals the request timeout, by which the client of that write has its response.
 """
 MAX_PROBES = 1 << 16
 """The number of allocated addresses to probe before a network counts as full.
@@ -102,8 +104,8 @@ class ClusterIpAllocator:
                 configured = ()
         return [network for network in dict.fromkeys((*configured, *added)) if network.version == version]
 
-    async def allocate(self, service: Object, ip: str, dry_run: bool) -> str:
-        """Allocates the address that a service requests. Returns its canonical form. Raises AddressTakenError.
+    async def check_requested(self, ip: str, dry_run: bool) -> str:
+        """Checks that a Service can get a requested address. Returns its canonical form. Raises AddressTakenError.
 
         As in upstream's allocateService, a dry run does not notice that the address is in use.
         """
@@ -115,32 +117,52 @@ class ClusterIpAllocator:
                     f"the provided IP ({ip}) is not in the valid range. The range of valid IPs is {networks[0]}"
                 )
             raise AddressTakenError("the provided network does not match the current range")
-        if not dry_run and not await self._create(service_key(service), str(address)):
+        if not dry_run and await self._is_allocated(str(address)):
             raise AddressTakenError("provided IP is already allocated")
         return str(address)
 
-    async def allocate_next(self, service: Object, version: int, dry_run: bool) -> str:
-        """Allocates the first free address after an offset derived from the Service's name.
+    async def choose(self, service: Object, version: int, dry_run: bool) -> str:
+        """Returns the first free address after an offset derived from the Service's name.
 
-        Raises StatusError 500 if the range is full. A dry run allocates nothing and returns the network address, as
-        Kubernetes does.
+        Raises StatusError 500 if the range is full. A dry run gets the network address, as in Kubernetes.
         """
         networks = await self._networks(version)
         if dry_run and networks:
             return str(networks[0].network_address)
         cache = await self._registry.cache(self._resource("ipaddresses"))
-        key = service_key(service)
-        seed = zlib.crc32(self._registry.identities.vary("/".join(key)).encode())
+        seed = zlib.crc32(self._registry.identities.vary("/".join(service_key(service))).encode())
         for network in networks:
             for offset in islice(_probe_order(network, seed), MAX_PROBES):
                 ip = str(network[offset])
-                if cache.find("", ip) is None and await self._create(key, ip):
+                if cache.find("", ip) is None and not await self._is_allocated(ip):
                     return ip
         raise internal_error("failed to allocate a serviceIP: range is full")
 
-    async def _create(self, service: tuple[str, str], ip: str) -> bool:
-        """Creates the IPAddress object for the Service with this namespace and name. Returns False if it exists."""
-        return await self._store().create("", ip, self.encode_address(service, ip)[1]) is not None
+    async def _is_allocated(self, ip: str) -> bool:
+        store = self._store()
+        return await store.find_revision(store.key("", ip)) != 0
+
+    async def plan_changes(
+        self, service: tuple[str, str], added: Iterable[str], removed: Iterable[str]
+    ) -> list[Replacement]:
+        """Returns the changes of IPAddress objects for a write of the Service with this namespace and name.
+
+        An IPAddress is not deleted if it has finalizers, or if it belongs to another Service. Raises
+        ReservationLostError if one of the `added` addresses is no longer free.
+        """
+        changes = []
+        for ip in added:
+            if await self._is_allocated(ip):
+                raise ReservationLostError
+            key, value = self.encode_address(service, ip)
+            changes.append(Replacement(key, value, 0))
+        for ip in removed:
+            stored = await self._store().find("", str(parse_legacy_ip(ip)) if ip_version(ip) else ip)
+            if stored is None or stored.obj["metadata"].get("finalizers"):
+                continue
+            if _parent_service(stored.obj) in (service, None):
+                changes.append(Replacement(stored.key, None, stored.revision))
+        return changes
 
     def encode_address(self, service: tuple[str, str], ip: str) -> tuple[bytes, bytes]:
         """Returns the key and the value of a new IPAddress object for the Service with this namespace and name."""
@@ -157,15 +179,6 @@ class ClusterIpAllocator:
             "spec": {"parentRef": {"resource": "services", "namespace": service[0], "name": service[1]}},
         }
         return self._store().key("", ip), encode_value(address)
-
-    async def release(self, ip: str, revision: int = 0) -> None:
-        """Deletes the IPAddress object, unless it has finalizers or was written after a nonzero `revision`."""
-        store = self._store()
-        stored = await store.find("", str(parse_legacy_ip(ip)) if ip_version(ip) else ip)
-        if stored is None or (revision and stored.revision > revision):
-            return
-        if not stored.obj["metadata"].get("finalizers"):
-            await store.remove(stored)
 
     def plan_repairs(self, addresses: Iterable[Stored], ips_by_service: ClusterIpsByService) -> RepairPlan:
         """Compares the IPAddress objects with the cluster IPs of the Services."""
@@ -195,7 +208,8 @@ class ClusterIpAllocator:
         for stored in repairs.stale:
             await self._store().remove(stored)
         for ip, service in repairs.missing.items():
-            await self._create(service, ip)
+            _, value = self.encode_address(service, ip)
+            await self._store().create("", ip, value)
 
 
 def service_key(service: Object) -> tuple[str, str]:

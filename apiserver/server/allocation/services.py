@@ -1,28 +1,28 @@
-"""Reserves cluster IPs and node ports for a Service before it is stored.
+"""Allocates the cluster IPs and node ports of a Service, in the transaction that stores the Service.
 
-    reserve ─▶ validate, admit, store ─▶ stored       releases the addresses and ports that the service no longer uses
-                          │
-                          ├──────────▶ rejected      releases the new addresses and ports
-                          └──────────▶ unknown      keeps both: the service may have been stored
+    reserve ─▶ validate, admit ─▶ plan the changes ─▶ store the Service, its IPAddresses and the bitmap of ports
+       ▲                             │      ▲                          │
+       └── a chosen value is taken ──┘      └── the bitmap has changed ┘
 
-If a server crashes before it releases addresses, `repair_addresses` releases them later.
+`reserve` only chooses free values; it writes nothing. So a write that is rejected, lost or applied late needs no cleanup.
+kube-apiserver allocates first, and releases after an error, even if the Service was stored after all (decision 0058).
 
 Upstream: pkg/registry/core/service/storage/alloc.go.
 """
 
 from __future__ import annotations
 
-import asyncio
 import ipaddress
+import logging
+from collections import deque
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from apiserver.errors import StatusError, ignoring, internal_error, invalid
+from apiserver.errors import StatusError, already_exists, ignoring, internal_error, invalid
 from apiserver.objects.kinds.core.service_update import EXTERNAL_NAME, node_ports_of
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import Object, parse_legacy_ip
+from apiserver.objects.meta import Object, deep_copy, parse_legacy_ip
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.objects.placement.services import HEADLESS, Network, is_headless
 from apiserver.server.admission import DeleteOptions
@@ -35,12 +35,21 @@ from apiserver.server.allocation.cluster_ips import (
     service_key,
 )
 from apiserver.server.allocation.ip_families import complete_families
-from apiserver.server.allocation.node_ports import NodePortAllocator, PortTakenError
+from apiserver.server.allocation.node_ports import NAME, NodePortAllocator, PortTakenError
 from apiserver.server.allocation.port_requests import PortRequest, find_port_requests
-from apiserver.server.registry import Registry, Reservation
-from apiserver.server.storage import UNCERTAIN_ERRORS
+from apiserver.server.registry import Registry, Reservation, ReservationLostError
+from apiserver.server.storage import Replacement, WatchCache
 from kvcluster.client import Client
+from kvcluster.support.errors import KvClusterError
 
+log = logging.getLogger(__name__)
+
+MAX_UNCONFIRMED = 200
+"""How many creates with an unknown outcome are remembered: the default limit on writes in flight, which may all fail at once.
+
+The oldest is then forgotten, and repeating it gets 422 instead of 409 if it was stored.
+"""
+_STORE_ERRORS = (KvClusterError, OSError, TimeoutError)
 _ADDRESSES, _SERVICES = (GROUP, "ipaddresses"), ("", "services")
 
 
@@ -63,17 +72,6 @@ class ServiceRanges(NamedTuple):
         return networks
 
 
-@dataclass
-class _Reservation(Reservation):
-    """The addresses and ports that one write of a Service has allocated, and the old ones that it no longer uses."""
-
-    dry_run: bool
-    allocated_addresses: list[str] = field(default_factory=list)
-    allocated_ports: list[int] = field(default_factory=list)
-    unused_addresses: list[str] = field(default_factory=list)
-    unused_ports: list[int] = field(default_factory=list)
-
-
 class ServiceAllocator:
     """Allocates cluster IPs and node ports for the registry. `storage_prefix` is the key prefix of Services."""
 
@@ -86,6 +84,7 @@ class ServiceAllocator:
         self._families = [f"IPv{network.version}" for network in self._addresses.networks]
         first, last = ranges.node_ports
         self._ports = NodePortAllocator(kv, range(first, last + 1), self._find_used_ports)
+        self._unconfirmed_uids: deque[str] = deque(maxlen=MAX_UNCONFIRMED)
 
     @asynccontextmanager
     async def reserve(self, service: Object, old: Object | None, dry_run: bool) -> AsyncIterator[Reservation]:
@@ -93,39 +92,60 @@ class ServiceAllocator:
 
         Raises StatusError: Invalid if a requested address or port is in use, or status 500 if the range is exhausted.
         """
-        reservation, before = _Reservation(dry_run), (old or {}).get("spec") or {}
-        may_be_stored = False
+        if old is None and self._unconfirmed_uids:
+            await self._reject_repeated_create(service)
+        requested, before = deep_copy(service["spec"]), (old or {}).get("spec") or {}
+        added_addresses = await self._choose_addresses(service, before, dry_run)
+        added_ports = await self._choose_ports(service, before, dry_run)
+        addresses, ports = _addresses(service["spec"]), _port_numbers(service["spec"])
+        removed_addresses = [address for address in _addresses(before) if address not in addresses]
+        removed_ports = [port for port in _port_numbers(before) if port not in ports]
+
+        async def plan_changes() -> list[Replacement]:
+            changes = await self._addresses.plan_changes(service_key(service), added_addresses, removed_addresses)
+            return changes + await self._ports.plan_changes(added_ports, removed_ports)
+
+        reservation = Reservation()
+        if not dry_run and (added_addresses or added_ports or removed_addresses or removed_ports):
+            reservation.plan_changes = plan_changes
         try:
-            await self._reserve_addresses(service, before, reservation)
-            await self._reserve_ports(service, before, reservation)
-            may_be_stored = True
             yield reservation
-        except BaseException as error:
-            is_unknown = may_be_stored and isinstance(error, (*UNCERTAIN_ERRORS, asyncio.CancelledError))
-            if not dry_run and not is_unknown:
-                await self._release_allocations(reservation.allocated_addresses, reservation.allocated_ports)
+        except ReservationLostError:
+            service["spec"] = requested
             raise
-        if reservation.stored_at and not dry_run:
-            await self._release_allocations(
-                reservation.unused_addresses, reservation.unused_ports, reservation.stored_at
-            )
-        elif not dry_run:
-            await self._release_allocations(reservation.allocated_addresses, reservation.allocated_ports)
+        except _STORE_ERRORS:
+            if old is None:
+                self._unconfirmed_uids.append(service["metadata"]["uid"])
+            raise
 
-    async def release(self, service: Object, revision: int) -> None:
-        """Releases the addresses and ports of a service that was deleted at `revision`, and deletes its Endpoints."""
-        spec, options = service.get("spec") or {}, DeleteOptions(is_admitted=False)
+    async def _reject_repeated_create(self, service: Object) -> None:
+        """Raises AlreadyExists if an earlier create of this Service has failed, but was stored.
+
+        Otherwise the client would be told that its own port or address is allocated. kube-apiserver has released them
+        after the failure, so its clients get AlreadyExists.
+        """
+        namespace, name = service_key(service)
+        stored = await self._registry.store(self._resource(*_SERVICES)).find(namespace, name)
+        if stored is not None and stored.obj["metadata"].get("uid") in self._unconfirmed_uids:
+            raise already_exists(*_SERVICES, name)
+
+    async def plan_release(self, service: Object) -> list[Replacement]:
+        """Returns the changes that release the addresses and ports of a Service, for its removal."""
+        spec = service.get("spec") or {}
+        changes = await self._addresses.plan_changes(service_key(service), added=(), removed=_addresses(spec))
+        return changes + await self._ports.plan_changes(added=(), removed=_port_numbers(spec))
+
+    async def on_removed(self, service: Object, revision: int) -> None:
+        """Deletes the Endpoints of a removed Service, so that the next Service of this name does not inherit them."""
+        namespace, name = service_key(service)
         try:
-            with ignoring("NotFound"):  # the next Service of this name must not inherit them
-                await self._registry.delete(self._resource("", "endpoints"), *service_key(service), options)
-        finally:
-            await self._release_allocations(_addresses(spec), _port_numbers(spec), revision)
-
-    async def _release_allocations(self, addresses: Iterable[str], ports: Iterable[int], revision: int = 0) -> None:
-        """Releases IPs and ports. An IP that was allocated after `revision` belongs to another Service, and is kept."""
-        for address in addresses:
-            await self._addresses.release(address, revision)
-        await self._ports.release(ports)
+            with ignoring("NotFound"):
+                await self._registry.delete(
+                    self._resource("", "endpoints"), namespace, name, DeleteOptions(is_admitted=False)
+                )
+        except (StatusError, *_STORE_ERRORS) as error:
+            # As upstream, the deletion of the Service has still succeeded. The endpoints controller deletes them too.
+            log.warning("deleting the Endpoints %s/%s: %s", namespace, name, error)
 
     def assign_first(self, service: Object) -> tuple[bytes, bytes]:
         """Completes the first Service of a cluster in place, whose requested cluster IP cannot be in use.
@@ -137,98 +157,98 @@ class ServiceAllocator:
         complete_families(spec, {}, self._families)
         return self._addresses.encode_address(service_key(service), spec["clusterIP"])
 
+    async def needs_repair(self, ranges: WatchCache) -> bool:
+        """Returns whether the watch caches show allocations that differ from the Services.
+
+        `ranges` is the watch cache of the bitmap of node ports.
+        """
+        addresses = await self._registry.cache(self._resource(*_ADDRESSES))
+        services = (await self._registry.cache(self._resource(*_SERVICES))).objects()
+        if any(self._addresses.plan_repairs(addresses.page().items, _cluster_ips_by_service(services))):
+            return True
+        bitmap = ranges.find("", NAME)
+        return self._ports.needs_repair(None if bitmap is None else bitmap.value, _ports_of_all(services))
+
     async def repair(self) -> bool:
-        """Allocates the addresses and ports of all stored services, and releases unused addresses.
-
-        It runs when a server starts. Returns whether there are any Services or IPAddresses.
-        """
-        if not await self.repair_addresses():
-            return False
-        await self._ports.mark_allocated(await self._find_used_ports())
-        return True
-
-    async def needs_repair(self) -> bool:
-        """Returns whether the watch caches show missing or stale IPAddresses. A pending write may cause a false
-        positive.
-        """
-        addresses, services = [await self._registry.cache(self._resource(*name)) for name in (_ADDRESSES, _SERVICES)]
-        return any(self._addresses.plan_repairs(addresses.page().items, _cluster_ips_by_service(services.objects())))
-
-    async def repair_addresses(self) -> bool:
-        """Creates the missing IPAddress objects, and deletes those that no Service uses.
+        """Allocates the addresses and ports of all stored Services, and releases the others after a grace period.
 
         Returns whether there were any Services or IPAddresses.
         """
-        # IPAddresses are read first. Otherwise a Service that is deleted in between would get its address back.
+        # Both lists have the same revision. Otherwise a Service that is created in between would seem to lack its address.
         addresses = await self._registry.store(self._resource(*_ADDRESSES)).list()
-        services = await self._list_services()
+        services = await self._list_services(addresses.revision)
         await self._addresses.repair(self._addresses.plan_repairs(addresses.items, _cluster_ips_by_service(services)))
-        return bool(addresses.items or services)
+        if not addresses.items and not services:
+            return False
+        await self._ports.repair(self._registry.clock.monotonic_s())
+        return True
 
     def _resource(self, group: str, plural: str) -> Resource:
         return self._registry.catalog.builtin(group, "v1", plural)
 
-    async def _list_services(self) -> list[Object]:
-        return [stored.obj for stored in (await self._registry.store(self._resource(*_SERVICES)).list()).items]
+    async def _list_services(self, revision: int = 0) -> list[Object]:
+        page = await self._registry.store(self._resource(*_SERVICES)).list(revision=revision)
+        return [stored.obj for stored in page.items]
 
     # ---- addresses ----
 
-    async def _reserve_addresses(self, service: Object, before: Object, reservation: _Reservation) -> None:
-        """Reserves the cluster IPs. `before` is the spec of the stored Service, or {}."""
+    async def _choose_addresses(self, service: Object, before: Object, dry_run: bool) -> list[str]:
+        """Sets the cluster IPs, and returns those that are new. `before` is the spec of the stored Service, or {}."""
         spec = service["spec"]
-        if spec.get("type") != EXTERNAL_NAME:
-            if causes := complete_families(spec, before, self._families):
-                raise invalid("", "Service", service["metadata"].get("name", ""), causes)
-            # A Service that had an address cannot become headless. Validation says so, and shows the new addresses.
-            needs_addresses = not is_headless(spec) or (_addresses(before) and len(self._families) > 1)
-            if needs_addresses and not is_headless(before):
-                await self._allocate_addresses(service, len(_addresses(before)), reservation)
-        reservation.unused_addresses = [address for address in _addresses(before) if address not in _addresses(spec)]
+        if spec.get("type") == EXTERNAL_NAME:
+            return []
+        if causes := complete_families(spec, before, self._families):
+            raise invalid("", "Service", service["metadata"].get("name", ""), causes)
+        # A Service that had an address cannot become headless. Validation says so, and shows the new addresses.
+        needs_addresses = not is_headless(spec) or (_addresses(before) and len(self._families) > 1)
+        if not needs_addresses or is_headless(before):
+            return []
 
-    async def _allocate_addresses(self, service: Object, start: int, reservation: _Reservation) -> None:
-        """Allocates an address for each IP family from the index `start` on. Validation rejects changes before it."""
-        spec = service["spec"]
+        # Each further IP family gets an address. Validation rejects a change of the addresses that the Service has.
+        added, start = [], len(_addresses(before))
         for index, family in enumerate(spec["ipFamilies"][start:], start):
             addresses = spec.get("clusterIPs") or []
             if index < len(addresses):
                 try:
-                    allocated = await self._addresses.allocate(service, addresses[index], reservation.dry_run)
+                    address = await self._addresses.check_requested(addresses[index], dry_run)
                 except AddressTakenError as error:
                     message = f"failed to allocate IP {addresses[index]}: {error}"
                     # Kubernetes shows an empty string for each address that it has yet to choose.
                     shown = addresses + [""] * (len(spec["ipFamilies"]) - len(addresses))
                     raise _invalid(service, "spec.clusterIPs", shown, message) from None
             else:
-                allocated = await self._addresses.allocate_next(service, int(family[-1]), reservation.dry_run)
-                spec["clusterIPs"] = [*addresses, allocated]
+                address = await self._addresses.choose(service, int(family[-1]), dry_run)
+                spec["clusterIPs"] = [*addresses, address]
                 spec["clusterIP"] = spec["clusterIPs"][0]
-            reservation.allocated_addresses.append(allocated)
+            added.append(address)
+        return added
 
     # ---- node ports ----
 
-    async def _reserve_ports(self, service: Object, before: Object, reservation: _Reservation) -> None:
+    async def _choose_ports(self, service: Object, before: Object, dry_run: bool) -> list[int]:
+        """Sets the node ports, and returns those that are new. `before` is the spec of the stored Service, or {}."""
         spec = service["spec"]
-        if requests := find_port_requests(spec, before):
-            wanted = [request.number for request in requests]
-            try:
-                if reservation.dry_run:
-                    numbers = await self._ports.simulate(wanted)
-                else:
-                    seed = self._registry.identities.vary("/".join(service_key(service)))
-                    numbers = await self._ports.allocate(wanted, seed)
-            except PortTakenError as error:
-                raise _port_error(service, requests[error.position], str(error)) from None
-            reservation.allocated_ports = numbers
-            for request, number in zip(requests, numbers, strict=True):
-                for index in request.indexes:
-                    spec["ports"][index]["nodePort"] = number
-                if not request.indexes:
-                    spec["healthCheckNodePort"] = number
-        used = frozenset(_port_numbers(spec))
-        reservation.unused_ports = [number for number in _port_numbers(before) if number not in used]
+        requests = find_port_requests(spec, before)
+        if not requests:
+            return []
+        wanted = [request.number for request in requests]
+        try:
+            if dry_run:
+                numbers = await self._ports.simulate(wanted)
+            else:
+                seed = self._registry.identities.vary("/".join(service_key(service)))
+                numbers = await self._ports.choose(wanted, seed)
+        except PortTakenError as error:
+            raise _port_error(service, requests[error.position], str(error)) from None
+        for request, number in zip(requests, numbers, strict=True):
+            for index in request.indexes:
+                spec["ports"][index]["nodePort"] = number
+            if not request.indexes:
+                spec["healthCheckNodePort"] = number
+        return numbers
 
-    async def _find_used_ports(self) -> Iterable[int]:
-        return [port for service in await self._list_services() for port in _port_numbers(service.get("spec") or {})]
+    async def _find_used_ports(self) -> list[int]:
+        return _ports_of_all(await self._list_services())
 
 
 def _addresses(spec: Object) -> list[str]:
@@ -251,6 +271,10 @@ def _port_numbers(spec: Object) -> list[int]:
     if spec.get("healthCheckNodePort"):
         numbers.append(spec["healthCheckNodePort"])
     return list(dict.fromkeys(numbers))
+
+
+def _ports_of_all(services: Iterable[Object]) -> list[int]:
+    return [port for service in services for port in _port_numbers(service.get("spec") or {})]
 
 
 def _invalid(service: Object, field: str, value: Any, message: str) -> StatusError:

@@ -1,10 +1,12 @@
-"""The repair loop: recreates deleted initial objects, such as the Service default/kubernetes, and repairs IPAddresses.
+"""The repair loop: recreates deleted initial objects, such as the Service default/kubernetes, and repairs allocations.
+
+Allocations are the IPAddress objects and the bitmap of node ports. Both are rebuilt from the Services.
 
 It reads the watch caches, and sends no request to the store while nothing is wrong. While nothing changes, it has no
 timer either, so that advancing a virtual clock costs nothing.
 
 Upstream: pkg/controlplane/controller (kubernetesservice, defaultservicecidr, systemnamespaces) and
-pkg/registry/core/service/ipallocator/controller.
+pkg/registry/core/service (ipallocator/controller, portallocator/controller).
 """
 
 from __future__ import annotations
@@ -16,12 +18,12 @@ from contextlib import ExitStack, asynccontextmanager
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
-from apiserver.server.allocation import ServiceAllocator
+from apiserver.server.allocation import ServiceAllocator, node_ports
 from apiserver.server.allocation.cluster_ips import GRACE_S
 from apiserver.server.assembly.bootstrap import bootstrap
 from apiserver.server.assembly.initial_objects import InitialObject
 from apiserver.server.registry import Registry, Reservation
-from apiserver.server.storage import WatchCache
+from apiserver.server.storage import Replacement, WatchCache
 from kvcluster.client import Client
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.timing.timers import TimerClock
@@ -51,6 +53,7 @@ class RepairLoop:
         self._kv = kv
         self._services = services
         self._clock = clock
+        self._ranges = registry.create_cache_of_keys(node_ports.PREFIX)
         self._wakeup = asyncio.Event()
         self._is_address_written = False
 
@@ -60,22 +63,30 @@ class RepairLoop:
         self._is_address_written = True
         self._wakeup.set()
 
-    async def release(self, obj: Object, revision: int) -> None:
+    async def plan_release(self, obj: Object) -> list[Replacement]:
+        return []
+
+    async def on_removed(self, obj: Object, revision: int) -> None:
         """Leaves a deleted IPAddress to the next repair. As in Kubernetes, its address is free until then."""
 
     async def run(self, objects: Sequence[InitialObject]) -> None:
         """Repairs until cancelled. Existing objects are not updated, because another server may have written them."""
         recreated = [initial._replace(update=None) for initial in objects if initial.plural in RECREATED]
         watched = {("networking.k8s.io", "ipaddresses"), *((initial.group, initial.plural) for initial in recreated)}
-        while True:
-            self._wakeup.clear()
-            if not self._is_address_written:
-                await self._wait(REPAIR_S)
-            try:
-                await self._repair_until_changed(recreated, [await self._cache(*name) for name in sorted(watched)])
-            except (StatusError, KvClusterError, OSError, TimeoutError) as error:
-                self._is_address_written = False
-                log.warning("repairing the initial objects and IPAddresses: %s", error)
+        try:
+            while True:
+                self._wakeup.clear()
+                if not self._is_address_written:
+                    await self._wait(REPAIR_S)
+                try:
+                    caches = [await self._cache(*name) for name in sorted(watched)]
+                    await self._ranges.start()
+                    await self._repair_until_changed(recreated, [*caches, self._ranges])
+                except (StatusError, KvClusterError, OSError, TimeoutError) as error:
+                    self._is_address_written = False
+                    log.warning("repairing the initial objects and the allocations of Services: %s", error)
+        finally:
+            await self._ranges.stop()
 
     async def _repair_until_changed(self, objects: Sequence[InitialObject], caches: list[WatchCache]) -> None:
         """Repairs, and returns when one of the caches has changed or a client has written an IPAddress."""
@@ -94,7 +105,7 @@ class RepairLoop:
                 subscriptions.callback(cache.unsubscribe, subscriber)
                 subscriber.attach(on_change, on_change)
             await self._repair(objects)
-            await self._wait(GRACE_S + 1)  # an IPAddress without a Service becomes stale over time, with no event
+            await self._wait(GRACE_S + 1)  # an allocation without a Service becomes stale over time, with no event
             if not is_changed and not self._is_address_written:
                 await self._repair(objects)
                 await self._wakeup.wait()
@@ -110,8 +121,8 @@ class RepairLoop:
 
     async def _repair(self, objects: Sequence[InitialObject]) -> None:
         is_written, self._is_address_written = self._is_address_written, False
-        if is_written or await self._services.needs_repair():  # the caches may not have the write yet
-            await self._services.repair_addresses()
+        if is_written or await self._services.needs_repair(self._ranges):  # the caches may not have the write yet
+            await self._services.repair()
         await bootstrap(self._registry, self._kv, [initial for initial in objects if await self._is_missing(initial)])
 
     async def _is_missing(self, initial: InitialObject) -> bool:

@@ -15,6 +15,7 @@ from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import kvcluster  # it loads the network client only when that is used
 from apiserver.config import ApiServerConfig, features_of
 from apiserver.errors import service_unavailable
 from apiserver.features import FeatureSet, using_features
@@ -58,11 +59,12 @@ from apiserver.server.http import (
     Serve,
     StoreHealth,
 )
+from apiserver.server.http.requests import WRITE_TIMEOUT_S
 from apiserver.server.registry import Allocator, Registry, enforce_limit_periodically
 from apiserver.server.storage import compact_periodically
 from apiserver.server.subresources import Kubelets, kubelet_socket_path
 from apiserver.server.upstreams import ServiceAddresses
-from kvcluster.client import Client
+from kvcluster.client import Client, TlsConfig
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing.timers import LoopClock, TimerClock
@@ -421,6 +423,15 @@ class ApiServer:
         if self._auditor is not None:
             self._auditor.close()
             self._auditor = None
+
+
+async def connect_to_store(endpoints: str | Sequence[str], tls: TlsConfig | None = None) -> Client:
+    """Connects to an external store, for an `ApiServer`. Raises the errors of `kvcluster.connect`.
+
+    As in kube-apiserver, a write waits for the store as long as its request may take. So a client of the API server gets
+    the store's own error, such as "etcdserver: request timed out", and 504 only if the store does not respond at all.
+    """
+    return await kvcluster.connect(endpoints, tls=tls, write_timeout_s=WRITE_TIMEOUT_S)
 
 
 def _build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:

@@ -18,7 +18,7 @@ from apiserver.features import using_features
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.registry import Allocator, Registry, Reservation
-from apiserver.server.storage import EncodedLines, Stored, WatchCache
+from apiserver.server.storage import EncodedLines, Replacement, Stored, WatchCache
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
@@ -166,7 +166,10 @@ class _PropagationHook:
         if write.stored_at:
             await self._watch.wait_for_revision(write.stored_at)
 
-    async def release(self, obj: Object, revision: int) -> None:
+    async def plan_release(self, obj: Object) -> list[Replacement]:
+        return []
+
+    async def on_removed(self, obj: Object, revision: int) -> None:
         await self._watch.wait_for_revision(revision)
 
 

@@ -22,7 +22,7 @@ from apiserver.errors import no_such_resource, service_unavailable, too_large
 from apiserver.features import CURRENT_FEATURES
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import DEADLINE, MAX_BODY_BYTES, Deadline
+from apiserver.objects.meta import DEADLINE, MAX_BODY_BYTES, Deadline, deadline_exceeded
 from apiserver.server.auth import AuthChain
 from apiserver.server.http.access import authenticate_and_authorize
 from apiserver.server.http.cold_caches import ColdCaches
@@ -163,12 +163,15 @@ class Pipeline:
     async def _await_write(self, request: Request, seat: Seat) -> Response:
         """Waits for a write. If the client disconnects or the request times out, the write's deadline expires.
 
-        Its task is not cancelled: an object and the IPs that were reserved for it must stay consistent. The store's
-        timeouts bound how long a write takes that has passed its last check of the deadline.
+        The client gets 504 at the deadline, but the write's task is not cancelled. It ends at its next check of the
+        deadline. If it has reached the store, it waits for the store's response, and finishes the steps that must follow.
         """
-        result: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
-        deadline = Deadline(write_timeout_s(request))
+        loop = asyncio.get_running_loop()
+        result: asyncio.Future[Response] = loop.create_future()
+        timeout_s = write_timeout_s(request)
+        deadline = Deadline(timeout_s)
         self._writes[result] = asyncio.create_task(self._write(request, seat, deadline, result))
+        timer = loop.call_later(timeout_s, _time_out_write, request, deadline, result)
         try:
             return await result  # works like asyncio.shield, at half the cost
         except asyncio.CancelledError:
@@ -177,6 +180,8 @@ class Pipeline:
             else:  # the response has arrived just before, and nobody else would release its stream
                 result.result().close()
             raise
+        finally:
+            timer.cancel()
 
     async def _write(self, request: Request, seat: Seat, deadline: Deadline, result: asyncio.Future[Response]) -> None:
         agent, manager = request.headers.get("user-agent", ""), request.query.get("fieldManager", "")
@@ -186,7 +191,7 @@ class Pipeline:
         try:
             response = await self._dispatch(request, seat)
             deadline.lift()
-            if result.cancelled():
+            if result.done():  # the client has left, or has got 504
                 response.close()
             else:
                 result.set_result(response)
@@ -295,6 +300,12 @@ class Pipeline:
             counts = self._counts.find(Labels("GET", subresource=request.path))
             counts.record(response.status, perf_counter() - started_s)
         return response
+
+
+def _time_out_write(request: Request, deadline: Deadline, result: asyncio.Future[Response]) -> None:
+    if not result.done():
+        deadline.cancel()
+        result.set_result(error_response(deadline_exceeded(), request.headers.get("accept", "")))
 
 
 def _abort_write() -> Response:

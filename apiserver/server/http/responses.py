@@ -79,7 +79,7 @@ from apiserver.server.storage import (
     page_size_bytes,
     size_of,
 )
-from kvcluster.errors import EtcdError
+from kvcluster.errors import ConnectionLostError, EtcdError
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.timing import unpatched
 
@@ -617,8 +617,12 @@ def error_response(error: Exception, accept: str = "") -> Response:
         return status_response(error, accept)
     if isinstance(error, TimeoutError):
         return status_response(timeout("Timeout: request did not complete within requested timeout"), accept)
+    # kube-apiserver passes on the errors of its etcd client without a reason. They have no Retry-After, because the
+    # outcome of a write is unknown, and client-go would send it again.
     if isinstance(error, EtcdError):
-        return status_response(internal_error(str(error)), accept)
+        return status_response(StatusError(500, "", str(error)), accept)
+    if isinstance(error, ConnectionLostError) and error.maybe_sent:
+        return status_response(StatusError(500, "", f"rpc error: code = Unavailable desc = {error}"), accept)
     if isinstance(error, KvClusterError | OSError):
         return status_response(service_unavailable(f"the store cannot be reached: {error}"), accept)
     if isinstance(error, orjson.JSONEncodeError) and "Recursion limit" in str(error):

@@ -42,7 +42,7 @@ from apiserver.server.registry.metadata import (
     validate_field_manager,
     wipe_system_fields,
 )
-from apiserver.server.registry.persistence import Allocator, Reservation
+from apiserver.server.registry.persistence import Allocator, Reservation, ReservationLostError
 from apiserver.server.registry.registry import Registry
 from apiserver.server.registry.resources import as_served
 from apiserver.server.registry.stored_protobuf import convert_stored, find_unreadable

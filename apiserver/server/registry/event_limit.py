@@ -9,7 +9,8 @@ import logging
 from operator import attrgetter
 
 from apiserver.server.registry.registry import Registry
-from kvcluster.client import Client, DeleteOp
+from apiserver.server.storage import Stored
+from kvcluster.client import Client, Compare, DeleteOp, TxnOp
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.timing import unpatched
 
@@ -32,9 +33,14 @@ async def delete_oldest(registry: Registry, kv: Client, limit: int) -> None:
     for resource, cache in registry.caches():
         if resource.lifetime_s and len(cache) > limit:
             items = sorted(cache.page().items, key=attrgetter("revision"))
-            keys = [stored.key for stored in items[: len(items) - limit * 9 // 10]]
-            for start in range(0, len(keys), DELETE_BATCH_SIZE):
-                await kv.txn([], [DeleteOp(key) for key in keys[start : start + DELETE_BATCH_SIZE]])
+            deletions = [_delete_if_unchanged(stored) for stored in items[: len(items) - limit * 9 // 10]]
+            for start in range(0, len(deletions), DELETE_BATCH_SIZE):
+                await kv.txn([], deletions[start : start + DELETE_BATCH_SIZE])
+
+
+def _delete_if_unchanged(stored: Stored) -> TxnOp:
+    """Returns a deletion that spares a newer version of the object, even if the store applies it late."""
+    return TxnOp([Compare(stored.key, "mod", "==", stored.revision)], [DeleteOp(stored.key)])
 
 
 async def enforce_limit_periodically(registry: Registry, kv: Client, limit: int) -> None:

@@ -1,8 +1,11 @@
 """The last step of a write: stores or removes an object that has passed all checks.
 
 The shortcuts are here, below the steps of registry.py. A dry run stores nothing. An update without changes keeps the
-resourceVersion. An update that removes the last finalizer of a deleted object removes the object. Quotas that count the
-object are stored in the same transaction. A write whose deadline has expired is not stored.
+resourceVersion. An update that removes the last finalizer of a deleted object removes the object. A write whose deadline
+has expired is not stored.
+
+The quotas that count an object, and its allocations such as the node ports of a Service, change in the same transaction as the
+object. So a write that fails, or that is applied late, leaves nothing behind.
 
 Upstream: apiserver/pkg/storage/etcd3/store.go and apiserver/pkg/registry/generic/registry/dryrun.go.
 """
@@ -10,7 +13,7 @@ Upstream: apiserver/pkg/storage/etcd3/store.go and apiserver/pkg/registry/generi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Protocol
 from weakref import WeakValueDictionary
@@ -51,24 +54,42 @@ Each conflict means that another write has succeeded, so only an object under co
 """
 
 
-class Reservation:
-    """An allocator's reservation for an object. `stored_at` is the revision at which the object was stored, or 0."""
+class ReservationLostError(Exception):
+    """Another write has taken a reserved value before the object was stored. The write must reserve again."""
 
+
+PlanChanges = Callable[[], Awaitable[list[Replacement]]]
+
+
+class Reservation:
+    """What an allocator has chosen for an object. Nothing is in the store before the object is.
+
+    Attributes:
+        plan_changes: Returns the changes of other keys that are stored with the object, based on the store's newest
+            state. It raises ReservationLostError. It is None if the write changes no allocations.
+        stored_at: The revision at which the object was stored, or 0.
+    """
+
+    plan_changes: PlanChanges | None = None
     stored_at = 0
 
 
 class Allocator(Protocol):
-    """Reserves shared resources for the objects of one kind, such as the addresses of services."""
+    """Allocates shared resources for the objects of one kind, such as the addresses of Services."""
 
     def reserve(self, obj: Object, old: Object | None, dry_run: bool) -> AbstractAsyncContextManager[Reservation]:
-        """Sets the reserved values in the object before validation. `old` is None for a create. Raises StatusError.
+        """Sets the chosen values in the object before validation. `old` is None for a create. Raises StatusError.
 
-        When the context exits, the values are released, unless the object was stored.
+        If the context exits with ReservationLostError, the object loses those values again.
         """
         ...
 
-    async def release(self, obj: Object, revision: int) -> None:
-        """Releases the reservations of an object that was deleted at `revision`."""
+    async def plan_release(self, obj: Object) -> list[Replacement]:
+        """Returns the changes of other keys that release the allocations of an object, for its removal."""
+        ...
+
+    async def on_removed(self, obj: Object, revision: int) -> None:
+        """Completes the removal of an object, which has happened at `revision`."""
         ...
 
 
@@ -81,6 +102,7 @@ class Persistence(ServedResources):
     def __init__(self, catalog: Catalog, kv: Client, clock: Clock, features: FeatureSet, lifetime_s: int) -> None:
         self._allocators: Mapping[str, Allocator] = {}
         self._quota_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by namespace
+        self._conflict_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # by storage prefix
         self._leases = Leases(kv, clock, lifetime_s)
         super().__init__(catalog, kv, clock, features)
 
@@ -97,34 +119,56 @@ class Persistence(ServedResources):
             return _NO_RESERVATION
         return allocator.reserve(attributes.obj, attributes.old, attributes.options.dry_run)
 
-    async def _release(self, resource: Resource, obj: Object, revision: int) -> None:
-        """Releases the reservations of an object that was deleted at `revision`."""
-        allocator = self._allocators.get(resource.storage_prefix)
-        if allocator is not None:
-            with without_deadline():
-                await allocator.release(obj, revision)
+    async def _write_with_related(
+        self, resource: Resource, key: bytes, old: Stored | None, attempt: Callable[[], Awaitable[Stored | None]]
+    ) -> Stored | None:
+        """Repeats a write while only its related keys have changed, such as a quota or the bitmap of node ports.
+
+        Args:
+            resource: The resource of the object.
+            key: The key of the object.
+            old: The state on which the write is based, or None for a create.
+            attempt: Reads the related keys, and writes them with the object. It returns None on a conflict.
+
+        Returns:
+            The result of `attempt`, or None if the object itself has changed.
+        """
+        store, revision = self.store(resource), 0 if old is None else old.revision
+        stored = await attempt()
+        if stored is not None or await store.find_revision(key) != revision:
+            return stored
+        # Writes that have lost a conflict are serialized. Otherwise each would retry once per competing write.
+        async with self._conflict_locks.setdefault(resource.storage_prefix, asyncio.Lock()):
+            for _ in range(MAX_CONFLICTS):
+                stored = await attempt()
+                if stored is not None or await store.find_revision(key) != revision:
+                    return stored
+        raise conflict(resource.group, resource.plural, key.decode().rpartition("/")[2])
 
     # ---- create and update ----
 
-    async def _store_with_quotas(
-        self, attributes: Attributes, steps: Sequence[Step], before: Stored | None
+    async def _store_with_related(
+        self, attributes: Attributes, steps: Sequence[Step], reservation: Reservation, before: Stored | None
     ) -> Stored | None:
-        """Stores an object together with the other objects that `steps` update, such as ResourceQuotas."""
+        """Stores an object together with its allocations, and with the ResourceQuotas that `steps` update."""
         # Most writes change no quota, and need not wait for the lock. The others compute their usage again under it.
-        if not await self._collect_quota_updates(attributes, steps):
+        changes_quotas = bool(await self._collect_quota_updates(attributes, steps))
+        if not changes_quotas and reservation.plan_changes is None:
             return await self._store(attributes, before)
-        namespace, name = attributes.namespace, attributes.obj["metadata"]["name"]
+
+        async def attempt() -> Stored | None:
+            related = await self._collect_quota_updates(attributes, steps) if changes_quotas else []
+            if reservation.plan_changes is not None:
+                related += await reservation.plan_changes()
+            return await self._store(attributes, before, related)
+
+        resource, namespace = attributes.resource, attributes.namespace
+        key = self.store(resource).key(namespace, attributes.obj["metadata"]["name"])
+        if not changes_quotas:
+            return await self._write_with_related(resource, key, before, attempt)
         # The lock avoids conflicts between the writes of this server.
         async with self._quota_locks.setdefault(namespace, asyncio.Lock()):
-            for _ in range(MAX_CONFLICTS):
-                stored = await self._store(attributes, before, await self._collect_quota_updates(attributes, steps))
-                # After a failed update, the caller reads the object again. A failed create is retried here, unless the
-                # name exists: then only a quota had changed.
-                if stored is not None or before is not None:
-                    return stored
-                if await self.store(attributes.resource).find(namespace, name) is not None:
-                    return None
-        raise conflict(attributes.resource.group, attributes.resource.plural, name)
+            return await self._write_with_related(resource, key, before, attempt)
 
     async def _collect_quota_updates(self, attributes: Attributes, steps: Sequence[Step]) -> list[Replacement]:
         return [self._replacement(related) for step in steps for related in await step(attributes)]
@@ -151,7 +195,7 @@ class Persistence(ServedResources):
         sent_version = "" if old is not None else clear_storage_fields(attributes.obj["metadata"], options)
         obj = attributes.obj if resource.hub is None else await self.to_stored(resource, attributes.obj)
         if old is not None and deletion.is_ready_for_removal(resource, obj):
-            is_removed = options.dry_run or await self._remove(resource, old, obj) is not None
+            is_removed = options.dry_run or await self._remove(resource, old) is not None
             if not resource.is_custom:
                 obj = with_zero_values(obj, resource.stored.schema)
             return Stored(old.key, encode_value(obj, resource.is_custom), old.revision) if is_removed else None
@@ -198,13 +242,23 @@ class Persistence(ServedResources):
             resource, attributes.namespace, attributes.name, old, obj, needs_owners=False, raw_texts=raw_texts
         )
 
-    async def _remove(self, resource: Resource, old: Stored, obj: Object) -> Stored | None:
-        """Removes an object, and releases the reservations of `obj`, its last state. Returns None if it has changed."""
+    async def _remove(self, resource: Resource, old: Stored) -> Stored | None:
+        """Removes an object, and releases its allocations. Returns None if the object has changed."""
         check_deadline()
-        removed = await self.store(resource).remove(old)
+        store, allocator = self.store(resource), self._allocators.get(resource.storage_prefix)
+        if allocator is None:
+            return await store.remove(old)
+        obj = old.obj
+
+        async def attempt() -> Stored | None:
+            related = await allocator.plan_release(obj)
+            check_deadline()
+            return await store.remove(old, related=related)
+
+        removed = await self._write_with_related(resource, old.key, old, attempt)
         if removed is not None:
-            # Only after the removal: otherwise another object could get an address that this one still has.
-            await self._release(resource, obj, removed.revision)
+            with without_deadline():
+                await allocator.on_removed(obj, removed.revision)
         return removed
 
     # ---- the store ----

@@ -5,9 +5,10 @@
     finish   reserve → validate → validating admission → store
     delete   read → preconditions → decide (deletion.py) → admission → mark as being deleted → admission → remove
 
-A create starts again at the name if a generated name exists. An update or delete starts again on a conflict. A delete
-skips the marking or the removal, with its admission, if the object does not need it. The steps are in metadata.py,
-writes.py and validation.py, and the shortcuts of storing are in persistence.py.
+A create starts again at the name if a generated name exists. An update or delete starts again on a conflict, and
+`finish` if another write has taken what it has reserved. A delete skips the marking or the removal, with its admission,
+if the object does not need it. The steps are in metadata.py, writes.py and validation.py, and the shortcuts of storing
+are in persistence.py.
 
 Objects arrive in the requested version. They are converted to the version of `Resource.rules`, the only one that hooks and
 admission plugins get.
@@ -69,7 +70,7 @@ from apiserver.server.registry.metadata import (
     track_update,
     wipe_system_fields,
 )
-from apiserver.server.registry.persistence import MAX_CONFLICTS, Allocator, Persistence
+from apiserver.server.registry.persistence import MAX_CONFLICTS, Allocator, Persistence, ReservationLostError
 from apiserver.server.registry.raw_data import add_text_errors
 from apiserver.server.registry.resources import as_served
 from apiserver.server.registry.validation import (
@@ -327,21 +328,26 @@ class Registry(Persistence):
 
         Returns None if the name exists, or on a conflict.
         """
-        async with self._reserve(attributes) as reservation:
-            await validate_object(attributes, find_causes)
-            if before is None:
-                _authorize_create(attributes)
-            reviewed = attributes if projection is None else _project(attributes, projection)
-            for validate in steps.validate:
-                await validate(reviewed)
-            # Quotas come last, so that a request that another plugin denies is never charged.
-            if steps.account:
-                stored = await self._store_with_quotas(attributes, steps.account, before)
-            else:
-                stored = await self._store(attributes, before)
-            if stored is not None:
-                stored.is_checked, reservation.stored_at = True, stored.revision
-        return stored
+        for _ in range(MAX_CONFLICTS):
+            try:
+                async with self._reserve(attributes) as reservation:
+                    await validate_object(attributes, find_causes)
+                    if before is None:
+                        _authorize_create(attributes)
+                    reviewed = attributes if projection is None else _project(attributes, projection)
+                    for validate in steps.validate:
+                        await validate(reviewed)
+                    # Quotas come last, so that a request that another plugin denies is never charged.
+                    if steps.account or reservation.plan_changes is not None:
+                        stored = await self._store_with_related(attributes, steps.account, reservation, before)
+                    else:
+                        stored = await self._store(attributes, before)
+                    if stored is not None:
+                        stored.is_checked, reservation.stored_at = True, stored.revision
+                return stored
+            except ReservationLostError:
+                continue  # admission must also see the values that are chosen next
+        raise conflict(attributes.resource.group, attributes.resource.plural, attributes.name)
 
     # ---- objects that are not stored ----
 
@@ -396,8 +402,8 @@ class Registry(Persistence):
         marked: Stored | None = None
         for _ in range(MAX_CONFLICTS):
             old = await self.read_newest(resource, namespace, name)
-            if old is None and marked is not None:
-                return marked, True  # another client finished the deletion
+            if marked is not None and (old is None or _uid_of(old) != _uid_of(marked)):
+                return marked, True  # another client has finished the deletion, and may have created a replacement
             if old is None:
                 raise not_found(served.group, served.plural, name)
             known = old.obj if resource.hub is None else (await self.view(resource, old, is_fresh=True)).obj
@@ -427,7 +433,7 @@ class Registry(Persistence):
                 if options.resource_version is not None:
                     raise failed_precondition(resource, known["metadata"], "ResourceVersion", "", str(old.revision))
             await self._admit(attributes)
-            removed = old if options.dry_run else await self._remove(resource, old, known)
+            removed = old if options.dry_run else await self._remove(resource, old)
             if removed is not None:
                 return removed, True
         raise conflict(resource.group, resource.plural, name)
@@ -449,6 +455,11 @@ class Registry(Persistence):
             with ignoring("NotFound"):  # another client may have deleted it
                 await self._delete(resource, metadata.get("namespace", ""), metadata["name"], options, is_named=False)
         return page
+
+
+def _uid_of(stored: Stored) -> str:
+    uid: str = stored.obj["metadata"].get("uid", "")
+    return uid
 
 
 async def _mutate(attributes: Attributes, steps: Steps) -> None:

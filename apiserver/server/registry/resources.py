@@ -126,6 +126,10 @@ class ServedResources:
             await cache.start()
         return cache
 
+    def create_cache_of_keys(self, prefix: str) -> WatchCache:
+        """Creates a watch cache for keys that belong to no resource. The caller starts and stops it."""
+        return WatchCache(ObjectStore(self._kv, prefix), self._store_watch)
+
     def _create_cache(self, resource: Resource) -> WatchCache:
         """Creates a watch cache. It is unlisted if the resource has no initial list."""
         prefix = resource.storage_prefix

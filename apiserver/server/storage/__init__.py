@@ -21,7 +21,6 @@ from apiserver.server.storage.indexes import BY_LABELS, BY_NAME, BY_NAMESPACE, I
 from apiserver.server.storage.initial_lists import InitialLists, find_prefix
 from apiserver.server.storage.interning import clear_interned
 from apiserver.server.storage.object_store import (
-    UNCERTAIN_ERRORS,
     ObjectStore,
     Replacement,
     put_if_unchanged,

@@ -4,17 +4,10 @@
 
 Writes are optimistic: each names the revision that it is based on, and fails if the key has changed since. Nothing is cached.
 
-If the store's leader fails during a write, the client does not learn whether the write happened: it gets "request timed out",
-"leader changed" or a lost connection. Then this module reads the key, for up to RETRY_FOR_S:
-
-    the key has not changed            → write again (if the first write arrives late, its condition fails)
-    its next version has our value     → the write happened. Each value has a uid, so no two writers write equal values
-    its next version has another value → another write came first
-    that version cannot be read        → the outcome stays unknown, so the request fails with the first error
-
-One case remains in which a write happens twice. The condition of a creation holds again once the object is deleted. So if
-another client deletes the object between two attempts, the attempt that is applied later creates it again. kube-apiserver's
-clients risk the same when they retry.
+A write takes effect at most once. If the store's leader fails during a write, the client gets "request timed out" or loses its
+connection. The write may then have happened, and may still happen minutes later. The state of the key cannot settle that: another
+client may have written the same value, or deleted the key and created it again. So the write fails with that error, as in
+kube-apiserver. Only reads are retried, and writes that the store has certainly not accepted (decision 0058).
 
 Upstream: apiserver/pkg/storage/etcd3/store.go.
 """
@@ -23,14 +16,26 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
 from apiserver.errors import StatusError, expired, too_large_resource_version
+from apiserver.objects.meta import check_deadline
 from apiserver.server.storage.pagination import ListPosition, Page, encode_continue
 from apiserver.server.storage.stored import Stored
-from kvcluster.client import Client, ClientClosedError, Compare, KeyValue, PutIfResult, PutOp, RangeResult, prefix_end
+from kvcluster.client import (
+    Client,
+    ClientClosedError,
+    Compare,
+    DeleteOp,
+    KeyValue,
+    PutIfResult,
+    PutOp,
+    RangeResult,
+    TxnResult,
+    is_retryable,
+    prefix_end,
+)
 from kvcluster.errors import (
     CompactedError,
     ConnectionLostError,
@@ -52,12 +57,12 @@ PAGE_KEYS = 1000
 
 It is twice the page size of kubectl and client-go; a rare match needs several batches.
 """
-RETRY_FOR_S = 15.0
-"""The retry deadline: three leader elections with etcd's default timeouts. A request times out after a minute."""
+RETRY_FOR_S = 35.0
+"""How long a call is retried. That outlasts the 34 s of a write request, which then gets 504, as from kube-apiserver."""
 MIN_BACKOFF_S, MAX_BACKOFF_S = 0.02, 0.5
 """The first retry is quick, for a lost connection; later ones come twice in etcd's default election timeout."""
 
-UNCERTAIN_ERRORS = (
+_UNAVAILABLE_ERRORS = (
     TimeoutError,
     RequestTimeoutError,
     LeaderChangedError,
@@ -68,14 +73,20 @@ UNCERTAIN_ERRORS = (
     ClientClosedError,
     ConnectionLostError,
 )
-"""The errors of store clients after which the outcome of a write is unknown."""
+"""The errors of store clients that a failover or a restart of the store causes."""
 
 
 class Replacement(NamedTuple):
-    """A new value for another key in the same transaction. It fails if the key no longer has this revision."""
+    """A change of another key in the same transaction as the write of an object.
+
+    Attributes:
+        key: The key to change.
+        value: The new value, or None to delete the key.
+        revision: The mod_revision that the key must still have, or 0 if it must not exist. Otherwise nothing is written.
+    """
 
     key: bytes
-    value: bytes
+    value: bytes | None
     revision: int
 
 
@@ -115,6 +126,11 @@ class ObjectStore:
         response = await read_with_retries(lambda: self.kv.get(key))
         return None if response.kv is None else self.read(response.kv)
 
+    async def find_revision(self, key: bytes) -> int:
+        """Returns the revision of a key's last change, even if its value cannot be read; 0 if there is no such key."""
+        response = await read_with_retries(lambda: self.kv.get(key))
+        return 0 if response.kv is None else response.kv.mod_revision
+
     def read(self, kv: KeyValue) -> Stored | None:
         """Returns the object stored under a key, or None if its value cannot be read."""
         value = kv.value if kv.value.startswith(b"{") else self._to_json(kv.value)
@@ -137,14 +153,17 @@ class ObjectStore:
         )
         return Stored(old.key, value, self._written(result)) if result.succeeded else None
 
-    async def remove(self, old: Stored) -> Stored | None:
-        """Deletes an object. Returns its last state at the deletion's revision, or None if it has changed since `old`."""
+    async def remove(self, old: Stored, *, related: Sequence[Replacement] = ()) -> Stored | None:
+        """Deletes an object, and returns its last state at the deletion's revision.
+
+        Returns None if the object has changed since `old`, or an object in `related` has changed.
+        """
         # The event of the deletion may arrive before the response. The watch cache then drops the decoded forms of `old`.
         last = old.at(old.revision)
-        result = await delete_if_unchanged(self.kv, old.key, mod_revision=old.revision)
+        result = await delete_if_unchanged(self.kv, old.key, mod_revision=old.revision, related=related)
         return last.at(self._written(result)) if result.succeeded else None
 
-    def _written(self, result: PutIfResult) -> int:
+    def _written(self, result: PutIfResult | TxnResult) -> int:
         self._on_write(result.revision)
         return result.revision
 
@@ -242,100 +261,80 @@ def _expired(position: ListPosition | None) -> StatusError:
     return error
 
 
-# Retries ---------------------------------------------------------------------------------------------------------------
+# Calls of the store ----------------------------------------------------------------------------------------------------
 
 
 def put_if_unchanged(
     kv: Client, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0, related: Sequence[Replacement] = ()
-) -> Awaitable[PutIfResult]:
-    """Calls `put_if` of the store's client until it is certain whether the write happened."""
+) -> Awaitable[PutIfResult | TxnResult]:
+    """Puts a key if it still has `mod_revision`, together with `related`. See `_write_at_most_once` for errors."""
     if related:
-        put = partial(_put_all, kv, [Replacement(key, value, mod_revision), *related], lease)
-    else:
-        put = partial(kv.put_if, key, value, mod_revision=mod_revision, lease=lease)
-    return _write(kv, key, mod_revision, put, value)
+        return _write_with_related(kv, PutOp(key, value, lease), mod_revision, related)
+    return _write_at_most_once(partial(kv.put_if, key, value, mod_revision=mod_revision, lease=lease))
 
 
-async def _put_all(kv: Client, replacements: Sequence[Replacement], lease: int) -> PutIfResult:
-    """Writes all keys in one transaction. `lease` applies to the first key."""
-    conditions = [Compare(one.key, "mod", "==", one.revision) for one in replacements]
-    first, *remaining = replacements
-    puts = [PutOp(first.key, first.value, lease), *(PutOp(one.key, one.value) for one in remaining)]
-    done = await kv.txn(conditions, puts)
-    return PutIfResult(done.succeeded, done.revision)
+def delete_if_unchanged(
+    kv: Client, key: bytes, *, mod_revision: int, related: Sequence[Replacement] = ()
+) -> Awaitable[PutIfResult | TxnResult]:
+    """Deletes a key if it still has `mod_revision`, together with `related`. See `_write_at_most_once` for errors."""
+    if related:
+        return _write_with_related(kv, DeleteOp(key), mod_revision, related)
+    return _write_at_most_once(partial(kv.delete_if, key, mod_revision=mod_revision))
 
 
-def delete_if_unchanged(kv: Client, key: bytes, *, mod_revision: int) -> Awaitable[PutIfResult]:
-    """Calls `delete_if` of the store's client until the key is deleted or has changed."""
-    return _write(kv, key, mod_revision, partial(kv.delete_if, key, mod_revision=mod_revision), None)
+def _write_with_related(
+    kv: Client, operation: PutOp | DeleteOp, mod_revision: int, related: Sequence[Replacement]
+) -> Awaitable[TxnResult]:
+    """Changes all keys in one transaction, unless one of them has changed."""
+    conditions = [Compare(operation.key, "mod", "==", mod_revision)]
+    operations = [operation]
+    for key, value, revision in related:
+        conditions.append(Compare(key, "mod", "==", revision))
+        operations.append(DeleteOp(key) if value is None else PutOp(key, value))
+    return _write_at_most_once(partial(kv.txn, conditions, operations))
 
 
-async def _write(
-    kv: Client, key: bytes, mod_revision: int, write: Callable[[], Awaitable[PutIfResult]], value: bytes | None
-) -> PutIfResult:
-    """Writes, and retries until the outcome is known. `value` is the key's value afterwards; None for a deletion."""
+async def _write_at_most_once(write: Callable[[], Awaitable[T]]) -> T:
+    """Sends a write, and sends it again only while the store has certainly not accepted it.
+
+    Raises the store's error if the outcome is unknown, and StatusError 504 if the request's deadline has expired.
+    """
     try:
         return await write()
-    except UNCERTAIN_ERRORS as error:
+    except _UNAVAILABLE_ERRORS as error:
+        if not _has_had_no_effect(error):
+            raise
         first = error
 
-    async def attempt() -> PutIfResult:
-        current = await kv.get(key)
-        if mod_revision == (0 if current.kv is None else current.kv.mod_revision):
-            result = await write()
-            if result.succeeded:
-                return result
-            current = await kv.get(key)  # an earlier attempt may just have been applied
-        return PutIfResult(False, current.revision, current.kv)
+    async def write_before_deadline() -> T:
+        check_deadline()
+        return await write()
 
-    result = await _retry(attempt, first)
-    if result.succeeded:
-        return result
-    if value is None:
-        return result._replace(succeeded=result.kv is None)
-    if mod_revision == (0 if result.kv is None else result.kv.mod_revision):
-        return result  # the condition on a related key has failed
-
-    # The key has changed. If that was an earlier attempt, a conflict would make the caller apply its change twice.
-    next_version = await read_with_retries(partial(_find_next_version, kv, result.kv, mod_revision))
-    if next_version is None:
-        raise first
-    if next_version.value == value:
-        return PutIfResult(True, next_version.mod_revision, next_version)
-    return result
+    return await _retry(write_before_deadline, first, may_retry=_has_had_no_effect)
 
 
-async def _find_next_version(kv: Client, newest: KeyValue | None, mod_revision: int) -> KeyValue | None:
-    """Returns the version of a key that followed `mod_revision`, or None if a deletion or a compaction hides it."""
-    version = newest
-    with suppress(CompactedError):
-        if version is not None and mod_revision == 0:
-            return (await kv.get(version.key, revision=version.create_revision)).kv
-        while version is not None:
-            previous = (await kv.get(version.key, revision=version.mod_revision - 1)).kv
-            if previous is not None and previous.mod_revision == mod_revision:
-                return version
-            version = previous
-    return None
+def _has_had_no_effect(error: Exception) -> bool:
+    return is_retryable(error, is_read=False)
 
 
 async def read_with_retries(read: Callable[[], Awaitable[T]]) -> T:
     """Retries a read, or any other idempotent call, while the store has no leader."""
     try:
         return await read()
-    except UNCERTAIN_ERRORS as error:
-        return await _retry(read, error)
+    except _UNAVAILABLE_ERRORS as error:
+        return await _retry(read, error, may_retry=lambda _: True)
 
 
-async def _retry(attempt: Callable[[], Awaitable[T]], first: Exception) -> T:
+async def _retry(attempt: Callable[[], Awaitable[T]], first: Exception, *, may_retry: Callable[[Exception], bool]) -> T:
+    """Retries a call that has failed with `first`, for up to RETRY_FOR_S. Raises the last error."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + RETRY_FOR_S
     failures, last = 0, first
-    while loop.time() < deadline_s:
+    while loop.time() < deadline_s and may_retry(last):
         failures += 1
         await unpatched.sleep(backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S))
         try:
             return await attempt()
-        except UNCERTAIN_ERRORS as error:
+        except _UNAVAILABLE_ERRORS as error:
             last = error
     raise last

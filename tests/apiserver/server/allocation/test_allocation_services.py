@@ -14,9 +14,7 @@ from apiserver.client import Client
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer
-from apiserver.server.allocation.node_ports import NodePortAllocator, PortTakenError
 from kvcluster import AsyncCluster
-from kvcluster.errors import RequestTimeoutError
 from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.servers import running
 from tests.builders import service
@@ -345,31 +343,6 @@ async def test_dual_stack_services_have_an_address_of_each_family():
         assert dual["spec"]["clusterIPs"][1] not in await addresses(client)
 
 
-async def test_a_port_that_another_server_takes_during_a_failed_write_is_rejected():
-    """The first write of port 30080 times out, and another server allocates the port before the write is retried."""
-    async with AsyncCluster(members=1) as store:
-        kv = store.client()
-
-        async def find_no_ports() -> tuple[int, ...]:
-            return ()
-
-        class FailingOnce:
-            has_failed = False
-
-            def __getattr__(self, name: str) -> Any:
-                return getattr(kv, name)
-
-            async def put_if(self, key: bytes, value: bytes, **named: int) -> Any:
-                if not self.has_failed:
-                    self.has_failed = True
-                    await NodePortAllocator(kv, range(30000, 32768), find_no_ports).allocate([30080], "default/other")
-                    raise RequestTimeoutError
-                return await kv.put_if(key, value, **named)
-
-        with pytest.raises(PortTakenError, match="provided port is already allocated"):
-            await NodePortAllocator(FailingOnce(), range(30000, 32768), find_no_ports).allocate([30080], "default/mine")
-
-
 class SlowStore:
     """A client of the store. It acknowledges a write of the Service when the test sets the event that it puts into `written`."""
 
@@ -378,12 +351,11 @@ class SlowStore:
         self.written: asyncio.Queue[asyncio.Event] = asyncio.Queue()
 
     def __getattr__(self, name: str) -> Any:
-        method = getattr(self._kv, name)
-        return partial(self._write, method) if name in ("put_if", "delete_if") else method
+        return getattr(self._kv, name)
 
-    async def _write(self, method: Any, key: bytes, *rest: Any, **named: Any) -> Any:
-        result = await method(key, *rest, **named)
-        if key == SERVICE_KEY:
+    async def txn(self, compare: Any, *branches: Any) -> Any:
+        result = await self._kv.txn(compare, *branches)
+        if any(condition.key == SERVICE_KEY for condition in compare):
             may_respond = asyncio.Event()
             self.written.put_nowait(may_respond)
             await may_respond.wait()

@@ -4,7 +4,7 @@ The client works with any Kubernetes API server, over any `Transport`. Objects a
 Methods that write also accept the models of other clients (see `models`).
 
 A request that gets status 429 with Retry-After is retried after that delay, up to ten times, as in client-go. No other
-request is retried, because only the caller knows whether it is idempotent. Upstream: the dynamic client of client-go.
+write is retried, because only the caller knows whether it is idempotent. Upstream: the dynamic client of client-go.
 """
 
 from __future__ import annotations

@@ -15,6 +15,7 @@ import aiohttp
 from apiserver.client.transport import LineStream, Pairs, TransportResponse
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import split_lines
+from kvcluster.support.http_writes import IdleCheckingConnector, send_writes_once
 from kvcluster.support.kubeconfig import Kubeconfig
 from kvcluster.support.security.trust import build_client_context
 
@@ -36,10 +37,16 @@ class HttpResponse(NamedTuple):
     body: bytes
 
 
+class _Connector(IdleCheckingConnector, aiohttp.TCPConnector):
+    """Connects over TCP, and reuses only the idle connections that are still open."""
+
+
 class HttpTransport:
     """Sends requests over HTTP/1.1 with keep-alive. Each open stream uses its own connection.
 
     Use it to connect a `Client` to a server in another process. Proxy variables and netrc are ignored.
+
+    A write is sent at most once. If its connection breaks, it raises ServerUnreachableError, and may have been applied.
 
     Args:
         url: Such as "http://127.0.0.1:8001" or "https://…", optionally with a path prefix.
@@ -146,9 +153,12 @@ class HttpTransport:
     def _ensure_session(self) -> aiohttp.ClientSession:
         # Created lazily, because a session is bound to the running event loop.
         if self._session is None:
-            connector = aiohttp.TCPConnector(limit=0)
             self._session = aiohttp.ClientSession(
-                connector=connector, headers=self._headers, auto_decompress=True, trust_env=False
+                connector=_Connector(limit=0),
+                headers=self._headers,
+                auto_decompress=True,
+                trust_env=False,
+                middlewares=(send_writes_once,),
             )
         return self._session
 

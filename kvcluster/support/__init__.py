@@ -6,6 +6,7 @@ configuration/  command-line flags, and checks of arguments
 security/       certificates, TLS and mTLS
 faults/         the rule engine and the request log of fault injection
 encoding/       varints, chunks and in-memory compression
+http_writes     keeps aiohttp from sending a write twice
 kubeconfig      loads a kubeconfig file
 claims          the outcome of a test tool, derived from its evidence
 predicates      rejects results of predicates that are always true

@@ -118,12 +118,7 @@ class WebhookClient:
             tls = tls_context(upstream.ca_bundle or ca_bundle) if upstream.url.startswith("https:") else None
             session = open_session(upstream, tls, keeps_connections=True)
         try:
-            try:
-                response = await _post(session, url, body)
-            except aiohttp.ServerDisconnectedError:
-                if index is None:
-                    raise
-                response = await _post(session, url, body)  # the server had closed the idle connection
+            response = await _post(session, url, body)
         except BaseException:
             await session.close()
             raise

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 
 import pytest
 from aiohttp import web
@@ -214,6 +215,49 @@ async def test_http_requests_have_token_query_and_body(server):
         assert request.headers["Content-Type"] == "application/merge-patch+json"
     finally:
         await transport.close()
+
+
+async def hang_up(request: web.Request) -> web.Response:
+    assert request.transport is not None
+    request.transport.close()
+    return web.Response()
+
+
+async def succeed(request: web.Request) -> web.Response:
+    return web.json_response({})
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT", "PATCH", "DELETE"])
+async def test_a_write_is_not_sent_again_after_a_broken_connection(server, method: str):
+    url, received, handlers = server
+    handlers += [succeed, hang_up, succeed]
+    async with Client(HttpTransport(url)) as client:
+        await client.transport.request("GET", "/")
+        with pytest.raises(ServerUnreachableError):
+            await client.transport.request(method, "/")
+    assert [request.method for request in received] == ["GET", method]
+
+
+async def test_a_read_is_sent_again_after_a_broken_connection(server):
+    url, _, handlers = server
+    handlers += [succeed, hang_up, succeed]
+    async with Client(HttpTransport(url)) as client:
+        for _ in range(2):
+            assert (await client.transport.request("GET", "/")).status == 200
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT"])
+async def test_an_idle_connection_is_reused_until_the_server_closes_it(server, method: str):
+    url, received, handlers = server
+    handlers += [succeed] * 3
+    async with Client(HttpTransport(url)) as client:
+        for _ in range(2):
+            await client.transport.request(method, "/")
+        assert received[0].transport is received[1].transport
+        # The event loop does not run before the next request, so aiohttp has not seen the close.
+        received[0].transport.get_extra_info("socket").shutdown(socket.SHUT_RDWR)
+        assert (await client.transport.request(method, "/")).status == 200
+    assert len(received) == 3
 
 
 async def test_every_warning_of_an_http_response_is_passed_on(server):

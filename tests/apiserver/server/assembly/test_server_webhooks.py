@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+import socket
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
@@ -31,13 +32,14 @@ CONFIGURATIONS = "/apis/admissionregistration.k8s.io/v1"
 class World:
     """An API server and a webhook server. `received` has the `request` of each review, by webhook.
 
-    `timeouts` has the parameter `timeout` of each call.
+    `timeouts` has the parameter `timeout` of each call, and `connection` is the transport of the last one.
     """
 
     def __init__(self, server: ApiServer) -> None:
         self.server = server
         self.received: dict[str, list[Object]] = {}
         self.timeouts: list[str] = []
+        self.connection: Any = None
         self._respond: dict[str, Respond] = {}
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
@@ -45,6 +47,7 @@ class World:
         name = request.path.removeprefix("/")
         self.received[name].append(review["request"])
         self.timeouts.append(request.query["timeout"])
+        self.connection = request.transport
         result = self._respond[name](review["request"])
         if isinstance(result, asyncio.Future):
             result = await result
@@ -350,6 +353,22 @@ async def test_a_webhook_is_called_again_after_retry_after(
     await world.add("busy", lambda request: responses.pop() if responses else {})
     assert (await world.create())[0] == expected
     assert len(world.received["busy"]) == calls
+
+
+async def test_a_webhook_that_hangs_up_is_not_called_again(world: World):
+    """It may have had side effects. Go's net/http does not send a POST twice either."""
+    await world.add("see", allow)
+    assert (await world.create("first"))[0] == 201
+    await world.add("hang-up", lambda request: world.connection.close() or {}, "Mutating")
+    assert (await world.create("second"))[0] == 500
+    assert len(world.received["hang-up"]) == 1
+
+
+async def test_an_idle_connection_that_a_webhook_has_closed_is_not_used(world: World):
+    await world.add("see", allow)
+    assert (await world.create("first"))[0] == 201
+    world.connection.get_extra_info("socket").shutdown(socket.SHUT_RDWR)
+    assert (await world.create("second"))[0] == 201
 
 
 async def test_a_webhook_whose_service_is_missing_rejects_the_request(world: World):

@@ -129,6 +129,21 @@ async def test_all_methods_are_forwarded(send: Send):
     assert (await send(f"{PODS}/web/proxy/a", "TRACE"))[0] == 405
 
 
+@pytest.mark.parametrize("method", ["PUT", "DELETE"])
+async def test_a_write_is_forwarded_once_if_the_backend_hangs_up(send: Send, serve, method: str):
+    received = []
+
+    async def hang_up(request: web.BaseRequest) -> web.Response:
+        received.append(request.method)
+        assert request.transport is not None
+        request.transport.close()
+        return web.Response()
+
+    port = urlsplit(await serve(hang_up)).port
+    status, _, _ = await send(f"{PODS}/web:{port}/proxy/a", method)
+    assert (status, received) == (503, [method])
+
+
 async def test_a_token_that_a_websocket_client_sends_is_not_forwarded(send: Send):
     token, name = "base64url.bearer.authorization.k8s.io.czNjcmV0", "sec-websocket-protocol"
     for sent, expected in ((f"{token}, chat", "chat"), (f"a,{token},b", "a, b"), (token, None)):

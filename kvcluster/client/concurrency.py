@@ -13,9 +13,13 @@ leaderships are released.
 A holder may lose its key without noticing, for example while its process is paused. So it fences its writes: it puts
 `compare_owner` or `compare_leader` into their transaction.
 
-A write with an unknown outcome is never retried, and could leave a key that blocks all other contenders. So a
-linearizable read precedes each write of a contender's key or a session's lease: reads fail over until they find a member
-with a quorum (leader.py).
+A write with an unknown outcome may be applied much later, for example when a frozen member resumes. So each write of a
+contender's key is conditional on the mod revision from a preceding read, and any newer write of the key voids it. That
+linearizable read also fails over until it finds a member with a quorum (leader.py).
+
+The put that creates the key needs a second condition, because the key is absent again after the contender has left. It also
+requires that the contender's *fence key* was not written since the read. A contender that leaves after such a put has
+failed writes the fence key, which expires with the lease. Without a failure, there is no fence key.
 
 Upstream: client/v3/concurrency.
 """
@@ -29,12 +33,14 @@ from contextlib import suppress
 from types import TracebackType
 from typing import TypeVar
 
-from kvcluster.client.interface import Client, Compare, DeleteOp, KeyValue, PutOp, RangeOp, RangeResult, prefix_end
+from kvcluster.client.interface import Client, Compare, DeleteOp, KeyValue, PutOp, RangeResult, TxnResult, prefix_end
 from kvcluster.client.keepalive import KeepAlive, keep_alive
 from kvcluster.client.leader import confirm_leader
-from kvcluster.errors import CompactedError, KvClusterError
+from kvcluster.errors import CompactedError, KvClusterError, LeaseNotFoundError, PermissionDeniedError
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.predicates import check_callback
+from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -42,6 +48,8 @@ T = TypeVar("T")
 
 DEFAULT_TTL_S = 60
 """defaultSessionTTL of etcd's clientv3/concurrency. The locks of a crashed client are released after it."""
+CLEANUP_RETRY_S = 1.0
+"""The backoff after a failure to remove an abandoned key. It is etcd's default election timeout."""
 
 
 class SessionExpired(KvClusterError):
@@ -91,6 +99,11 @@ class Session:
         self._keep_alive: KeepAlive | None = None
         self._cleanups: dict[asyncio.Task[None], bytes] = {}
         """The running tasks of `_abandon_queue`, with the key that each deletes."""
+        self._cleanup_retries: dict[asyncio.Task[None], bytes] = {}
+        """Likewise the tasks that continue after a cleanup has failed."""
+        self._unconfirmed_keys: set[bytes] = set()
+        """The keys that a put with an unknown outcome may still create."""
+        self._is_open = False
 
     async def __aenter__(self) -> Session:
         if self._owns_lease:
@@ -98,12 +111,16 @@ class Session:
             self.lease = (await self.client.grant(self._ttl_s)).id
         self._keep_alive = keep_alive(self.client, self.lease, ttl_s=self._ttl_s)
         await self._keep_alive.__aenter__()
+        self._is_open = True
         return self
 
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
         assert self._keep_alive is not None
+        self._is_open = False
+        for task in self._cleanup_retries:
+            task.cancel()
         try:
             await self._keep_alive.__aexit__(exc_type, exc, traceback)
         finally:
@@ -140,6 +157,16 @@ def _own_key(session: Session, prefix: bytes) -> bytes:
     return prefix + b"%x" % session.lease
 
 
+def _fence_key(key: bytes) -> bytes:
+    """Returns the fence key of a contender's key. For `locks/jobs/1f`, that is `locks/.fence-jobs-1f`.
+
+    Under the name of the queue, it would count as a contender. Beside it, a permission for `locks/` covers it.
+    """
+    name, _, lease = key.rpartition(b"/")
+    parent, slash, base_name = name.rpartition(b"/")
+    return parent + slash + b".fence-" + base_name + b"-" + lease
+
+
 async def _enter_queue(session: Session, key: bytes, value: bytes) -> int:
     """Puts the session's key, and returns its create revision, which is its place in the queue.
 
@@ -147,10 +174,45 @@ async def _enter_queue(session: Session, key: bytes, value: bytes) -> int:
     """
     if cleanups := [task for task, abandoned in session._cleanups.items() if abandoned == key]:
         await asyncio.wait(cleanups)  # they would delete the new key
+    await cancel_tasks([task for task, abandoned in session._cleanup_retries.items() if abandoned == key])
+
+    put = PutOp(key, value, session.lease)
+    while True:
+        read = await session.client.get(key)
+        if read.kv is None:
+            result = await _create_key(session, put, read.revision)
+            if result.succeeded:
+                return result.revision
+        else:
+            result = await session.client.txn([Compare(key, "mod", "==", read.kv.mod_revision)], [put])
+            if result.succeeded:
+                return read.kv.create_revision
+
+
+async def _create_key(session: Session, put: PutOp, read_revision: int) -> TxnResult:
+    """Creates a contender's key that was absent at `read_revision`, unless it exists or its fence key was written since."""
+    is_absent = Compare(put.key, "create", "==", 0)
+    is_not_fenced = Compare(_fence_key(put.key), "mod", "<", read_revision + 1)
+    try:
+        try:
+            return await session.client.txn([is_absent, is_not_fenced], [put])
+        except PermissionDeniedError:
+            # etcd's locks need a permission only for the queue's prefix. Such a user has no fence.
+            return await session.client.txn([is_absent], [put])
+    except BaseException:
+        session._unconfirmed_keys.add(put.key)
+        raise
+
+
+async def _void_unconfirmed_puts(session: Session, key: bytes) -> None:
+    """Writes the fence key if a put with an unknown outcome could still create `key`."""
+    if key not in session._unconfirmed_keys:
+        return
     await session.client.get(key)  # finds a member with a quorum
-    own_key = (await session.client.txn([], [PutOp(key, value, session.lease), RangeOp(key)])).results[1]
-    assert isinstance(own_key, RangeResult)
-    return own_key.kvs[0].create_revision
+    # Without the lease, the late put fails too. If the fence itself is late, it only makes `_enter_queue` read again.
+    with suppress(LeaseNotFoundError, PermissionDeniedError):
+        await session.client.put(_fence_key(key), b"", lease=session.lease)
+    session._unconfirmed_keys.discard(key)
 
 
 async def _wait_first_in_queue(client: Client, prefix: bytes, key: bytes, create_revision: int) -> int:
@@ -168,22 +230,37 @@ async def _wait_first_in_queue(client: Client, prefix: bytes, key: bytes, create
         create_revision = kv.create_revision  # the session has left the queue, and entered it again at its end
 
 
-async def _leave_queue(client: Client, key: bytes) -> None:
+async def _leave_queue(session: Session, key: bytes) -> None:
     """Deletes a contender's key. A deletion that a frozen member applies much later cannot remove a newer key."""
-    kv = (await client.get(key)).kv
+    await _void_unconfirmed_puts(session, key)
+    kv = (await session.client.get(key)).kv
     while kv is not None:
-        result = await client.delete_if(key, mod_revision=kv.mod_revision)
+        result = await session.client.delete_if(key, mod_revision=kv.mod_revision)
         kv = None if result.succeeded else result.kv
 
 
 async def _abandon_queue(session: Session, key: bytes) -> None:
-    """Leaves the queue while an exception propagates. The deletion continues if the caller is cancelled."""
+    """Leaves the queue while an exception propagates. The deletion continues if the caller is cancelled.
+
+    If it fails, the caller has no lock to release. So it is retried until the session ends or enters the queue again.
+    """
+
+    async def retry() -> None:
+        while True:
+            await unpatched.sleep(CLEANUP_RETRY_S)
+            with suppress(KvClusterError, OSError):
+                await _leave_queue(session, key)
+                return
 
     async def clean_up() -> None:
         try:
-            await _leave_queue(session.client, key)
+            await _leave_queue(session, key)
         except (KvClusterError, OSError) as error:  # only logged, so that it does not replace that exception
             log.warning("the key %r may remain until its session ends: %r", key, error)
+            if session._is_open:
+                retrying = asyncio.create_task(retry())
+                session._cleanup_retries[retrying] = key
+                retrying.add_done_callback(session._cleanup_retries.pop)
 
     task = asyncio.create_task(clean_up())
     session._cleanups[task] = key
@@ -266,7 +343,7 @@ class Lock:
             await _abandon_queue(self._session, key)
             raise
         if not first.kvs or first.kvs[0].key != key:
-            await _leave_queue(client, key)
+            await _leave_queue(self._session, key)
             return False
         self.key, self.revision = key, first.kvs[0].create_revision
         return True
@@ -277,7 +354,7 @@ class Lock:
         If it raises an error, the lock may still be held. Call it again, or end the session.
         """
         if self.key:
-            await _leave_queue(self._session.client, self.key)
+            await _leave_queue(self._session, self.key)
             self.key, self.revision = b"", 0
 
     async def __aenter__(self) -> Lock:
@@ -358,6 +435,8 @@ class Election:
     async def proclaim(self, value: bytes) -> None:
         """Replaces the leader's value without a new election.
 
+        If it raises an error, the value may still be applied, but never after that of a later call which has succeeded.
+
         Args:
             value: The new value.
 
@@ -366,12 +445,14 @@ class Election:
         """
         if not self._key:
             raise NotLeader
-        is_candidate = Compare(self._key, "create", "==", self._revision)
-        put = PutOp(self._key, value, self._session.lease)
-        await confirm_leader(self._session.client)
-        result = await self._session.client.txn([is_candidate], [put])
-        if not result.succeeded:
-            raise NotLeader
+        client, key, create_revision = self._session.client, self._key, self._revision
+        while True:
+            kv = (await client.get(key)).kv
+            if kv is None or kv.create_revision != create_revision:
+                raise NotLeader
+            is_unchanged = Compare(key, "mod", "==", kv.mod_revision)
+            if (await client.txn([is_unchanged], [PutOp(key, value, self._session.lease)])).succeeded:
+                return
 
     async def resign(self) -> None:
         """Gives up leadership, or withdraws from a campaign that is still waiting.
@@ -379,7 +460,7 @@ class Election:
         If it raises an error, this session may still be the leader. Call it again, or end the session.
         """
         if self._key:
-            await _leave_queue(self._session.client, self._key)
+            await _leave_queue(self._session, self._key)
             self._key = b""
             self.key, self.revision = b"", 0
 

@@ -6,65 +6,89 @@ Upstream: pkg/controller/certificates/rootcacertpublisher and pkg/controller/ser
 from __future__ import annotations
 
 import copy
+from abc import abstractmethod
 
-from apiserver.client import Object, is_deleting
-from apiserver.controllers.controller import ControllerContext, ObjectController
+from apiserver.client import Informer, Object, is_deleting
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
 from apiserver.controllers.initial_objects import ROOT_CA, build_root_ca
 from apiserver.controllers.workload.pod_control import ignoring_namespace_termination
 from apiserver.errors import ignoring
 
+NAMESPACES = "namespaces"
 SERVICE_ACCOUNTS = "serviceaccounts"
 ACCOUNT_NAME = "default"
 CONFIG_MAPS = "configmaps"
 
 
-class RootCaController(ObjectController):
-    """Publishes the CA certificate in a ConfigMap, with which pods verify the API server. Queue keys are namespaces.
+class _NamespaceDefaultController(Controller):
+    """Keeps one object in each namespace. Queue keys are namespaces.
+
+    A create that has passed admission can be applied after the namespace controller has emptied the namespace. Kubernetes
+    waits five seconds for such creates. Our namespace controller does not wait by default, so the object is deleted here.
+
+    Args:
+        context: The client, informers and clock.
+        resource: The resource of the object.
+        name: The name of the object.
+        objects: An informer that has the objects with this name.
+    """
+
+    def __init__(self, context: ControllerContext, resource: str, name: str, objects: Informer) -> None:
+        super().__init__(context)
+        self._resource = resource
+        self._name = name
+        self._objects = objects
+        self._namespaces = context.informers.informer(NAMESPACES)
+        self._namespaces.add_handler(on_change=self.enqueue, on_delete=self.enqueue)
+        self._objects.add_handler(on_change=self._object_changed, on_delete=self._object_changed)
+
+    def _object_changed(self, obj: Object) -> None:
+        if obj["metadata"]["name"] == self._name:
+            self.queue.add(obj["metadata"]["namespace"])
+
+    async def reconcile(self, key: str) -> None:
+        namespace = self._namespaces.get(key)
+        current = self._objects.get(self._name, key)
+        if namespace is None:
+            # The server confirms that the namespace is gone, because its informer may lag behind that of the object.
+            if current is not None and await find_object(self._client, NAMESPACES, key) is None:
+                await delete_object(self._client, self._resource, current)
+        elif not is_deleting(namespace):
+            with ignoring("AlreadyExists", "NotFound"), ignoring_namespace_termination():
+                await self._ensure(key, current)
+
+    @abstractmethod
+    async def _ensure(self, namespace: str, current: Object | None) -> None:
+        """Creates or restores the object in an active namespace. `current` is the cached object, if there is one."""
+
+
+class RootCaController(_NamespaceDefaultController):
+    """Publishes the CA certificate in a ConfigMap, with which pods verify the API server.
 
     A changed ConfigMap is restored. Without TLS, it is published with an empty certificate, because pods still mount it.
     """
 
-    resource = "namespaces"
-
     def __init__(self, context: ControllerContext) -> None:
-        super().__init__(context)
+        config_maps = context.informers.informer(CONFIG_MAPS, field_selector=f"metadata.name={ROOT_CA}")
+        super().__init__(context, CONFIG_MAPS, ROOT_CA, config_maps)
         self._data = {"ca.crt": context.root_ca}
-        self._config_maps = context.informers.informer(CONFIG_MAPS, field_selector=f"metadata.name={ROOT_CA}")
-        self._config_maps.add_handler(
-            on_update=lambda old, obj: self._config_map_changed(obj), on_delete=self._config_map_changed
-        )
 
-    def _config_map_changed(self, config_map: Object) -> None:
-        self.queue.add(config_map["metadata"]["namespace"])
-
-    async def reconcile_object(self, key: str, namespace: Object) -> None:
-        if is_deleting(namespace):
-            return
-        current = self._config_maps.get(ROOT_CA, key)
-        with ignoring("AlreadyExists", "NotFound"), ignoring_namespace_termination():
-            if current is None:
-                await self._client.create(CONFIG_MAPS, build_root_ca(key, self._data["ca.crt"]))
-            elif current.get("data") != self._data:
-                await self._client.update(CONFIG_MAPS, {**copy.deepcopy(current), "data": dict(self._data)})
+    async def _ensure(self, namespace: str, current: Object | None) -> None:
+        if current is None:
+            await self._client.create(CONFIG_MAPS, build_root_ca(namespace, self._data["ca.crt"]))
+        elif current.get("data") != self._data:
+            await self._client.update(CONFIG_MAPS, {**copy.deepcopy(current), "data": dict(self._data)})
 
 
-class ServiceAccountController(ObjectController):
-    """Creates the ServiceAccount "default", for pods without a serviceAccountName. Queue keys are namespaces."""
-
-    resource = "namespaces"
+class ServiceAccountController(_NamespaceDefaultController):
+    """Creates the ServiceAccount "default", for pods without a serviceAccountName."""
 
     def __init__(self, context: ControllerContext) -> None:
-        super().__init__(context)
-        self._accounts = context.informers.informer(SERVICE_ACCOUNTS)
-        self._accounts.add_handler(on_delete=self._account_deleted)
+        super().__init__(context, SERVICE_ACCOUNTS, ACCOUNT_NAME, context.informers.informer(SERVICE_ACCOUNTS))
 
-    def _account_deleted(self, account: Object) -> None:
-        if account["metadata"]["name"] == ACCOUNT_NAME:
-            self.queue.add(account["metadata"]["namespace"])
-
-    async def reconcile_object(self, key: str, namespace: Object) -> None:
-        if is_deleting(namespace) or self._accounts.get(ACCOUNT_NAME, key) is not None:
-            return
-        account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": ACCOUNT_NAME, "namespace": key}}
-        with ignoring("AlreadyExists", "NotFound"), ignoring_namespace_termination():
-            await self._client.create(SERVICE_ACCOUNTS, account)
+    async def _ensure(self, namespace: str, current: Object | None) -> None:
+        if current is None:
+            metadata = {"name": ACCOUNT_NAME, "namespace": namespace}
+            await self._client.create(
+                SERVICE_ACCOUNTS, {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata}
+            )

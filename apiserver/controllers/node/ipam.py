@@ -41,16 +41,22 @@ class NodeIpamController(Controller):
         nodes = self._nodes.store.objects()
         known = {node["metadata"]["name"] for node in nodes}
         self._allocated = {name: network for name, network in self._allocated.items() if name in known}
-        taken = {network for node in nodes for network in node["spec"].get("podCIDRs") or ()} | {
-            *self._allocated.values()
-        }
-        count = 2 ** (NODE_BITS - RANGE.prefixlen)
-        first, size = int(RANGE.network_address), 2 ** (32 - NODE_BITS)
-        free = (str(IPv4Network((first + index * size, NODE_BITS))) for index in reversed(range(count)))
-        network = next((candidate for candidate in free if candidate not in taken), "")
+        taken = {network for node in nodes for network in node["spec"].get("podCIDRs") or ()}
+        network = self._allocated.get(key, "")
+        # A retry keeps its network. The failed patch may have been applied, so no other node may get that network.
+        if not network or network in taken:
+            network = _find_free_network(taken | set(self._allocated.values()))
         if not network:
             self._recorder.event(node, "Normal", "CIDRNotAvailable", f"Node {key} status is now: CIDRNotAvailable")
             return
         self._allocated[key] = network
         with ignoring("NotFound"):
             await self._client.patch(NODES, key, {"spec": {"podCIDR": network, "podCIDRs": [network]}})
+
+
+def _find_free_network(taken: set[str]) -> str:
+    """Returns the highest pod CIDR that is not taken, or "" if there is none."""
+    count = 2 ** (NODE_BITS - RANGE.prefixlen)
+    first, size = int(RANGE.network_address), 2 ** (32 - NODE_BITS)
+    networks = (str(IPv4Network((first + index * size, NODE_BITS))) for index in reversed(range(count)))
+    return next((network for network in networks if network not in taken), "")

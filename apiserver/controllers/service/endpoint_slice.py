@@ -148,14 +148,17 @@ def _build_hints(distribution: str, endpoint: Object) -> Object:
 
 
 def watch_slices(slices: Informer, manager: str, queue: WorkQueue[str]) -> None:
-    """Registers handlers that enqueue the Service of each changed or deleted slice of this manager."""
+    """Registers handlers that enqueue the Service of each added, changed or deleted slice of this manager.
+
+    An added slice may be surplus or outdated, if its create has failed and was applied later.
+    """
 
     def changed(endpoint_slice: Object) -> None:
         labels = endpoint_slice["metadata"].get("labels") or {}
         if labels.get(MANAGED_BY) == manager and SERVICE_NAME in labels:
             queue.add(f"{endpoint_slice['metadata']['namespace']}/{labels[SERVICE_NAME]}")
 
-    slices.add_handler(on_update=lambda old, new: changed(new), on_delete=changed)
+    slices.add_handler(on_change=changed, on_delete=changed)
 
 
 async def replace_slices(

@@ -4,13 +4,15 @@ It omits terminating pods, and pods that have none of the Service's ports. A nam
 each pod, so each subset groups the ports that the same pods serve. Addresses beyond MAX_ADDRESSES are dropped, and the
 annotation OVER_CAPACITY is set.
 
+Endpoints have no owner reference, so this controller deletes them, also if they appear after their Service has gone.
+
 Upstream: pkg/controller/endpoint.
 """
 
 from __future__ import annotations
 
-from apiserver.client import Object, Objects, is_deleting, split_key
-from apiserver.controllers.controller import Controller, ControllerContext, delete_object
+from apiserver.client import Object, Objects, is_deleting, key_of, split_key
+from apiserver.controllers.controller import Controller, ControllerContext, delete_object, find_object
 from apiserver.controllers.service.backends import (
     Backend,
     BackendPort,
@@ -32,6 +34,8 @@ MANAGER = "endpoint-controller"
 OVER_CAPACITY = "endpoints.kubernetes.io/over-capacity"
 MAX_ADDRESSES = 1000
 """maxCapacity of upstream's controller."""
+_ORPHAN = "orphan:"
+"""The prefix of the queue key for Endpoints that have appeared without a Service."""
 
 
 class EndpointsController(Controller):
@@ -45,14 +49,35 @@ class EndpointsController(Controller):
         self._services.add_handler(on_change=self.enqueue, on_delete=self.enqueue)
         self._trigger_times = TriggerTimes(self._services)
         watch_pods(self._pods, self._services, self.queue)
-        self._endpoints.add_handler(on_delete=self.enqueue)
+        self._endpoints.add_handler(
+            on_add=self._endpoints_added, on_update=self._endpoints_updated, on_delete=self._endpoints_deleted
+        )
+        # The Services with a failed update, which may still be applied. It can be outdated by then.
+        self._unconfirmed: set[str] = set()
+
+    def _endpoints_added(self, endpoints: Object) -> None:
+        key = key_of(endpoints)
+        if key not in self._services.store and _is_managed(endpoints):
+            self.queue.add(_ORPHAN + key)
+
+    def _endpoints_updated(self, old: Object, endpoints: Object) -> None:
+        """As in Kubernetes, a change by another client normally stays until the Service or one of its pods changes."""
+        if key_of(endpoints) in self._unconfirmed:
+            self.enqueue(endpoints)
+
+    def _endpoints_deleted(self, endpoints: Object) -> None:
+        self._unconfirmed.discard(key_of(endpoints))
+        self.enqueue(endpoints)
 
     async def reconcile(self, key: str) -> None:
+        if key.startswith(_ORPHAN):
+            await self._delete_if_orphaned(key.removeprefix(_ORPHAN))
+            return
         namespace, name = split_key(key)
         service = self._services.get(name, namespace)
         current = self._endpoints.get(name, namespace)
         if service is None:
-            if current is not None and (current["metadata"].get("labels") or {}).get(MANAGED_BY) == MANAGER:
+            if current is not None and _is_managed(current):
                 await delete_object(self._client, ENDPOINTS, current)
             return
         if is_deleting(service) or not has_selector(service):
@@ -77,7 +102,29 @@ class EndpointsController(Controller):
                 updated["subsets"] = built["subsets"]
             if updated != current:
                 annotate(updated, changed)
-                await self._client.update(ENDPOINTS, updated)
+                await self._update(key, updated)
+
+    async def _update(self, key: str, endpoints: Object) -> None:
+        try:
+            await self._client.update(ENDPOINTS, endpoints)
+        except Exception:
+            self._unconfirmed.add(key)
+            raise
+        self._unconfirmed.discard(key)  # earlier updates have an older resourceVersion, and can only conflict
+
+    async def _delete_if_orphaned(self, key: str) -> None:
+        """Deletes the Endpoints of a late create, or of a Service that was deleted while no controller ran."""
+        namespace, name = split_key(key)
+        endpoints = self._endpoints.get(name, namespace)
+        if endpoints is None or not _is_managed(endpoints):
+            return
+        # The informer of Services may lag behind that of Endpoints.
+        if await find_object(self._client, "services", name, namespace) is None:
+            await delete_object(self._client, ENDPOINTS, endpoints)
+
+
+def _is_managed(endpoints: Object) -> bool:
+    return (endpoints["metadata"].get("labels") or {}).get(MANAGED_BY) == MANAGER
 
 
 def _build(service: Object, backends: list[Backend]) -> Object:

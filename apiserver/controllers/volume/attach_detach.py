@@ -48,10 +48,13 @@ class AttachDetachController(ObjectController):
         self._drivers = informer(DRIVERS)
         self._attachments = informer(ATTACHMENTS)
         self._recorder = context.recorder("attachdetach-controller")
+        # The CSI source of each VolumeAttachment that this controller has tried to create, by name.
+        self._requested: dict[str, Object] = {}
         index_by_claim(self._pods)
+        self._objects.add_handler(on_delete=self.enqueue)
         self._claims.add_handler(on_change=self._on_claim_event)
         self._pods.add_handler(on_change=self._on_pod_event, on_delete=self._on_pod_event)
-        self._attachments.add_handler(on_change=self._on_attachment_event, on_delete=self._on_attachment_event)
+        self._attachments.add_handler(on_change=self._on_attachment_event, on_delete=self._attachment_deleted)
         self._nodes.add_handler(on_add=self._on_node_event, on_update=if_changed(_attach_state, self._on_node_event))
 
     def _on_claim_event(self, claim: Object) -> None:
@@ -67,12 +70,28 @@ class AttachDetachController(ObjectController):
     def _on_attachment_event(self, attachment: Object) -> None:
         self.queue.add(attachment["spec"]["source"].get("persistentVolumeName") or "")
 
+    def _attachment_deleted(self, attachment: Object) -> None:
+        self._requested.pop(attachment["metadata"]["name"], None)
+        self._on_attachment_event(attachment)
+
     def _on_node_event(self, node: Object) -> None:
         if _attach_state(node)[0]:
             for volume in self._objects.store.objects():
                 self.enqueue(volume)
+            for attachment in self._attachments.store.objects():  # its PV may be gone
+                self._on_attachment_event(attachment)
 
     # ------------------------------------------------------------------------------------------------ reconcile
+
+    async def reconcile(self, key: str) -> None:
+        if key in self._objects.store:
+            await super().reconcile(key)
+            return
+        # A create may be applied after its PV has gone. The VolumeAttachments of other clients stay.
+        for node, attachment in self._attachments_of(key).items():
+            source = self._requested.get(attachment["metadata"]["name"])
+            if source is not None:
+                await self._detach(node, source, attachment)
 
     async def reconcile_object(self, key: str, volume: Object) -> None:
         source = volume["spec"].get("csi")
@@ -82,11 +101,7 @@ class AttachDetachController(ObjectController):
         if driver is not None and driver["spec"].get("attachRequired") is False:
             return
         users = self._pods_using(volume)
-        attached = {
-            attachment["spec"]["nodeName"]: attachment
-            for attachment in self._attachments.store.objects()
-            if attachment["spec"]["source"].get("persistentVolumeName") == key
-        }
+        attached = self._attachments_of(key)
         for node in attached.keys() - users.keys():
             await self._detach(node, source, attached[node])
         for node, pods in users.items():
@@ -98,6 +113,14 @@ class AttachDetachController(ObjectController):
             else:
                 await self._attach(node, source, key)
                 attached[node] = {}
+
+    def _attachments_of(self, volume: str) -> dict[str, Object]:
+        """Returns the VolumeAttachments of the PV with this name, by node name."""
+        return {
+            attachment["spec"]["nodeName"]: attachment
+            for attachment in self._attachments.store.objects()
+            if attachment["spec"]["source"].get("persistentVolumeName") == volume
+        }
 
     def _pods_using(self, volume: Object) -> dict[str, Objects]:
         """Returns the pods that use the volume, by node name."""
@@ -116,6 +139,7 @@ class AttachDetachController(ObjectController):
             "metadata": {"name": _attachment_name(source, node)},
             "spec": {"attacher": source["driver"], "nodeName": node, "source": {"persistentVolumeName": volume}},
         }
+        self._requested[attachment["metadata"]["name"]] = source
         with ignoring("AlreadyExists"):
             await self._client.create(ATTACHMENTS, attachment)
 

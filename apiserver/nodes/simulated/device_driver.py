@@ -68,8 +68,9 @@ class DeviceDriver:
         if pools or devices.classes:
             async with self._init_lock:
                 await self._initialize(devices.classes)
-        for key in self._earlier.pop(node, set()) - pools.keys():
+        for key in self._earlier.get(node, set()) - pools.keys():
             await self._delete_pool(key)
+        self._earlier.pop(node, None)
         owner = {"apiVersion": "v1", "kind": "Node", "name": node, "uid": uid, "controller": True}
         for key, specs in pools.items():
             metadata = {"ownerReferences": [owner]} if "nodeName" in specs[0] else {}
@@ -114,8 +115,9 @@ class DeviceDriver:
             await self._delete_pool(pool)
 
     async def _delete_pool(self, key: Pool) -> None:
-        for name in self._stored.pop(key, {}):
+        for name in list(self._stored.get(key, {})):
             await self._delete(name)
+        self._stored.pop(key, None)  # only now, so that a retry finds the slices that remain after a failure
 
     async def _publish_pool(self, key: Pool, specs: Objects, metadata: Object, *, preserve_existing: bool) -> None:
         driver, pool = key

@@ -246,6 +246,15 @@ async def test_a_node_that_starts_with_other_devices_has_only_these(fleet, clien
     assert devices(api).keys() == {"fpga-0", "fpga-1", "mine"}
 
 
+async def test_the_deletion_of_earlier_devices_is_retried(fleet, api, eventually):
+    await fleet(1, devices=DeviceSource("h100"))
+    await fleet.end()
+    api.fail(f"DELETE /apis/{SLICES}", StatusError(500, "", "etcdserver: request timed out"))
+    await fleet(1, devices=DeviceSource(OWN))
+    await eventually(lambda: devices(api).keys() == {"fpga-0", "fpga-1"})
+    assert not api.failures
+
+
 async def test_rejected_devices_delete_nothing(fleet, api):
     node = (await fleet(1, devices=DeviceSource("h100-mig"))).node("node-0")
     with pytest.raises(StatusError, match="Not A Driver"):

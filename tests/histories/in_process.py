@@ -1,0 +1,134 @@
+"""A control plane in this process, for an event loop that skips every wait (`in_virtual_time`).
+
+Members and API servers have their default timeouts, and minutes pass in a fraction of a second. The seed chooses the faults
+and the requests, but a run is not exactly reproducible, because the store's client has a random jitter.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from random import Random
+from typing import Any
+
+import kvcluster
+from apiserver import ApiServerConfig
+from apiserver.client import Client, LoopClock, ServerUnreachableError, Transport
+from apiserver.controllers import ControllerManager
+from apiserver.server import ApiServer
+from kvcluster import AsyncCluster
+from kvcluster.support.process.tasks import cancel_tasks
+from tests.histories.faults import ControlPlane
+from tests.histories.proxy import Proxy
+from tests.histories.run import REPAIR_S
+
+CONTROLLERS = (
+    "deployment-controller",
+    "endpoints-controller",
+    "endpointslice-controller",
+    "garbage-collector-controller",
+    "replicaset-controller",
+    "serviceaccount-controller",
+)
+"""The controllers that act on the objects of the workload."""
+BEAT_S = 1.0
+"""Requests cost CPU time and waiting does not. At this rate, one round of all faults has about 700 requests."""
+START_TIME_S = 1_700_000_000.0
+
+
+class _VirtualClock(LoopClock):
+    """A clock whose readings follow the event loop, as its timers do."""
+
+    def monotonic_s(self) -> float:
+        return asyncio.get_running_loop().time()
+
+    def now_s(self) -> float:
+        return START_TIME_S + self.monotonic_s()
+
+
+class _Member:
+    def __init__(self, etcd: AsyncCluster, number: int) -> None:
+        self._etcd = etcd
+        self._number = number
+
+    async def kill(self) -> None:
+        await self._etcd.kill(self._number)
+
+    async def start(self) -> None:
+        await self._etcd.start_member(self._number)
+
+    async def pause(self) -> None:
+        await self._etcd.pause(self._number)
+
+    async def resume(self) -> None:
+        await self._etcd.resume(self._number)
+
+
+class _Server:
+    """An API server that can be replaced by a new one, and the transport to whichever is running."""
+
+    def __init__(self, store_urls: Sequence[str], proxy: Proxy) -> None:
+        self._store_urls = store_urls
+        self._proxy = proxy
+        self._running = AsyncExitStack()
+        self._transport: Transport | None = None
+
+    async def start(self) -> None:
+        store = await kvcluster.connect(self._store_urls)
+        server = ApiServer(ApiServerConfig(compaction_interval_s=0), store, _VirtualClock())
+        # The store's client is closed first, so that a killed server cannot release what it has allocated.
+        self._running.push_async_callback(server.stop)
+        self._running.push_async_callback(store.close)
+        await server.start()
+        self._transport = server.in_process_transport()
+
+    async def kill(self) -> None:
+        self._transport = None
+        await self._running.aclose()
+
+    async def pause(self) -> None:
+        """Holds the server's traffic with the store. To the store and to other servers, that is a frozen process."""
+        self._proxy.passes.clear()
+
+    async def resume(self) -> None:
+        self._proxy.passes.set()
+
+    def _connect(self) -> Transport:
+        if self._transport is None:
+            raise ServerUnreachableError("the API server is down")
+        return self._transport
+
+    async def request(self, method: str, path: str, **options: Any) -> Any:
+        return await self._connect().request(method, path, **options)
+
+    async def stream(self, method: str, path: str, **options: Any) -> Any:
+        return await self._connect().stream(method, path, **options)
+
+    async def close(self) -> None:
+        """Does nothing: the transport has no connection."""
+
+
+@asynccontextmanager
+async def run_in_process(server_count: int, seed: int) -> AsyncIterator[ControlPlane]:
+    async with AsyncExitStack() as stack:
+        directory = stack.enter_context(tempfile.TemporaryDirectory())
+        etcd = await stack.enter_async_context(AsyncCluster(members=3, seed=seed, fast_elections=False))
+        store_urls = [await etcd.listen(number, path=f"{directory}/m{number}") for number in range(3)]
+
+        servers, proxies = [], []
+        for number in range(server_count):
+            proxy = Proxy(Random(f"{seed}-{number}"))
+            stack.push_async_callback(proxy.close)
+            server = _Server(await proxy.forward(store_urls, number), proxy)
+            stack.push_async_callback(server.kill)
+            await server.start()
+            servers.append(server)
+            proxies.append(proxy)
+
+        clock = _VirtualClock()
+        manager = ControllerManager(Client(servers[0], clock=clock), clock, CONTROLLERS)
+        stack.push_async_callback(cancel_tasks, [asyncio.create_task(manager.run())])
+        members = [_Member(etcd, number) for number in range(3)]
+        yield ControlPlane(members, store_urls, servers, servers, proxies, BEAT_S, REPAIR_S)

@@ -120,7 +120,8 @@ TRIGGERS: dict[str, tuple[Trigger, ...]] = {
 
 MAX_OWNERS = 10_000
 """The objects that `Ownership` remembers, in about 3 MB. A reference to a further one wakes the garbage collector."""
-_EVENTS = b"/registry/events/"
+_UNCOLLECTED = (b"/registry/events/", b"/registry/ranges/")
+"""The keys that the garbage collector does not watch: Events, and the API server's bitmap of node ports."""
 
 
 class Ownership:
@@ -138,7 +139,7 @@ class Ownership:
 
     def may_need_collection(self, event: Event) -> bool:
         """Returns whether a change may give the garbage collector work. Call it for every change, in their order."""
-        if event.kv.key.startswith(_EVENTS):
+        if event.kv.key.startswith(_UNCOLLECTED):
             return False
         try:
             obj = orjson.loads(event.kv.value)

@@ -120,6 +120,9 @@ class Http2Handler:
     def on_ping(self, has_sent: bool) -> None:
         """Handles a PING, which is already acknowledged. `has_sent`: we sent HEADERS or DATA since the previous one."""
 
+    def on_ping_ack(self) -> None:
+        """Handles the acknowledgement of a PING. The peer may send one without a PING of ours."""
+
     def on_goaway(self, last_stream_id: int, code: int, details: str) -> None: ...
 
 
@@ -468,6 +471,8 @@ class Http2:
             self.outbox.has_sent_headers = False
             self.outbox.put(frame(frames.PING, ACK, 0, payload))
             self._handler.on_ping(has_sent)
+        else:
+            self._handler.on_ping_ack()
 
     def _receive_window_update(self, stream_id: int, flags: int, payload: bytes) -> None:
         if len(payload) != 4:

@@ -34,18 +34,21 @@ class RequestHandler(Http2Handler):
     Args:
         parse_headers: As the method of Http2Handler.
         on_open: As the method of Http2Handler.
-        reset_later: Gets the id of a stream whose response is complete before its request. The caller must reset it.
+        reset_later: Gets a stream whose response is complete before its request. The caller must reset it.
+        on_ping_ack: As the method of Http2Handler.
     """
 
     def __init__(
         self,
         parse_headers: Callable[[list[tuple[bytes, bytes]]], Any],
         on_open: Callable[[int, Any, bool], object],
-        reset_later: Callable[[int], object],
+        reset_later: Callable[[RequestStream], object],
+        on_ping_ack: Callable[[], object],
     ) -> None:
         self._parse_headers = parse_headers
         self._on_open = on_open
         self._reset_later = reset_later
+        self._on_ping_ack = on_ping_ack
 
     def parse_headers(self, header_list: list[tuple[bytes, bytes]]) -> Any:
         return self._parse_headers(header_list)
@@ -66,12 +69,15 @@ class RequestHandler(Http2Handler):
             stream.receiver.on_reset()
 
     def defer_reset(self, stream: RequestStream) -> bool:
-        self._reset_later(stream.id)
+        self._reset_later(stream)
         return True
 
     def on_drain(self, stream: RequestStream) -> None:
         if stream.receiver is not None:
             stream.receiver.on_drain()
+
+    def on_ping_ack(self) -> None:
+        self._on_ping_ack()
 
 
 class ResponseHandler(Http2Handler):

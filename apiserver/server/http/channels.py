@@ -10,6 +10,7 @@ from typing import Protocol
 
 from apiserver.server.http.requests import SharedConnection
 from apiserver.server.storage import EncodedLines
+from kvcluster.wire.intake import Grants
 
 Fields = tuple[tuple[str, str], ...]
 """Header fields as (name, value). They contain no control characters."""
@@ -37,6 +38,7 @@ class Channel(Protocol):
         is_from_pod: As in Request.
         http2_connection: As in Request.
         has_body: Whether the request has a body, as far as its head tells.
+        grants: The room that the bodies of its connection have, or wait for (uploads.py).
     """
 
     transport: asyncio.Transport | None
@@ -44,6 +46,7 @@ class Channel(Protocol):
     certificate: bytes
     is_from_pod: bool
     has_body: bool
+    grants: Grants
 
     @property
     def http2_connection(self) -> SharedConnection | None: ...
@@ -62,7 +65,10 @@ class Channel(Protocol):
         """Sends status 100, for a client that waits for it before it sends the body."""
 
     async def read_body(self) -> bytes:
-        """Waits for more of the body, and returns all that has arrived. Raises BadRequest if the framing is invalid."""
+        """Waits for more of the body, and returns it. Raises BadRequest if the framing is invalid."""
+
+    def reject_body(self) -> None:
+        """Discards the body for lack of memory, so that `read_body` raises TooManyRequests. The client may send the rest."""
 
     # ---- the response ----
 

@@ -25,6 +25,7 @@ from apiserver.server.http.channels import IDLE_TIMEOUT_S, MAX_HEADER_BYTES, Fie
 from apiserver.server.http.exchanges import Exchange, RequestHead, ServerState
 from apiserver.server.http.parsing import read_headers
 from apiserver.server.http.responses import status_response
+from apiserver.server.http.uploads import no_room_error
 from apiserver.server.storage import EncodedLines
 from kvcluster.support.process.listening import acknowledged_bytes
 
@@ -37,6 +38,8 @@ LINGER_BYTES = 4 * 1024 * 1024
 They let a client finish a body that is somewhat above the limit of 3 MiB, and so read its error. Beyond them, the
 connection is closed.
 """
+BODY_CHUNK_BYTES = 64 * 1024
+"""How much of a body is read at a time. A body that then has to wait adds only this much to the limits of uploads.py."""
 NEVER_S = 10 * 365 * 86400.0
 LAST_CHUNK = b"0\r\n\r\n"
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
@@ -62,7 +65,7 @@ class Http1Connection(web.RequestHandler):
 
     __slots__ = (
         "expires_s", "certificate", "is_from_pod", "exchange", "_shared", "_drained", "_now", "_content", "_version",
-        "_keeps_alive", "_is_chunked", "has_body", "is_body_complete",
+        "_keeps_alive", "_is_chunked", "has_body", "is_body_complete", "grants", "_is_body_rejected", "_body_wait",
     )  # fmt: skip
 
     http2_connection = None
@@ -93,6 +96,9 @@ class Http1Connection(web.RequestHandler):
         self._drained: asyncio.Event | None = None  # exists while the write buffer is full
         self._keeps_alive = False
         self._is_chunked = False
+        self.grants = shared.uploads.create_grants()
+        self._is_body_rejected = False
+        self._body_wait: asyncio.Timeout | None = None  # exists while `read_body` waits, and can interrupt it
 
     # ---- the connection ----
 
@@ -143,6 +149,7 @@ class Http1Connection(web.RequestHandler):
         connection._content = incoming.content
         connection._version = incoming.version
         connection.has_body = not connection._content.at_eof()
+        connection._is_body_rejected = False
         connection.exchange = exchange = Exchange(connection._shared, connection, head)
         try:
             response = await exchange.get_response()
@@ -197,12 +204,32 @@ class Http1Connection(web.RequestHandler):
         self._send(b"HTTP/1.1 100 Continue\r\n\r\n")
 
     async def read_body(self) -> bytes:
+        if self._is_body_rejected:
+            raise no_room_error()
         try:
-            data = await self._content.readany()
+            data = self._content.read_nowait(BODY_CHUNK_BYTES) or await self._wait_for_data()
         except web.RequestPayloadError as error:
             raise bad_request(f"the body cannot be read: {error}") from None
-        self.is_body_complete = self._content.is_eof()
+        self.is_body_complete = self._content.at_eof()
+        if not self.is_body_complete:
+            self._shared.uploads.record_data(self, len(data))
         return data
+
+    async def _wait_for_data(self) -> bytes:
+        try:
+            async with asyncio.timeout(None) as self._body_wait:
+                return await self._content.read(BODY_CHUNK_BYTES)
+        except TimeoutError:
+            if self._is_body_rejected:
+                raise no_room_error() from None
+            raise
+        finally:
+            self._body_wait = None
+
+    def reject_body(self) -> None:
+        self._is_body_rejected = True
+        if self._body_wait is not None:
+            self._body_wait.reschedule(self._now())
 
     def respond(self, status: int, common: Fields, own: Fields, body: bytes, rest: bytes) -> None:
         head = _format_common_head(self._version, status, common, self._keeps_alive)

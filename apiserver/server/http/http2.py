@@ -23,13 +23,14 @@ from functools import lru_cache
 from random import Random
 from typing import NamedTuple, cast
 
+from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.protocols.forwarding import is_pod_address
 from apiserver.server.auth import ANONYMOUS_USER
 from apiserver.server.http.channels import IDLE_TIMEOUT_S, MAX_HEADER_BYTES, Fields
 from apiserver.server.http.exchanges import Exchange, RequestHead, ServerState
 from apiserver.server.http.parsing import read_headers
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, Response, text_response
-from apiserver.server.http.uploads import Http2Uploads
+from apiserver.server.http.uploads import no_room_error
 from apiserver.server.storage import EncodedLines
 from kvcluster.support.process.listening import acknowledged_bytes
 from kvcluster.support.timing import unpatched
@@ -46,7 +47,7 @@ DEFAULT_MAX_STREAMS = 100
 STREAM_WINDOW_BYTES = 256 * 1024
 """kube-apiserver's window for the body of a request (resourceBody99Percentile)."""
 CONNECTION_WINDOW_BYTES = STREAM_WINDOW_BYTES
-"""What a client can still send after its connection was throttled (uploads.py), so it is kept small.
+"""What a client can have in flight on all of its streams together.
 
 The window is replenished as data arrives, so no stream can use it up. It allows 25 MB/s at a round trip of 10 ms.
 """
@@ -212,9 +213,11 @@ class Http2Connection(asyncio.Protocol):
             max_header_list_bytes=MAX_HEADER_BYTES,
             max_frames_per_receive=FRAMES_PER_TURN,
         )
-        handler = RequestHandler(parse_request_headers, self._open_stream, self._reset_later)
+        handler = RequestHandler(parse_request_headers, self._open_stream, self._reset_later, self._on_ping_ack)
         self.http2 = Http2(handler, is_client=False, limits=limits, on_output=self._schedule_flush)
-        self.uploads = Http2Uploads(self.http2, shared.uploads.intake)
+        self.grants = shared.uploads.create_grants()
+        self._pings_left = 0
+        """The PINGs of `prompt_client` that are not acknowledged yet. Only the first of them has been sent."""
 
     # ---- the socket ----
 
@@ -362,14 +365,35 @@ class Http2Connection(asyncio.Protocol):
             channel.task.add_done_callback(self._forget_task)
             self._tasks.add(channel.task)
 
-    def _reset_later(self, stream_id: int) -> None:
+    def _reset_later(self, stream: RequestStream) -> None:
         """Tells the client to stop sending the body of a request that has got its response (RFC 9113 §8.1)."""
+        if stream.receiver is not None and stream.receiver.is_body_rejected:
+            # It has a window for the rest of its body. httpx reads a response only after it has sent the whole request, so
+            # it would report a reset instead of status 429.
+            return
+        stream_id = stream.id
 
         def reset() -> None:
             if not self.http2.is_closed:
                 self.http2.outbox.put(frames.rst_stream(stream_id, frames.NO_ERROR))
 
         self._loop.call_later(RESET_DELAY_S, reset)
+
+    def prompt_client(self) -> None:
+        """Sends as many PINGs as the client may have streams, one after the other. Call it when a delayed body may go on.
+
+        In httpx, the requests that lack a window queue up to read from the socket, and each leaves the queue only after a
+        read of its own. A request whose window has arrived would stay behind those that get none, until its timeout.
+        """
+        if not self._pings_left:
+            self.http2.ping(bytes(8))
+        self._pings_left = self.settings.max_streams + 1
+
+    def _on_ping_ack(self) -> None:
+        if self._pings_left:
+            self._pings_left -= 1
+        if self._pings_left:
+            self.http2.ping(bytes(8))
 
     def _forget_task(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
@@ -432,7 +456,6 @@ class Http2Connection(asyncio.Protocol):
     def expire(self, now_s: float) -> None:
         """Times out the requests whose deadline has passed, and an idle connection. Call it every second."""
         self.http2.decay_overhead(OVERHEAD_FRAMES_PER_SWEEP)
-        self.uploads.check()
         self.http2.check_header_block()
         if self.http2.is_closed:
             self.close()
@@ -462,12 +485,13 @@ class Http2Channel:
     Attributes:
         task: The task that serves the request; None after it has written the response.
         missing_body_bytes: The part of Content-Length that has not arrived; None without that header.
+        is_body_rejected: Whether `reject_body` was called.
     """
 
     __slots__ = (
         "stream", "exchange", "transport", "expires_s", "certificate", "is_from_pod", "task", "missing_body_bytes", "has_body",
-        "http2_connection",
-        "_outbox", "_body", "_is_body_wanted", "_changed", "_is_cancelled",
+        "http2_connection", "grants", "is_body_rejected",
+        "_uploads", "_outbox", "_body", "_is_body_wanted", "_changed", "_is_cancelled",
     )  # fmt: skip
 
     def __init__(self, connection: Http2Connection, stream: RequestStream) -> None:
@@ -482,6 +506,9 @@ class Http2Channel:
         self.missing_body_bytes: int | None = None
         self.has_body = not stream.remote_ended
         self.http2_connection = connection
+        self.grants = connection.grants
+        self.is_body_rejected = False
+        self._uploads = connection.shared.uploads
         self._outbox = connection.http2.outbox
         self._body = bytearray()
         self._is_body_wanted = self.has_body
@@ -498,7 +525,10 @@ class Http2Channel:
                 return
         if self._is_body_wanted:
             self._body += data
-            self.http2_connection.uploads.record_data(self, len(data))
+            if self.stream.remote_ended:
+                self._uploads.remove(self)
+            else:
+                self._uploads.record_data(self, len(data))
             self.wake()
 
     def on_trailers(self, end_stream: bool) -> None:
@@ -526,7 +556,7 @@ class Http2Channel:
     def cancel(self) -> None:
         """Cancels the request of a stream that was closed before its response was complete."""
         self._is_cancelled = True
-        self.http2_connection.uploads.remove(self)
+        self._uploads.remove(self)
         self.release()
         self.wake()
         if self.task is not None:
@@ -557,14 +587,27 @@ class Http2Channel:
             self._outbox.headers(self.stream, _CONTINUE)
 
     async def read_body(self) -> bytes:
-        while not self._body and not self.stream.remote_ended:
+        connection = self.http2_connection
+        while not self._body and not self.stream.remote_ended and not self.is_body_rejected:
             if self._is_cancelled:
                 raise ConnectionResetError("the stream was reset")
-            self.http2_connection.uploads.request_window(self)
+            connection.http2.release(self.stream)
+            connection.http2.hold(self.stream)  # so the client is never more than one window ahead of the reader
+            if self.grants.granted or self.grants.waiting:
+                connection.prompt_client()
             await self._wait_for_change()
+        if self.is_body_rejected:
+            raise no_room_error()
         data = bytes(self._body)
         self._body.clear()
         return data
+
+    def reject_body(self) -> None:
+        self.is_body_rejected = True
+        self._discard_body()
+        self.http2_connection.http2.ensure_window(self.stream, MAX_BODY_BYTES)
+        self.http2_connection.prompt_client()
+        self.wake()
 
     def respond(self, status: int, common: Fields, own: Fields, body: bytes, rest: bytes) -> None:
         if self._is_cancelled:
@@ -587,7 +630,7 @@ class Http2Channel:
         """Frees a body that the pipeline has not read, because the response may wait long for a window."""
         self._is_body_wanted = False
         self._body.clear()
-        self.http2_connection.uploads.remove(self)
+        self._uploads.remove(self)
 
     def write(self, data: bytes) -> int:
         if self._is_cancelled:

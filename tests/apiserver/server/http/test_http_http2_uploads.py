@@ -1,33 +1,35 @@
-"""Over HTTP/2, the limit on unfinished bodies makes clients wait. The limit is lowered to the size of two bodies."""
+"""Over HTTP/2, the limit on unfinished bodies makes clients wait, and a higher one rejects them. Both are lowered here."""
 
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
 
+import httpx
 import pytest
 
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.http import uploads
 from apiserver.server.http.http2 import STREAM_WINDOW_BYTES
+from apiserver.server.http.uploads import BodyReader
 from kvcluster.wire import frames
-from kvcluster.wire.intake import SLOW_CHECKS, ServerIntake
+from kvcluster.wire.intake import SLOW_CHECKS
 from tests.apiserver.http2_clients import Http2Client, Stream, connect_http2, open_tls
 from tests.apiserver.server.http.conftest import CONFIGMAPS, Http, serve, until
+from tests.waiting import WAIT_S
 
-BODY_BYTES = 400_000
+BODY_BYTES = 600_000
 LIMIT_BYTES = 2 * BODY_BYTES
-PER_CONNECTION_BYTES = 512 * 1024
-"""What a connection may send beyond the limit, according to docs/security.md."""
 OBJECT = b'{"metadata": {"generateName": "a"}}'
 Connect = Callable[[], Awaitable[Http2Client]]
 
 
 @pytest.fixture
 async def http(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Http]:
-    monkeypatch.setattr(uploads, "THROTTLE_BYTES", LIMIT_BYTES)
-    monkeypatch.setattr(uploads, "MAX_UNFINISHED_BYTES", 3 * LIMIT_BYTES)
+    monkeypatch.setattr(uploads, "WAITING_BYTES", LIMIT_BYTES)
+    monkeypatch.setattr(uploads, "GRANTED_BYTES", LIMIT_BYTES)
     monkeypatch.setattr("apiserver.server.http.connections.SWEEP_S", 3600)  # the tests run the checks
     async with serve() as http:
         await http.create("first")  # the first connection creates the HTTP server
@@ -42,8 +44,15 @@ async def connect(http: Http) -> AsyncIterator[Connect]:
 
 
 @pytest.fixture
-def intake(http: Http) -> ServerIntake:
-    return http.connections._shared.uploads.intake
+def reader(http: Http) -> BodyReader:
+    return http.connections._shared.uploads
+
+
+@pytest.fixture
+def max_bytes(monkeypatch: pytest.MonkeyPatch) -> int:
+    """Lowers the limit above which bodies are rejected."""
+    monkeypatch.setattr(uploads, "MAX_UNFINISHED_BYTES", 3 * LIMIT_BYTES)
+    return 3 * LIMIT_BYTES
 
 
 def begin(client: Http2Client, length: int | None) -> Stream:
@@ -82,14 +91,14 @@ async def finish(stream: Stream, sent_bytes: int) -> int:
 @pytest.mark.parametrize("has_length", [True, False])
 @pytest.mark.parametrize(("connections", "streams"), [(1, 20), (5, 5), (20, 1)])
 async def test_half_received_bodies_stay_within_the_limit_and_all_succeed(
-    connect: Connect, intake: ServerIntake, connections: int, streams: int, has_length: bool
+    connect: Connect, reader: BodyReader, connections: int, streams: int, has_length: bool
 ):
     sent: dict[Stream, int] = {}
     for _ in range(connections):
         sent |= await stall(await connect(), streams, has_length=has_length)
-    assert LIMIT_BYTES < sum(sent.values()) <= 2 * LIMIT_BYTES + connections * PER_CONNECTION_BYTES
+    assert LIMIT_BYTES < sum(sent.values()) <= 2 * LIMIT_BYTES + len(sent) * STREAM_WINDOW_BYTES
     assert set(await asyncio.gather(*map(finish, sent, sent.values()))) == {201}
-    assert (intake.size_bytes, intake.granted_bytes) == (0, 0)
+    assert (reader.size_bytes, reader.intake.granted_bytes) == (0, 0)
 
 
 async def test_one_stalled_connection_delays_no_other(connect: Connect):
@@ -103,7 +112,7 @@ async def test_many_stalled_connections_delay_only_large_bodies_and_only_for_som
     [(stream, sent_bytes)] = (await stall(client, 1)).items()
     assert client.h2.local_flow_control_window(stream.id) <= 0
     assert await create(client, 50_000) == 201
-    await http.create("over-http1", filler="x" * BODY_BYTES)
+    await http.create("over-http1", filler="x" * 50_000)
     for _ in range(SLOW_CHECKS + 1):
         http.connections.expire(0)
     assert await finish(stream, sent_bytes) == 201
@@ -111,10 +120,10 @@ async def test_many_stalled_connections_delay_only_large_bodies_and_only_for_som
 
 
 @pytest.mark.parametrize("ending", ["reset", "disconnect", "timeout"])
-async def test_a_request_that_ends_early_frees_its_room(http: Http, connect: Connect, intake: ServerIntake, ending):
+async def test_a_request_that_ends_early_frees_its_room(http: Http, connect: Connect, reader: BodyReader, ending):
     client = await connect()
     streams = await stall(client, 10)
-    assert intake.granted_bytes
+    assert reader.intake.granted_bytes
     if ending == "reset":
         for stream in streams:
             stream.cancel()
@@ -122,18 +131,49 @@ async def test_a_request_that_ends_early_frees_its_room(http: Http, connect: Con
         client.writer.transport.abort()
     else:
         http.connections.expire(asyncio.get_running_loop().time() + 61)
-    await until(lambda: (intake.size_bytes, intake.granted_bytes) == (0, 0))
+    await until(lambda: (reader.size_bytes, reader.intake.granted_bytes) == (0, 0))
 
 
-async def test_the_windows_are_restored_after_a_burst(http: Http, connect: Connect):
+async def test_a_burst_shrinks_no_window(connect: Connect):
     client = await connect()
     sent = await stall(client, 10)
-    await asyncio.gather(*map(finish, sent, sent.values()))
-    assert client.h2.remote_settings.initial_window_size < STREAM_WINDOW_BYTES
-    http.connections.expire(0)
-    await client.wait(lambda: client.h2.remote_settings.initial_window_size == STREAM_WINDOW_BYTES)
-    assert await create(client) == 201
+    assert client.h2.remote_settings.initial_window_size == STREAM_WINDOW_BYTES
+    assert min(client.h2.local_flow_control_window(stream.id) for stream in sent) == 0
 
 
-async def test_a_throttled_body_without_a_length_is_rejected_when_it_is_too_large(connect: Connect):
+async def test_the_oldest_bodies_without_a_grant_make_room_for_other_clients(
+    connect: Connect, reader: BodyReader, max_bytes: int
+):
+    sent = await stall(await connect(), 30)
+    assert reader.size_bytes <= max_bytes
+    assert await create(await connect()) == 201
+    statuses = await asyncio.gather(*map(finish, sent, sent.values()))
+    assert set(statuses) == {201, 429}
+    assert statuses[-1] == 201
+    rejected = list(sent)[statuses.index(429)]
+    assert (b"retry-after", b"1") in rejected.headers
+    assert json.loads(await rejected.read())["reason"] == "TooManyRequests"
+    assert (reader.size_bytes, reader.intake.granted_bytes) == (0, 0)
+
+
+async def post_with_httpx(http: Http, count: int) -> set[int]:
+    """Creates objects concurrently on one connection, and returns the statuses."""
+    url = await open_tls(http.server)
+    async with httpx.AsyncClient(http2=True, verify=False, base_url=url, timeout=WAIT_S) as client:
+        assert (await client.get("/healthz")).http_version == "HTTP/2"
+        body, headers = OBJECT.ljust(BODY_BYTES), {"content-type": "application/json"}
+        posts = [client.post(CONFIGMAPS, content=body, headers=headers) for _ in range(count)]
+        return {response.status_code for response in await asyncio.gather(*posts)}
+
+
+async def test_httpx_completes_a_burst_that_has_to_wait(http: Http):
+    """httpx fails if a window becomes negative, and hangs if the server is silent while some of its streams have none."""
+    assert await post_with_httpx(http, 20) == {201}
+
+
+async def test_httpx_gets_a_status_for_each_body_that_is_rejected(http: Http, max_bytes: int):
+    assert await post_with_httpx(http, 30) == {201, 429}
+
+
+async def test_a_body_without_a_length_is_rejected_when_it_exceeds_its_grant(connect: Connect):
     assert await create(await connect(), 2 * MAX_BODY_BYTES, has_length=False) == 413

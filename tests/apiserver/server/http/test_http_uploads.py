@@ -9,9 +9,11 @@ import pytest
 
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.server import ApiServer
-from apiserver.server.http.uploads import MAX_UNFINISHED_BYTES
+from apiserver.server.http import uploads
+from apiserver.server.http.http1 import BODY_CHUNK_BYTES
 from kvcluster import AsyncCluster
-from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, Http, Wire, open_wire, serve
+from kvcluster.wire.intake import SLOW_CHECKS
+from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, Http, Wire, open_wire, serve, until
 from tests.waiting import WAIT_S
 
 LARGE = 3_000_000
@@ -85,14 +87,66 @@ async def test_slow_bodies_do_not_count_as_concurrent_requests():
         slow.close()
 
 
-async def test_too_many_unfinished_bodies_close_the_oldest_connection(http):
-    size = LARGE - 1
-    wires = [await begin_upload(http, LARGE) for _ in range(MAX_UNFINISHED_BYTES // size + 1)]
+BODY = b'{"metadata": {"generateName": "a"}}'.ljust(500_000)
+
+
+@pytest.fixture
+async def crowded(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Http]:
+    """A server on which bodies wait above the size of two, and which has grants for two."""
+    monkeypatch.setattr(uploads, "WAITING_BYTES", 2 * len(BODY))
+    monkeypatch.setattr(uploads, "GRANTED_BYTES", 2 * len(BODY))
+    monkeypatch.setattr("apiserver.server.http.connections.SWEEP_S", 3600)  # the tests run the checks
+    async with serve() as http:
+        await http.create("first")  # the first connection creates the HTTP server
+        yield http
+
+
+async def stall(http: Http, size_bytes: int) -> Wire:
+    """Sends the beginning of BODY, and returns when the server has had a turn to read it."""
+    wire = await begin_upload(http, len(BODY))
+    wire.send(BODY[:size_bytes])
+    await http.raw("GET", "/healthz")
+    return wire
+
+
+async def finish(wire: Wire, sent_bytes: int) -> int:
+    wire.send(BODY[sent_bytes:])
+    return (await wire.response())[0]
+
+
+async def test_bodies_above_the_limit_wait_and_all_succeed(crowded: Http):
+    reader = crowded.connections._shared.uploads
+    wires = [await stall(crowded, len(BODY) - 1) for _ in range(12)]
+    await until(lambda: reader.intake.granted_bytes)
+    assert reader.size_bytes <= 4 * len(BODY) + len(wires) * 2 * BODY_CHUNK_BYTES
+    assert await asyncio.gather(*(finish(wire, len(BODY) - 1) for wire in wires)) == [201] * len(wires)
+    assert (reader.size_bytes, reader.intake.granted_bytes) == (0, 0)
     for wire in wires:
-        wire.send(b" " * size)
-        await wire.writer.drain()
-    assert await wires[0].is_closed()
-    for wire in wires[1:]:
-        wire.send(b"{")
-        assert (await wire.response())[0] == 400, "the server has closed more than one connection"
+        wire.close()
+
+
+async def test_stalled_bodies_lose_their_grants_to_another_client(crowded: Http):
+    intake = crowded.connections._shared.uploads.intake
+    wires = [await stall(crowded, len(BODY) - 1) for _ in range(4)]
+    await until(lambda: intake.granted_bytes == 2 * len(BODY))
+    wires.append(await stall(crowded, len(BODY) - 1))
+    await until(lambda: any(connection.grants.waiting for connection in crowded.connections.connections))
+    for _ in range(SLOW_CHECKS + 1):
+        crowded.connections.expire(0)
+    assert await finish(wires[-1], len(BODY) - 1) == 201
+    for wire in wires:
+        wire.close()
+
+
+async def test_the_oldest_body_is_rejected_above_the_higher_limit(http: Http, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(uploads, "MAX_UNFINISHED_BYTES", 2500)
+    oldest, *others = [await stall(http, 1000) for _ in range(3)]
+    assert (await oldest.response())[0] == 429
+    monkeypatch.undo()
+    assert [await finish(wire, 1000) for wire in others] == [201, 201]
+
+    oldest.send(BODY[1000:])
+    oldest.send(head(len(BODY)))
+    assert await finish(oldest, 0) == 201, "the connection cannot be used again"
+    for wire in (oldest, *others):
         wire.close()

@@ -17,6 +17,7 @@ from kvcluster.cluster.processes.state import NoClusterError, StateDir, default_
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.daemon import start_daemon
+from kvcluster.support.process.lifecycle import EXIT_S
 from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.terminal import echo
 
@@ -26,11 +27,8 @@ RUN_DIR_VARIABLE = "KVCLUSTER_RUN_DIR"
 
 Our commands then target that cluster, and not one that the developer runs in the background.
 """
-STOP_S = 30.0
-"""The shutdown timeout. A multi-process cluster needs several seconds.
-
-It is Kubernetes' default grace period, which pods on real nodes may use up.
-"""
+STOP_S = EXIT_S + 1.0
+"""The time between SIGTERM and SIGKILL for the process of a cluster, which exits by itself a second earlier."""
 
 
 def find_run_dir() -> Path | None:
@@ -53,12 +51,14 @@ async def start_process(directory: StateDir, spawn: Callable[[int], Child], data
     must finish with `detach_process` or `abandon_process`.
 
     Args:
-        spawn: As for `start_daemon`. The log of the process is LOG_NAME in the directory.
+        spawn: As for `start_daemon`. The log of the process is LOG_NAME in the directory. The process must have the path
+            of `StateDir.private_dirs_file` in the variable RECORD_VARIABLE (private_dir.py).
         data_dir: The data directory of the cluster; None if its data is in memory.
     """
     log = directory.path / LOG_NAME
     async with directory.claim(data_dir):
         log.unlink(missing_ok=True)  # that of a cluster that has crashed
+        directory.private_dirs_file.touch(mode=0o600)
         child, holder = start_daemon("apiserver", str(log), spawn)
         directory.write([MemberProcess("apiserver", holder.pid, holder.started, "", "", str(log))])
     return child

@@ -14,6 +14,7 @@ from apiserver.cli.running import run_command, usage_errors
 from apiserver.client import Client, KubeconfigError, LeaderElector, ServerUnreachableError, load_kubeconfig
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, FeatureSet, find_features, nearest_version, parse_gates
+from kvcluster.cli.running import STOP_S
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.errors import KvClusterError
 
@@ -39,12 +40,13 @@ def run_client(
     user_agent: str,
     start: Callable[[Client], Awaitable[Any]],
     *errors: type[Exception],
+    stop_s: float = STOP_S,
 ) -> int:
     async def command() -> None:
         async with connect(kubeconfig, user_agent) as client:
             await start(client)
 
-    return run_command(command, log_level, *KNOWN_ERRORS, *errors)
+    return run_command(command, log_level, *KNOWN_ERRORS, *errors, stop_s=stop_s)
 
 
 async def read_server_features(client: Client, feature_gates: str) -> FeatureSet:

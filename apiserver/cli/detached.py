@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,6 +19,7 @@ from apiserver.cli.clusters import find_addresses, wait_for_health
 from apiserver.client import is_ready
 from kvcluster.cli.running import run_command
 from kvcluster.support.process.child import Child, child_command, read_log
+from kvcluster.support.process.private_dir import RECORD_VARIABLE
 from kvcluster.support.terminal import echo
 
 
@@ -35,7 +37,8 @@ def run_detached(state_dir: Path | None, arguments: Sequence[str], *, as_json: b
             up.append(f"--kubeconfig={directory.kubeconfig_file}")
 
         def spawn(lock: int) -> Child:
-            return Child(child_command("apiserver", *up), log=log, pipes_stdout=True, locks=[lock])
+            env = {**os.environ, RECORD_VARIABLE: str(directory.private_dirs_file)}
+            return Child(child_command("apiserver", *up), log=log, pipes_stdout=True, env=env, locks=[lock])
 
         child = await start_process(directory, spawn, data_dir)
         is_detached = False

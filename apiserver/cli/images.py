@@ -73,6 +73,7 @@ def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
     from apiserver.nodes.runtime import RuntimeFailure
     from apiserver.real_nodes.node_host import run_container
     from kvcluster.cli.running import run_command
+    from kvcluster.support.process.lifecycle import EXIT_S
 
     ports = dict(map(_parse_port, port))
 
@@ -84,7 +85,7 @@ def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
         check_runtime("cri")
         return await run_container(name, write, command=command or (), ports=ports)
 
-    sys.exit(run_command(start, RuntimeFailure, ValueError, OSError, prog="apiserver"))
+    sys.exit(run_command(start, RuntimeFailure, ValueError, OSError, stop_s=EXIT_S, prog="apiserver"))
 
 
 @app.command(name="list")

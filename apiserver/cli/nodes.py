@@ -20,6 +20,7 @@ from apiserver.errors import UnusableHostError, ignoring
 from apiserver.features.delays import Delays
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
 from kvcluster.cli.running import UsageError
+from kvcluster.support.process.lifecycle import EXIT_S
 from kvcluster.support.process.listening import listen_tcp
 from kvcluster.support.terminal import echo
 
@@ -116,7 +117,7 @@ def run_nodes(
             async with serve_control(control_socket, control) if control_socket else nullcontext():
                 await _run(running, registered, name_lock)
 
-    return run_client(kubeconfig, log_level, "kubelet/kvcluster", start)
+    return run_client(kubeconfig, log_level, "kubelet/kvcluster", start, stop_s=EXIT_S)
 
 
 def _find_listen_error(host: str) -> str:

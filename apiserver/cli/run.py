@@ -19,12 +19,13 @@ from apiserver.cli.background import RUN_DIR_VARIABLE
 from apiserver.cli.clients import KNOWN_ERRORS, OWN_AGENT
 from apiserver.cli.options import UpOptions
 from apiserver.cli.running import fail
-from apiserver.cli.up import PROCESSES_STOP_S, RunningCluster, run_cluster
+from apiserver.cli.up import RunningCluster, run_cluster
 from apiserver.client import Client
 from apiserver.cluster.kubeconfig import build_client_variables
 from apiserver.diagnosis.assumptions import describe_assumptions, fetch_assumptions
 from apiserver.testing.aio import LocalBackend
 from kvcluster.cli.wrapped_command import check_command, run_wrapped
+from kvcluster.support.process.lifecycle import EXIT_S
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.terminal import echo
@@ -44,7 +45,7 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
         failure = asyncio.create_task(running.wait_failed())
         try:
             with PrivateDir() as run_dir:
-                code = await run_wrapped(command, _prepare_environment(running, Path(run_dir)), PROCESSES_STOP_S)
+                code = await run_wrapped(command, _prepare_environment(running, Path(run_dir)), EXIT_S)
             if failure.done():  # tests that pass without a scheduler, for example, prove nothing
                 return fail(f"the cluster has failed while the command ran: {failure.result()}", code or 1)
         finally:

@@ -42,11 +42,12 @@ from apiserver.scheduler import PluginError
 from apiserver.server.registry import find_unreadable
 from apiserver.testing.aio import LocalBackend, add_extra_mounts, fail_unknown_outcomes
 from apiserver.testing.objects import ObjectCommands
-from kvcluster.cli.running import STOP_S, UsageError
+from kvcluster.cli.running import UsageError
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.settings import arguments_of
 from kvcluster.support.errors import ConfigError
 from kvcluster.support.process.guard import exit_with_stdin
+from kvcluster.support.process.lifecycle import EXIT_S
 from kvcluster.support.process.listening import is_loopback
 from kvcluster.support.process.own_dir import check_not_link, make_own_dir
 from kvcluster.support.process.private_dir import PrivateDir, hide_from_pods, is_locked, try_lock, write_private_file
@@ -59,11 +60,6 @@ KUBELET_AGENT = "kubelet/kvcluster"
 """The user agent that creates the control plane's mirror pods. In Kubernetes, kubelets create them."""
 MAX_NAMES = 20
 """The maximum number of unreadable snapshot objects to list per failure reason."""
-PROCESSES_STOP_S = 30.0
-"""The shutdown timeout of a multi-process cluster.
-
-Unresponsive processes are killed after 6 s, but a busy host may need longer. A second Ctrl-C exits at once.
-"""
 
 Prepare = Callable[[Client], Awaitable[None]]
 
@@ -371,9 +367,9 @@ def run_cluster(
                 return await use(running)
 
     if options.exits_with_stdin:
-        exit_with_stdin()
+        exit_with_stdin(EXIT_S)
     expected_errors = (*KNOWN_ERRORS, ManifestError, ProcessFailed, PluginError, ValueError)
     return run_command(
-        command, log_level, *expected_errors, stop_s=PROCESSES_STOP_S if options.has_processes else STOP_S,
+        command, log_level, *expected_errors, stop_s=EXIT_S,
         new_event_loop=None if clock is None else clock.new_event_loop, fails_on_signal=fails_on_signal,
     )  # fmt: skip

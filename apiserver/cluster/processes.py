@@ -45,6 +45,7 @@ from kvcluster.support.process.child import Child, child_command, read_log
 from kvcluster.support.process.daemon import wait_paused
 from kvcluster.support.process.file_locks import list_kept_locks
 from kvcluster.support.process.inspection import find_identity, is_paused
+from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
@@ -476,7 +477,10 @@ class SupervisedCluster:
         supervised, self._supervised = self._supervised, []
         await cancel_tasks(supervised)
         children, self._children = self._children, []
-        await asyncio.gather(*(child.stop(GRACE_S) for child in children if child.name != "apiserver"))
+        # Real nodes first remove their pods and the files of those, which takes seconds.
+        graces_s = {} if self._runtime == "simulated" else {"nodes": STOP_TIMEOUT_S}
+        clients = [child for child in children if child.name != "apiserver"]
+        await asyncio.gather(*(child.stop(graces_s.get(child.name, GRACE_S)) for child in clients))
         await asyncio.gather(*(child.stop(GRACE_S) for child in children))
         await self._control.aclose()
         if self._store is not None:

@@ -1,7 +1,7 @@
 """The process of one cluster of the stand-in for kind. It is an `apiserver up` with kind's nodes and objects.
 
-It reads the path of its log and an `Order` from stdin, as a line of JSON. When the cluster is ready, it prints a
-`ClusterInfo` as JSON. If the start fails, it writes the reason to the log and exits.
+It reads a line of JSON from stdin: the path of its log, that of the record of its temporary directories, and an `Order`. When the
+cluster is ready, it prints a `ClusterInfo` as JSON. If the start fails, it writes the reason to the log and exits.
 """
 
 # ruff: noqa: E402 - the imports are most of the start-up time, so they are prepared
@@ -52,6 +52,7 @@ from kvcluster.cli.click_flags import option, with_flags
 from kvcluster.support.process.child import open_log
 from kvcluster.support.process.fast_exit import fast_exit
 from kvcluster.support.process.guard import exit_with_stdin
+from kvcluster.support.process.private_dir import RECORD_VARIABLE
 from kvcluster.support.terminal import echo
 
 DEFAULTS = {
@@ -161,8 +162,9 @@ def _main() -> int:
     message = sys.stdin.readline()
     if not message:  # the command has died before it has recorded this process
         return 1
-    log_path, ((name, nodes, flags, unsupported), own_options, wait_s) = json.loads(message)
+    log_path, record_path, ((name, nodes, flags, unsupported), own_options, wait_s) = json.loads(message)
     receive_lock()
+    os.environ[RECORD_VARIABLE] = record_path
     exit_with_stdin(STOP_S)  # until the command has seen that the cluster is ready
     with open_log(log_path) as log:
         os.dup2(log.fileno(), sys.stderr.fileno())

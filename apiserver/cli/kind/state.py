@@ -98,7 +98,7 @@ class Clusters:
         assert child.stdout is not None
         try:
             with child.stdout:
-                child.tell(json.dumps([str(log), order]).encode() + b"\n")
+                child.tell(json.dumps([str(log), str(directory.private_dirs_file), order]).encode() + b"\n")
                 line = child.stdout.readline()
             messages = "\n".join(read_log(log)).rstrip()
             if not line:
@@ -112,6 +112,6 @@ class Clusters:
         return ClusterInfo(*json.loads(line))
 
     def stop(self, name: str) -> None:
-        """Stops a cluster, and removes its state directory. Does nothing if there is no such cluster."""
+        """Stops a cluster, and removes its files, also if it has died. Raises as `terminate_cluster`, if it exists."""
         with suppress(NoClusterError):
             asyncio.run(terminate_cluster(self._open(name), STOP_S))

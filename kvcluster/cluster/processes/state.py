@@ -48,7 +48,12 @@ from kvcluster.support.process.own_dir import (
     make_own_dir,
     read_own_file,
 )
-from kvcluster.support.process.private_dir import find_temp_files, hide_from_pods, write_private_file
+from kvcluster.support.process.private_dir import (
+    find_temp_files,
+    hide_from_pods,
+    remove_recorded_dirs,
+    write_private_file,
+)
 from kvcluster.support.timing import unpatched
 
 SECRET_BYTES = 32
@@ -67,6 +72,10 @@ LOCK_TIMEOUT_S = 120.0
 
 The longest ones take about a third of that by default: `apiserver down`, and a failed replacement of a member.
 """
+LEFTOVERS_TIMEOUT_S = EXIT_TIMEOUT_S
+"""How long the removal of a killed cluster's temporary directories is repeated: as long as its processes may take to exit."""
+LEFTOVERS_POLL_S = 0.2
+"""The interval of those attempts. Each may start two processes."""
 
 
 class NoClusterError(ClusterError):
@@ -127,6 +136,8 @@ class StateDir:
         """The saved output of `apiserver up --json`. A store without an API server has no such file."""
         self.kubeconfig_file = path / "kubeconfig"
         """The kubeconfig of `apiserver up --detach`, unless the user names another one."""
+        self.private_dirs_file = path / "private-dirs"
+        """The record of the temporary directories of `apiserver up`, such as those with the volumes of pods."""
         self.secret_file = path / "peer-secret"
         """The secret that members authenticate to each other with; only this user can read the file."""
         self.restored_dir = path / "restored"
@@ -392,7 +403,8 @@ class StateDir:
 
     def _list_files(self) -> list[Path]:
         """cluster.json is the last one, because it must outlast the others: it proves their ownership."""
-        return [self.secret_file, self.ready_file, self.links_file, self.wanted_links_file, self._file]
+        files = [self.secret_file, self.ready_file, self.private_dirs_file, self.links_file, self.wanted_links_file]
+        return [*files, self._file]
 
     async def terminate_all(self, grace_s: float = GRACE_S) -> int:
         """Terminates all processes, and returns how many members were running. Raises as `terminate_processes` does."""
@@ -403,9 +415,26 @@ class StateDir:
         await kill_processes([process for process in running if process.name == PROXY])
         return len(members)
 
+    async def remove_leftovers(self) -> None:
+        """Removes the temporary directories that killed processes have left. Call it after `terminate_all`.
+
+        Raises:
+            ClusterError: A directory is left. Its record stays, so that the user can try again.
+        """
+        # The pods of a killed cluster may still write for a moment, and another command may be removing their files.
+        deadline_s = unpatched.monotonic() + LEFTOVERS_TIMEOUT_S
+        while left := remove_recorded_dirs(self.private_dirs_file):
+            if unpatched.monotonic() > deadline_s:
+                raise ClusterError(
+                    f"the cluster has stopped, but these directories cannot be removed: {', '.join(map(str, left))}. "
+                    f"They may contain Secrets and volumes; remove them as root, and run `{self._down}` again"
+                )
+            await unpatched.sleep(LEFTOVERS_POLL_S)
+
     async def give_up(self) -> None:
         """Terminates the processes of a start that has failed, and reverts `claim`."""
         await self.terminate_all()
+        await self.remove_leftovers()
         if self._crashed_state:
             self._write_state(self._crashed_state)
         else:
@@ -485,9 +514,11 @@ async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S, *, ke
         How many members were still running.
 
     Raises:
-        ClusterError: There is no cluster, or a process cannot be terminated, or its identity is unknown.
+        ClusterError: There is no cluster, or a process cannot be terminated, or its identity is unknown. Or a temporary
+            directory of the cluster cannot be removed.
     """
     async with directory.locked():
         count = await directory.terminate_all(grace_s)
+        await directory.remove_leftovers()
         directory.clear(keep_logs=keep_logs)
     return count

@@ -33,6 +33,8 @@ STOP_TIMEOUT_S = 25.0
 """The default deadline of a stop. With RELEASE_S, a stop ends within 30 s, the grace period that Kubernetes gives a pod."""
 RELEASE_S = 3.0
 """How long the remaining steps may take together after the deadline. Closing connections takes up to a second."""
+EXIT_S = STOP_TIMEOUT_S + RELEASE_S + 1.0
+"""How long a command that runs a cluster may take to exit after a signal: the whole stop, and a second for the rest."""
 MAX_REPEATED_STEPS = 2
 """How often a stop repeats a step that was cancelled. `asyncio.run` cancels all tasks once, and so may a test runner."""
 

@@ -13,10 +13,12 @@ from __future__ import annotations
 
 import glob
 import hashlib
+import logging
 import os
 import re
 import secrets
 import shutil
+import stat
 import subprocess
 import sys
 import tempfile
@@ -27,8 +29,10 @@ from pathlib import Path
 from typing import BinaryIO
 
 from kvcluster.support.process.file_locks import HAS_FLOCK, flock, is_flocked
-from kvcluster.support.process.own_dir import check_private_dir
+from kvcluster.support.process.own_dir import UnsafePathError, check_private_dir, read_own_file
 from kvcluster.support.timing import unpatched
+
+log = logging.getLogger(__name__)
 
 PARENT = "kvcluster-{}~"
 """The parent of all temporary directories of a user.
@@ -54,6 +58,14 @@ MISSING_PATH_TTL_S = 60.0
 It is longer than the timeout of a start. After it, pods that start are no longer kept from the path.
 """
 
+RECORD_VARIABLE = "KVCLUSTER_PRIVATE_DIRS_FILE"
+"""The environment variable of a background cluster that names a file, to which its processes append the path of each PrivateDir.
+
+So the command that stops the cluster knows what a killed process has left, whatever its own TMPDIR is (`remove_recorded_dirs`).
+"""
+
+_AS_ALL_OWN_USERS = ("unshare", "--map-root-user", "--map-auto")
+"""Runs a command as root of a user namespace with this user's subordinate IDs, which are those of rootless containers."""
 _LIST = "private"
 """The directory with a symlink for each hidden path. A reboot clears it, so processes also add the paths they read."""
 
@@ -171,6 +183,7 @@ class PrivateDir:
 
     def __init__(self, path: Path | None = None) -> None:
         path = path or choose_private_path()
+        _record(path)
         while True:
             with suppress(FileNotFoundError):  # another process has removed the empty directory
                 for entry in os.scandir(_temporary_dir(path.parent)):
@@ -193,8 +206,59 @@ class PrivateDir:
         self._finalizer()
 
 
+def _record(path: Path) -> None:
+    """Adds a directory to the file of RECORD_VARIABLE, before it is created. A null byte ends each path."""
+    if record := os.environ.get(RECORD_VARIABLE):
+        with suppress(FileNotFoundError):  # the user has removed the state directory
+            descriptor = os.open(record, os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW)
+            with open(descriptor, "wb") as file:
+                file.write(os.fsencode(path.absolute()) + b"\0")
+
+
+def remove_recorded_dirs(record: Path) -> list[Path]:
+    """Removes the directories in a file of RECORD_VARIABLE, whose processes have exited. Returns those that are left.
+
+    A directory is left if a process has locked it, or if it has files that this user cannot remove. A path that is not
+    a directory in this user's private parent is ignored: another user may have created it since a reboot.
+
+    Raises:
+        OSError: The record exists, but cannot be read.
+    """
+    try:
+        *entries, _ = read_own_file(record).split(b"\0")
+    except FileNotFoundError:
+        return []
+    left = []
+    for entry in entries:
+        path = Path(os.fsdecode(entry))
+        if not _is_private_dir(path):
+            continue
+        with suppress(FileNotFoundError):  # another process has removed it
+            if (lock := try_lock(path)) is not None:
+                try:
+                    remove_private_dir(str(path))
+                finally:
+                    os.close(lock)
+        if os.path.lexists(path):
+            left.append(path)
+    return left
+
+
+def _is_private_dir(path: Path) -> bool:
+    """Returns whether a directory exists in a place where only a PrivateDir of this user creates one."""
+    if path.parent.name != _parent_path().name or path.name == "..":
+        return False
+    try:
+        check_private_dir(path.parent, way_out="")
+        return stat.S_ISDIR(path.lstat().st_mode)
+    except (UnsafePathError, FileNotFoundError, NotADirectoryError):
+        return False
+
+
 def _release_dir(path: str, lock: int | None) -> None:
     remove_private_dir(path)
+    if os.path.lexists(path):
+        log.warning("the temporary directory %s cannot be removed completely", path)
     _held_dirs.discard(path)
     if lock is not None:
         os.close(lock)
@@ -213,10 +277,23 @@ def remove_dir(path: str | Path) -> bool:
     Mounts inside it are unmounted first, so that their contents are not deleted. If that fails, nothing is removed.
     Pods may have made directories read-only, and put symlinks to the user's files in them. The permissions of those
     files are left unchanged, whereas `tempfile.TemporaryDirectory` changed them before Python 3.11.8 and 3.12.1.
+    The files of rootless containers belong to this user's subordinate IDs, so they are removed in a user namespace.
     """
     mounts = _find_mounts(os.path.realpath(path))
     if mounts and subprocess.run(["umount", "--lazy", *mounts[::-1]], capture_output=True).returncode:
         return False
+    with suppress(RecursionError):  # `rm` has no limit on the depth
+        _remove_own_files(path)
+    if sys.platform == "linux":
+        for prefix in ((), _AS_ALL_OWN_USERS):
+            if os.path.isdir(path) and not os.path.islink(path):
+                with suppress(OSError):  # a binary is missing
+                    command = [*prefix, "rm", "-rf", "--", os.fspath(path)]
+                    subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True)
+    return not os.path.lexists(path)
+
+
+def _remove_own_files(path: str | Path) -> None:
     shutil.rmtree(path, ignore_errors=True)
     if os.path.isdir(path) and not os.path.islink(path):
         for directory, names, _ in os.walk(path):
@@ -225,7 +302,6 @@ def remove_dir(path: str | Path) -> bool:
                     with suppress(OSError):
                         os.chmod(inner, 0o700)
         shutil.rmtree(path, ignore_errors=True)
-    return not os.path.lexists(path)
 
 
 def _find_mounts(directory: str) -> list[bytes]:

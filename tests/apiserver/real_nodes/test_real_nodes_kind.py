@@ -34,7 +34,7 @@ from tests.apiserver.real_nodes.registry import (
 )
 from tests.apiserver.real_nodes.runtimes.containers import write_busybox
 from tests.ports import free_ports
-from tests.processes import kubectl_command, run_process
+from tests.processes import kill_and_wait, kubectl_command, run_process
 from tests.waiting import WAIT_S
 
 pytestmark = [
@@ -362,3 +362,38 @@ def test_images_are_pulled_from_a_registry_on_localhost(kind: Kind) -> None:
 
         assert run_pod(kind, "by-name", f"localhost:{port}/blog:1") == "pulled"
         assert run_pod(kind, "by-address", f"127.0.0.1:{port}/blog:1") == "pulled"
+
+
+POD_WITH_DATA = """
+{apiVersion: v1, kind: Secret, metadata: {name: secret}, stringData: {password: harmless}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data},
+ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: writer}, spec: {
+  restartPolicy: Never, securityContext: {runAsUser: 999, fsGroup: 999},
+  containers: [{name: writer, image: "writer:1", volumeMounts: [{name: secret, mountPath: /s}, {name: data, mountPath: /d}],
+    command: [busybox, sh, -c, "busybox mkdir -m 700 /d/own && busybox ln -s HOME /d/own/link"]}],
+  volumes: [{name: secret, secret: {secretName: secret}}, {name: data, persistentVolumeClaim: {claimName: data}}]}}
+"""
+
+
+def test_an_ordinary_user_deletes_the_volumes_of_a_killed_cluster(public_dir: Path) -> None:
+    """The pod leaves a directory of a subordinate ID, with a symlink to the user's home directory in it."""
+    kind, temporary = OrdinaryKind(public_dir), public_dir / "tmp"
+    temporary.mkdir()
+    temporary.chmod(0o1777)
+    try:
+        succeed(kind("create cluster", KVCLUSTER_KIND_OPTIONS="--runtime cri", TMPDIR=str(temporary)))
+        archive = write_image(kind, "writer:1", "")
+        archive.chmod(0o644)
+        succeed(kind("load image-archive image.tar"))
+        kind.kubectl("apply --filename=-", POD_WITH_DATA.replace("HOME", str(kind.home)))
+        kind.kubectl(f"wait pod/writer --for=jsonpath={{.status.phase}}=Succeeded --timeout={WAIT_S}s")
+        (state_dir,) = kind.list_state()
+        kill_and_wait(json.loads((state_dir / "cluster.json").read_text())["members"][0]["pid"])
+        assert list(temporary.glob("*/*/_volumes/*/own"))
+    finally:
+        succeed(kind("delete cluster"))
+    assert {path.name for path in temporary.glob("*/*")} <= {"private"}
+    assert archive.exists()

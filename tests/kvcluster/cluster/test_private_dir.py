@@ -19,6 +19,8 @@ from kvcluster.support.process.private_dir import (
     is_locked,
     open_private_file,
     private_paths,
+    remove_dir,
+    remove_recorded_dirs,
     try_lock,
     write_private_file,
 )
@@ -60,6 +62,30 @@ def test_only_directories_of_exited_processes_are_removed(tmp_path: Path, monkey
         assert os.listdir(Path(own).parent) == [Path(own).name]
         assert Path(own).stat().st_mode & 0o077 == 0
     assert os.listdir(tmp_path) == []
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="directories cannot be locked there")
+def test_a_record_removes_nothing_outside_the_private_parent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    with PrivateDir() as running:
+        parent = Path(running).parent
+        own_file, shared = tmp_path / "own" / "file", tmp_path / "other" / parent.name / "shared"
+        for directory in (own_file.parent, shared, parent / "abandoned"):
+            directory.mkdir(parents=True)
+        own_file.touch()
+        shared.parent.chmod(0o777)
+        (parent / "link").symlink_to(own_file.parent)
+        paths = [running, own_file.parent, shared, *(parent / name for name in ("link", "..", "gone", "abandoned"))]
+        (tmp_path / "record").write_text("".join(f"{path}\0" for path in paths))
+
+        assert remove_recorded_dirs(tmp_path / "record") == [Path(running)]
+        assert own_file.exists() and shared.exists() and not (parent / "abandoned").exists()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has real nodes")
+def test_a_directory_of_any_depth_is_removed(tmp_path: Path):
+    subprocess.run(["mkdir", "-p", "/".join("d" * 1500)], cwd=tmp_path, check=True)
+    assert remove_dir(tmp_path / "d")
 
 
 def test_directories_of_users_are_not_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):

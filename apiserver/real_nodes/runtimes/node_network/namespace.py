@@ -270,9 +270,8 @@ class NodeNamespace:
 
     async def remove_dir(self, path: str) -> None:
         """Removes a directory, including files that containers have written as other users."""
-        if not await asyncio.to_thread(remove_dir, path) and self._runs_images:
-            with contextlib.suppress(OSError, subprocess.CalledProcessError):
-                await self.run("rm", "-rf", "--", path)
+        # Not in the node itself, where the directory may contain bind mounts of the user's files.
+        await asyncio.to_thread(remove_dir, path)
 
     # Processes --------------------------------------------------------------------------------------------------------
 

@@ -73,6 +73,9 @@ class ResourceClaimController(Controller):
     def _enqueue_claims(self, pod: Object) -> None:
         for name in claim_names(pod):
             self.queue.add(f"{_CLAIM}{pod['metadata']['namespace']}/{name}")
+        # A create that has failed may still have been applied. The pod's status does not name that claim.
+        for claim in self._claims.owned_by(pod["metadata"]["uid"]):
+            self.queue.add(_CLAIM + key_of(claim))
 
     def _on_claim_event(self, claim: Object) -> None:
         key = key_of(claim)

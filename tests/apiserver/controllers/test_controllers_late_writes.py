@@ -10,6 +10,7 @@ import pytest
 
 from apiserver.client import Object, TransportResponse
 from apiserver.errors import StatusError
+from tests.apiserver.controllers.claims import CLAIMS, add_template
 from tests.apiserver.controllers.conftest import World
 from tests.apiserver.controllers.test_controllers_machines import CLAIM, DISK, MANAGED, create, use_disk
 from tests.apiserver.controllers.test_controllers_services import SLICES, add_service
@@ -33,10 +34,13 @@ class LateWrites(PassingTransport):
     def has_failed(self) -> bool:
         return self._late is not None
 
+    def recover(self) -> None:
+        self._failing = None
+
     async def apply(self) -> None:
         """Ends the failures, and applies the first write that has failed."""
         assert self._late is not None
-        self._failing = None
+        self.recover()
         response = await self._late()
         assert response.status < 300, response.body
 
@@ -181,3 +185,19 @@ async def test_the_pod_cidr_of_a_late_patch_goes_to_no_other_node(world: World, 
     await let_retries_end(world)
     nodes: list[Object] = await world.all("nodes", None)
     assert len({node["spec"]["podCIDR"] for node in nodes}) == len(nodes)
+
+
+async def test_a_second_resource_claim_is_deleted_when_its_pod_finishes(world: World, late: LateWrites):
+    await world.run("resourceclaim-controller")
+    await add_template(world)
+    late.fail("POST", "/resourceclaims")
+    await world.add_pod("train", resourceClaims=[{"name": "gpu", "resourceClaimTemplateName": "one-gpu"}])
+    await world.until(late.has_failed)
+    late.recover()
+    await let_retries_end(world)
+    await late.apply()
+    await world.settle()
+    assert len(await world.names(CLAIMS)) == 2
+    await world.finish("train")
+    await world.settle()
+    assert not await world.names(CLAIMS)

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import kvcluster  # it loads AsyncCluster and the network client only when they are used
 from apiserver.cluster.store_access import StoreAccess
-from apiserver.server import connect_to_store
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
 from kvcluster.support.process.user_files import read_file
@@ -105,6 +104,8 @@ class ClusterStore:
             self.embedded = self.adopted.embedded
             return self.adopted.client
         if settings.etcd_servers:
+            from apiserver.server import connect_to_store  # noqa: PLC0415 - it loads the whole API server
+
             self.urls = list(settings.etcd_servers)
             return await connect_to_store(settings.etcd_servers)
 

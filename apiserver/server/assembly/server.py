@@ -15,7 +15,6 @@ from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-import kvcluster  # it loads the network client only when that is used
 from apiserver.config import ApiServerConfig, features_of
 from apiserver.errors import service_unavailable
 from apiserver.features import FeatureSet, using_features
@@ -431,7 +430,9 @@ async def connect_to_store(endpoints: str | Sequence[str], tls: TlsConfig | None
     As in kube-apiserver, a write waits for the store as long as its request may take. So a client of the API server gets
     the store's own error, such as "etcdserver: request timed out", and 504 only if the store does not respond at all.
     """
-    return await kvcluster.connect(endpoints, tls=tls, write_timeout_s=WRITE_TIMEOUT_S)
+    from kvcluster.client import connect  # an embedded store needs no network client
+
+    return await connect(endpoints, tls=tls, write_timeout_s=WRITE_TIMEOUT_S)
 
 
 def _build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:

@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from random import Random
 
 import kvcluster
 from apiserver.cli.addresses import Addresses, parse_addresses
@@ -32,6 +33,8 @@ from tests.histories.workload import NAMESPACE, send
 
 NAME = "rolling"
 REPLICAS = 20
+MAX_KILL_DELAY_S = 1.0
+"""The longest time from the start of a rollout to the kill. It is less than the rollout takes."""
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
 DEPLOYMENTS = f"/apis/apps/v1/namespaces/{NAMESPACE}/deployments"
 
@@ -63,7 +66,7 @@ async def _wait_for_rollout(transport: Transport, image: str) -> None:
 async def _write(transport: Transport, verb: Verb, path: str, body: Object) -> None:
     status, response = await send(transport, verb, path, body)
     if status not in (200, 201):
-        raise RuntimeError(f"a healthy cluster has failed to {verb.value} {path}: {status} {response}")
+        raise RuntimeError(f"the request to {path} has failed without a fault: {status} {response}")
 
 
 @asynccontextmanager
@@ -84,15 +87,11 @@ async def run_failovers(
     binaries: Binaries, flags: Sequence[str], kills: int, seed: int, log: Callable[[str], object]
 ) -> Report:
     """Runs the scenario. `flags` are further flags of `apiserver up`."""
-    report, loop = Report(), asyncio.get_running_loop()
+    random, report, loop = Random(seed), Report(), asyncio.get_running_loop()
     async with AsyncExitStack() as stack:
         addresses = await stack.enter_async_context(_run_up(binaries, flags))
         transport = HttpTransport.from_kubeconfig(load_kubeconfig(addresses.kubeconfig))
         stack.push_async_callback(transport.close)
-
-        async def control(verb: str, member: str) -> None:
-            command = binaries.python("apiserver", verb, member, f"--kubeconfig={addresses.kubeconfig}")
-            await asyncio.to_thread(subprocess.run, command, check=True, stdout=subprocess.DEVNULL)
 
         await _write(transport, Verb.CREATE, f"{CORE}/services", builders.service(NAME, selector={"app": NAME}))
         await _write(transport, Verb.CREATE, DEPLOYMENTS, _build_deployment("web:0"))
@@ -106,11 +105,12 @@ async def run_failovers(
                 async with asyncio.timeout(RECOVERY_S):
                     leader = await _find_leader_name(addresses.store_urls)
                     await _write(transport, Verb.PATCH, f"{DEPLOYMENTS}/{NAME}", _build_deployment(image))
-                    await control("kill", leader)
+                    await asyncio.sleep(random.uniform(0, MAX_KILL_DELAY_S))
+                    await _write(transport, Verb.CREATE, f"/kvcluster/{leader}/kill", {})
                     killed_s = loop.time()
                     await _wait_for_rollout(transport, image)
                     log(f"kill {kill}, of {leader}: converged after {loop.time() - killed_s:.1f} s")
-                    await control("start", leader)
+                    await _write(transport, Verb.CREATE, f"/kvcluster/{leader}/start", {})
                     await wait_for_responses(workload, 1, MAX_RESPONSES_BETWEEN_FAULTS)
             except TimeoutError:
                 report.violations.append(Violation(Problem.NO_RECOVERY, (f"kill {kill}",)))
@@ -122,7 +122,7 @@ async def run_failovers(
 
 
 def _build_deployment(image: str) -> Object:
-    """Builds a Deployment whose rollout has four steps of a second or more, so that it outlasts the command that kills."""
+    """Builds a Deployment whose rollout has four steps, each of which waits for minReadySeconds."""
     strategy = {"rollingUpdate": {"maxSurge": REPLICAS // 4, "maxUnavailable": 0}}
     return builders.deployment(NAME, image=image, replicas=REPLICAS, minReadySeconds=1, strategy=strategy)
 

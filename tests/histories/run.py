@@ -23,7 +23,7 @@ from tests.histories.workload import KEYS, Workload
 RECOVERY_S = 200.0
 """The time for one fault and the requests after it. A busy host needs up to a minute to start kube-apiserver."""
 REPAIR_S = 300.0
-"""The time for our control plane to clean up. Its repair loop frees a leaked allocation within about four minutes."""
+"""The time for our control plane to clean up. Its repair loop has a grace period of a minute, and controllers back off."""
 LEFTOVER_POLL_S = 10.0
 MAX_RESPONSES_BETWEEN_FAULTS = 200
 """About a second of undisturbed work, so that a long run spends most of its time in faults."""
@@ -40,6 +40,7 @@ class Report:
         acknowledged: The number of successful requests, by resource and verb.
         applied_unknown: See `Verdict`, also for `applied_late`.
         cleanup_s: The time from the last request until nothing was left behind.
+        last_leftovers: What took longest to be cleaned up.
     """
 
     violations: list[Violation] = field(default_factory=list)
@@ -51,6 +52,7 @@ class Report:
     applied_unknown: int = 0
     applied_late: int = 0
     cleanup_s: float = 0.0
+    last_leftovers: list[Violation] = field(default_factory=list)
 
     def __str__(self) -> str:
         problems = Counter(violation.problem for violation in self.violations)
@@ -61,6 +63,7 @@ class Report:
             f"{self.changes:,} changes, {self.applied_unknown} of them by requests with an unknown outcome, "
             f"{self.applied_late} of those after the request had ended",
             f"waited {self.cleanup_s:.0f} s for the cleanup",
+            *(f"    the last to be repaired: {leftover.evidence[0]}" for leftover in self.last_leftovers),
             f"{len(self.violations)} violations",
             *(f"    {count} × {problem.value}" for problem, count in problems.items()),
         ]
@@ -126,7 +129,9 @@ async def _wait_for_cleanup(store: Client, repair_s: float, report: Report) -> N
             clean_polls += 1
         elif report.cleanup_s < repair_s:
             clean_polls = 0
+            report.last_leftovers = leftovers
         else:
+            report.last_leftovers = []
             report.violations += leftovers
             return
 

@@ -1,8 +1,7 @@
 """The deadline of the write that the current task or thread serves.
 
-A write is not cancelled like a read, because steps may have to follow it, as the deletion of a Service's
-Endpoints does. Instead, its deadline expires. Whatever may take long (webhooks, CEL) ends then, and the registry checks the
-deadline before it stores anything.
+A write is not cancelled like a read, because steps may have to follow its transaction in the store. Instead, its deadline
+expires. Whatever may take long (webhooks, CEL) ends then, and the registry checks the deadline before it stores anything.
 
 Upstream: the context of a request.
 """

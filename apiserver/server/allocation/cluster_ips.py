@@ -61,7 +61,7 @@ ClusterIpsByService = Mapping[tuple[str, str], Sequence[str]]
 
 
 class RepairPlan(NamedTuple):
-    """A repair plan: `stale` IPAddress objects to delete, then `missing` IPs to create, each with its Service's key."""
+    """A repair plan: `stale` IPAddress objects to remove, and `missing` IPs to allocate, each with its Service's key."""
 
     stale: list[Stored]
     missing: dict[str, tuple[str, str]]
@@ -176,7 +176,7 @@ class ClusterIpAllocator:
                 "creationTimestamp": format_time(self._registry.clock.now_s()),
                 "labels": _labels(ip),
             },
-            "spec": {"parentRef": {"resource": "services", "namespace": service[0], "name": service[1]}},
+            "spec": _spec(service),
         }
         return self._store().key("", ip), encode_value(address)
 
@@ -204,12 +204,19 @@ class ClusterIpAllocator:
         return RepairPlan(stale, missing)
 
     async def repair(self, repairs: RepairPlan) -> None:
-        """Deletes and creates IPAddress objects. An object that has changed since it was read is not deleted."""
+        """Deletes, replaces and creates IPAddress objects. An object that has changed since it was read is left alone."""
+        store, missing = self._store(), dict(repairs.missing)
         for stored in repairs.stale:
-            await self._store().remove(stored)
-        for ip, service in repairs.missing.items():
+            ip = stored.obj["metadata"]["name"]
+            if ip in missing:  # in one write, because another Service could take the address between two
+                metadata = {**stored.obj["metadata"], "labels": _labels(ip)}
+                corrected = {**stored.obj, "metadata": metadata, "spec": _spec(missing.pop(ip))}
+                await store.replace(stored, encode_value(corrected))
+            else:
+                await store.remove(stored)
+        for ip, service in missing.items():
             _, value = self.encode_address(service, ip)
-            await self._store().create("", ip, value)
+            await store.create("", ip, value)
 
 
 def service_key(service: Object) -> tuple[str, str]:
@@ -218,6 +225,11 @@ def service_key(service: Object) -> tuple[str, str]:
 
 def _labels(ip: str) -> dict[str, str]:
     return {"ipaddress.kubernetes.io/ip-family": "IPv6" if ":" in ip else "IPv4", IP_MANAGED_BY: IP_ALLOCATOR}
+
+
+def _spec(service: tuple[str, str]) -> Object:
+    namespace, name = service
+    return {"parentRef": {"resource": "services", "namespace": namespace, "name": name}}
 
 
 def _parent_service(address: Object) -> tuple[str, str] | None:

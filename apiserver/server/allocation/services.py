@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from typing import Any, NamedTuple
 
-from apiserver.errors import StatusError, already_exists, ignoring, internal_error, invalid
+from apiserver.errors import StatusError, already_exists, internal_error, invalid
 from apiserver.objects.kinds.core.service_update import EXTERNAL_NAME, node_ports_of
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, parse_legacy_ip
@@ -50,7 +50,7 @@ MAX_UNCONFIRMED = 200
 The oldest is then forgotten, and repeating it gets 422 instead of 409 if it was stored.
 """
 _STORE_ERRORS = (KvClusterError, OSError, TimeoutError)
-_ADDRESSES, _SERVICES = (GROUP, "ipaddresses"), ("", "services")
+_ADDRESSES, _SERVICES, _ENDPOINTS = (GROUP, "ipaddresses"), ("", "services"), ("", "endpoints")
 
 
 class ServiceRanges(NamedTuple):
@@ -130,21 +130,27 @@ class ServiceAllocator:
             raise already_exists(*_SERVICES, name)
 
     async def plan_release(self, service: Object) -> list[Replacement]:
-        """Returns the changes that release the addresses and ports of a Service, for its removal."""
+        """Returns the changes that release the addresses and ports of a Service, for its removal.
+
+        They also delete its Endpoints, so that the next Service of this name does not inherit them.
+        """
         spec = service.get("spec") or {}
         changes = await self._addresses.plan_changes(service_key(service), added=(), removed=_addresses(spec))
-        return changes + await self._ports.plan_changes(added=(), removed=_port_numbers(spec))
+        changes += await self._ports.plan_changes(added=(), removed=_port_numbers(spec))
+        endpoints = await self._registry.store(self._resource(*_ENDPOINTS)).find(*service_key(service))
+        if endpoints is not None and not endpoints.obj["metadata"].get("finalizers"):
+            changes.append(Replacement(endpoints.key, None, endpoints.revision))
+        return changes
 
     async def on_removed(self, service: Object, revision: int) -> None:
-        """Deletes the Endpoints of a removed Service, so that the next Service of this name does not inherit them."""
-        namespace, name = service_key(service)
+        """Begins the deletion of Endpoints that have outlasted the removal of their Service, as those with finalizers do."""
+        resource, (namespace, name) = self._resource(*_ENDPOINTS), service_key(service)
         try:
-            with ignoring("NotFound"):
-                await self._registry.delete(
-                    self._resource("", "endpoints"), namespace, name, DeleteOptions(is_admitted=False)
-                )
-        except (StatusError, *_STORE_ERRORS) as error:
-            # As upstream, the deletion of the Service has still succeeded. The endpoints controller deletes them too.
+            endpoints = await self._registry.store(resource).find(namespace, name)
+            if endpoints is not None and endpoints.revision < revision:  # newer ones may belong to the next Service
+                options = DeleteOptions(uid=endpoints.obj["metadata"].get("uid"), is_admitted=False)
+                await self._registry.delete(resource, namespace, name, options)
+        except (StatusError, *_STORE_ERRORS) as error:  # as upstream, the deletion of the Service has still succeeded
             log.warning("deleting the Endpoints %s/%s: %s", namespace, name, error)
 
     def assign_first(self, service: Object) -> tuple[bytes, bytes]:

@@ -126,6 +126,56 @@ async def test_a_chosen_port_and_address_that_another_server_takes_first_are_cho
         await assert_allocations_equal_services(setup)
 
 
+@pytest.mark.parametrize("fault", ["lost response", "late write"])
+@virtual_time
+async def test_endpoints_go_with_their_service_even_if_its_deletion_fails(fault: str):
+    async with run_servers() as setup:
+        await setup.client.create("services", service("web"))
+        await setup.client.create("endpoints", {"metadata": {"name": "web"}}, "default")
+        async with await inject(setup.etcd, fault):
+            assert await status_of(setup.client.delete("services", "web", "default")) == 500
+        assert await status_of(setup.client.get("services", "web", "default")) == 404
+        assert await status_of(setup.client.get("endpoints", "web", "default")) == 404
+
+
+@virtual_time
+async def test_a_slow_deletion_spares_the_endpoints_of_the_next_service():
+    async with run_servers() as setup:
+        await setup.client.create("services", service("web"))
+        # The first read precedes the removal of the Service, and the second one follows it.
+        async with await setup.etcd.hang(
+            method="Range", prefix="/registry/services/endpoints/default/web", nth=2
+        ) as held:
+            deleting = asyncio.create_task(setup.client.delete("services", "web", "default"))
+            await held.wait()
+            await setup.other_client.create("services", service("web"))
+            endpoints = await setup.other_client.create("endpoints", {"metadata": {"name": "web"}}, "default")
+        await deleting
+        assert await setup.client.get("endpoints", "web", "default") == endpoints
+
+
+@virtual_time
+async def test_endpoints_with_a_finalizer_are_marked_as_deleted():
+    async with run_servers() as setup:
+        await setup.client.create("services", service("web"))
+        await setup.client.create("endpoints", {"metadata": {"name": "web", "finalizers": ["a.io/b"]}}, "default")
+        await setup.client.delete("services", "web", "default")
+        assert (await setup.client.get("endpoints", "web", "default"))["metadata"]["deletionTimestamp"]
+
+
+@virtual_time
+async def test_an_address_is_never_free_while_the_repair_corrects_its_object():
+    resource = "networking.k8s.io/v1/ipaddresses"
+    async with run_servers() as setup:
+        await setup.client.create("services", explicit("web"))
+        async with await setup.client.watch(resource, field_selector=f"metadata.name={ADDRESS}") as events:
+            await setup.client.patch(resource, ADDRESS, {"metadata": {"labels": None}})
+            stream = aiter(events)
+            changes = [await anext(stream) for _ in range(3)]
+        assert [change.type for change in changes] == ["ADDED", "MODIFIED", "MODIFIED"]
+        assert (await setup.client.get(resource, ADDRESS))["metadata"]["labels"]
+
+
 @virtual_time
 async def test_a_port_is_released_by_a_server_that_has_not_allocated_it():
     async with run_servers() as setup:

@@ -95,7 +95,7 @@ class HttpServer:
         """Times out the requests and connections that are past their deadline at `now_s`."""
         for connection in self.connections:
             connection.expire(now_s)
-        self._shared.uploads.intake.check()
+        self._shared.uploads.check()
         self._enforce_buffer_limit()
 
     def _enforce_buffer_limit(self) -> None:

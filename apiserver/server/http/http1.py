@@ -85,6 +85,7 @@ class Http1Connection(web.RequestHandler):
             lingering_time=0,  # `_discard_body` drains unread bodies instead, with limits
             max_line_size=MAX_HEADER_BYTES,
             max_field_size=MAX_HEADER_BYTES,
+            read_bufsize=BODY_CHUNK_BYTES,  # aiohttp buffers twice as much of a body that waits
             auto_decompress=False,  # a small body could expand to a huge one, and no client compresses its bodies
         )
         self._shared = shared

@@ -22,6 +22,7 @@ from apiserver.errors import StatusError, too_large
 from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.http.channels import Channel
 from apiserver.server.http.parsing import Headers
+from kvcluster.support.process.free_memory import return_free_memory
 from kvcluster.wire.intake import SMALL_BYTES, Grants, ServerIntake
 
 WAITING_BYTES = 64 * 1024 * 1024
@@ -63,7 +64,7 @@ class BodyReader:
     """Reads the request bodies of one server. Channels report the bytes that arrive with `record_data`.
 
     Attributes:
-        intake: It gives out the grants. Call its `check` every second.
+        intake: It gives out the grants.
         size_bytes: The received bytes of all unfinished bodies.
     """
 
@@ -72,6 +73,14 @@ class BodyReader:
         self.size_bytes = 0
         self._uploads: OrderedDict[Channel, _Upload] = OrderedDict()
         """The unfinished bodies, the oldest first."""
+        self._was_full = False
+
+    def check(self) -> None:
+        """Aborts the stalled bodies that block others, and returns the memory of a burst that is over. Call it every second."""
+        self.intake.check()
+        if self._was_full and self.size_bytes <= SMALL_BYTES:
+            self._was_full = False
+            return_free_memory()
 
     def create_grants(self) -> Grants:
         """Returns the `Channel.grants` for a new connection."""
@@ -120,6 +129,8 @@ class BodyReader:
             upload = self._uploads[channel] = _Upload(channel)
         upload.size_bytes += size_bytes
         self.size_bytes += size_bytes
+        if self.size_bytes > WAITING_BYTES:
+            self._was_full = True
         if size_bytes and upload.has_grant:
             channel.grants.record_progress(size_bytes)
 

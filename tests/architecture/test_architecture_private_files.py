@@ -13,6 +13,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 OTHERS = {
     "apiserver/server/audit/log_file.py LogFile._open": "the audit log: created with mode 0600, then appended to",
+    "apiserver/cli/background.py start_process": "the record of temporary directories: created empty, with mode 0600",
     "apiserver/cli/kind/kubeconfig.py _locked": "nothing: the file stays empty",
     "apiserver/envtest/assets.py write_scripts": "scripts with flags, which name secrets only by their files",
     "apiserver/cli/explore/command.py run_explore": "RBAC roles, which name only resources and verbs",
@@ -32,6 +33,7 @@ OTHERS = {
     "kvcluster/support/process/child.py Child.__init__": "nothing: it is a pipe",
     "kvcluster/support/process/daemon.py start_daemon": "the PID of a daemon: created with mode 0600",
     "kvcluster/support/process/file_locks.py acquire_lock_file": "nothing: the file stays empty",
+    "kvcluster/support/process/private_dir.py _record": "paths, which it appends to a file with mode 0600",
     "kvcluster/support/process/private_dir.py open_private_file": "what all others use",
 }
 """The functions and packages that create files without `open_private_file`, and what these files contain."""

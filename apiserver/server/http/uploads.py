@@ -113,7 +113,8 @@ class BodyReader:
                     await self._wait_for_grant(channel, expected_bytes)
         finally:
             chunks.clear()  # the traceback of an error refers to them
-            self.remove(channel)
+            if channel in self._uploads:  # most bodies arrive at once, and are never counted
+                self.remove(channel)
 
     async def _wait_for_grant(self, channel: Channel, expected_bytes: int) -> None:
         """Returns when the body has a grant, or needs none because it is complete or was rejected."""

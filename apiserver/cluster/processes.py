@@ -477,8 +477,8 @@ class SupervisedCluster:
         supervised, self._supervised = self._supervised, []
         await cancel_tasks(supervised)
         children, self._children = self._children, []
-        # Real nodes first remove their pods and the files of those, which takes seconds.
-        graces_s = {} if self._runtime == "simulated" else {"nodes": STOP_TIMEOUT_S}
+        # Real nodes first remove their pods and the files of those, which takes seconds. The other processes stop after them.
+        graces_s = {} if self._runtime == "simulated" else {"nodes": STOP_TIMEOUT_S - 2 * GRACE_S}
         clients = [child for child in children if child.name != "apiserver"]
         await asyncio.gather(*(child.stop(graces_s.get(child.name, GRACE_S)) for child in clients))
         await asyncio.gather(*(child.stop(GRACE_S) for child in children))

@@ -18,6 +18,7 @@ starts an empty cluster in the place of the one that has the user's data.
 from __future__ import annotations
 
 import json
+import logging
 import os
 import shlex
 import shutil
@@ -55,6 +56,8 @@ from kvcluster.support.process.private_dir import (
     write_private_file,
 )
 from kvcluster.support.timing import unpatched
+
+log = logging.getLogger(__name__)
 
 SECRET_BYTES = 32
 """The minimum that members accept (peer/secret.py)."""
@@ -434,7 +437,10 @@ class StateDir:
     async def give_up(self) -> None:
         """Terminates the processes of a start that has failed, and reverts `claim`."""
         await self.terminate_all()
-        await self.remove_leftovers()
+        try:
+            await self.remove_leftovers()
+        except ClusterError as error:  # raising it would hide why the start has failed
+            log.warning("%s", error)
         if self._crashed_state:
             self._write_state(self._crashed_state)
         else:

@@ -288,7 +288,7 @@ def remove_dir(path: str | Path) -> bool:
         for prefix in ((), _AS_ALL_OWN_USERS):
             if os.path.isdir(path) and not os.path.islink(path):
                 with suppress(OSError):  # a binary is missing
-                    command = [*prefix, "rm", "-rf", "--", os.fspath(path)]
+                    command = [*prefix, "rm", "-rf", "--one-file-system", "--", os.fspath(path)]
                     subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True)
     return not os.path.lexists(path)
 

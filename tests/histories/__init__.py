@@ -14,5 +14,8 @@ faults, proxy            inject the faults
 in_process, processes    run a control plane: in virtual time for CI, or as processes, which may be upstream's
 run, failovers           the two scenarios
 
+With --etcd and --kubernetes, `faults` runs upstream's binaries. Version 1.34.3 does not pass every run: its garbage collector
+may leave orphans after a kill of the API server, and a restarted kube-apiserver may exit while a second one allocates.
+
 Upstream: etcd's tests/robustness, which also validates requests against the watch.
 """

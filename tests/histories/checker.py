@@ -11,6 +11,7 @@ because two clients may write equal ones: a response names its change by the res
 from __future__ import annotations
 
 import math
+import re
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -18,6 +19,10 @@ from itertools import accumulate
 from typing import NamedTuple
 
 from tests.histories.history import Change, Key, Problem, Request, State, Verb, Violation
+
+_ALREADY_ALLOCATED = re.compile(
+    r"(?P<port>\d+): provided port is already allocated|IP (?P<address>\S+): provided IP is already allocated"
+)
 
 
 class Verdict(NamedTuple):
@@ -58,12 +63,13 @@ class _Timeline:
         return self._ceilings[bisect_right(self._pending_moments, request.ended)]
 
 
-def check_history(requests: Sequence[Request], changes: Sequence[Change]) -> Verdict:
+def check_history(requests: Sequence[Request], changes: Sequence[Change], *, may_leak: bool = False) -> Verdict:
     """Checks a complete history.
 
     Args:
         requests: All requests that anybody has sent for these objects. Each has ended.
         changes: All changes of these objects, in the order of their revisions.
+        may_leak: Whether a port or an address may be allocated for a while without a Service, as in kube-apiserver.
     """
     changes_by_key: dict[Key, list[Change]] = defaultdict(list)
     for change in changes:
@@ -101,7 +107,12 @@ def check_history(requests: Sequence[Request], changes: Sequence[Change]) -> Ver
         if request.is_unknown:
             continue
         states = _states_during(request, changes_by_key[request.key], timeline)
-        if not request.is_acknowledged:
+        taken = _ALREADY_ALLOCATED.search(request.message)
+        if taken is not None and not may_leak:
+            candidates = [state for one in changes_by_key.values() for state in _states_during(request, one, timeline)]
+            if not any(_has_allocation(state, taken["port"] or taken["address"]) for state in candidates):
+                violations.append(Violation(Problem.WRONG_REJECTION, (request,)))
+        elif not request.is_acknowledged:
             if not any(_justifies_rejection(state, request) for state in states):
                 violations.append(Violation(Problem.WRONG_REJECTION, (request, *states)))
         elif request.verb is Verb.GET and request.result not in states:
@@ -216,6 +227,10 @@ def _states_during(request: Request, changes: Sequence[Change], timeline: _Timel
     return [initial, *(change.after for change in changes[first:end])]
 
 
+def _has_allocation(state: State | None, port_or_address: str) -> bool:
+    return state is not None and port_or_address in (*map(str, state.node_ports), *state.cluster_ips)
+
+
 def _justifies_rejection(state: State | None, request: Request) -> bool:
     match request.status, request.verb:
         case 404, Verb.GET | Verb.UPDATE | Verb.PATCH | Verb.DELETE:
@@ -227,7 +242,7 @@ def _justifies_rejection(state: State | None, request: Request) -> bool:
         case 409, Verb.UPDATE | Verb.PATCH | Verb.DELETE:
             return state is not None and not _meets_preconditions(state, request)
         case 422, Verb.CREATE | Verb.UPDATE | Verb.PATCH:
-            # A requested port or address may be allocated to another Service, or to a write that has failed.
+            # Validation rejects some changes of the type. `check_history` checks the rejections by the allocators.
             return request.key.resource == "services"
         case 429, _:
             return True

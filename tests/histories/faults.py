@@ -56,6 +56,7 @@ class ControlPlane(NamedTuple):
         proxies: The proxy of each API server.
         beat_s: The time between two requests of a client.
         repair_s: The time within which it must have removed what failed writes have left behind.
+        may_leak: See `check_history`.
     """
 
     members: Sequence[Component]
@@ -65,6 +66,7 @@ class ControlPlane(NamedTuple):
     proxies: Sequence[Proxy]
     beat_s: float
     repair_s: float
+    may_leak: bool = False
 
 
 async def wait_until(condition: Callable[[], bool]) -> None:

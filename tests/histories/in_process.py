@@ -13,11 +13,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from random import Random
 from typing import Any
 
-import kvcluster
 from apiserver import ApiServerConfig
 from apiserver.client import Client, LoopClock, ServerUnreachableError, Transport
 from apiserver.controllers import ControllerManager
-from apiserver.server import ApiServer
+from apiserver.server import ApiServer, connect_to_store
 from kvcluster import AsyncCluster
 from kvcluster.support.process.tasks import cancel_tasks
 from tests.histories.faults import ControlPlane
@@ -76,7 +75,7 @@ class _Server:
         self._transport: Transport | None = None
 
     async def start(self) -> None:
-        store = await kvcluster.connect(self._store_urls)
+        store = await connect_to_store(self._store_urls)
         server = ApiServer(ApiServerConfig(compaction_interval_s=0), store, _VirtualClock())
         # The store's client is closed first, so that a killed server cannot release what it has allocated.
         self._running.push_async_callback(server.stop)

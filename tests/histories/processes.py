@@ -183,5 +183,6 @@ async def run_processes(server_count: int, seed: int, binaries: Binaries) -> Asy
             kubeconfigs.append(kubeconfig)
 
         await start("controllers", _controllers_command(binaries, kubeconfigs[0]))
-        repair_s = REPAIR_S if binaries.kubernetes is None else UPSTREAM_REPAIR_S
-        yield ControlPlane(members, store_urls, servers, transports, proxies, BEAT_S, repair_s)
+        is_upstream = binaries.kubernetes is not None
+        repair_s = UPSTREAM_REPAIR_S if is_upstream else REPAIR_S
+        yield ControlPlane(members, store_urls, servers, transports, proxies, BEAT_S, repair_s, may_leak=is_upstream)

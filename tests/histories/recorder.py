@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections import Counter
 from collections.abc import Iterator
 
 from kvcluster.client import Client, Event, prefix_end
@@ -15,10 +16,15 @@ REGISTRY = b"/registry/"
 
 
 class Recorder:
-    """Records every change of a ConfigMap or a Service since the store's first revision, which must not be compacted."""
+    """Records every change of a ConfigMap or a Service since the store's first revision, which must not be compacted.
+
+    Attributes:
+        deletions: How many objects of each resource were deleted, by the first element of their keys.
+    """
 
     def __init__(self, store: Client, moments: Iterator[int]) -> None:
         self.changes: list[Change] = []
+        self.deletions: Counter[str] = Counter()
         self._store = store
         self._moments = moments
         self._states: dict[Key, State | None] = {}
@@ -37,6 +43,8 @@ class Recorder:
     def _record(self, event: Event) -> None:
         self._revision = event.kv.mod_revision
         path = event.kv.key.decode()
+        if event.is_delete and event.kv.key.startswith(REGISTRY):
+            self.deletions[path.split("/")[2]] += 1
         for resource, prefix in PREFIXES.items():
             if path.startswith(prefix):
                 key = Key(resource, *path.removeprefix(prefix).split("/"))

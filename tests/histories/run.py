@@ -25,6 +25,8 @@ RECOVERY_S = 200.0
 REPAIR_S = 300.0
 """The time for our control plane to clean up. Its repair loop has a grace period of a minute, and controllers back off."""
 LEFTOVER_POLL_S = 10.0
+DEPENDENTS = ("endpointslices", "replicasets", "pods")
+"""What only controllers create and delete. Without them, nothing could outlive its owner."""
 MAX_RESPONSES_BETWEEN_FAULTS = 200
 """About a second of undisturbed work, so that a long run spends most of its time in faults."""
 
@@ -38,6 +40,7 @@ class Report:
         checked: The number of requests with a definite response.
         unknown: The number of other requests.
         acknowledged: The number of successful requests, by resource and verb.
+        deletions: See `Recorder`.
         applied_unknown: See `Verdict`, also for `applied_late`.
         cleanup_s: The time from the last request until nothing was left behind.
         last_leftovers: What took longest to be cleaned up.
@@ -48,6 +51,7 @@ class Report:
     checked: int = 0
     unknown: int = 0
     acknowledged: Counter[tuple[str, Verb]] = field(default_factory=Counter)
+    deletions: Counter[str] = field(default_factory=Counter)
     changes: int = 0
     applied_unknown: int = 0
     applied_late: int = 0
@@ -78,6 +82,9 @@ def find_missing_evidence(report: Report, faults: Collection[Fault], requests: i
     for resource, verb in itertools.product(sorted({key.resource for key in KEYS}), Verb):
         if not report.acknowledged[resource, verb]:
             gaps.append(f"no {verb.value} of {resource} has succeeded")
+    for resource in DEPENDENTS:
+        if not report.deletions[resource]:
+            gaps.append(f"the controllers have created and deleted no {resource}")
     if Fault.LOSE_RESPONSES in faults and not report.applied_unknown:
         gaps.append("no write with an unknown outcome was applied")
     return [Violation(Problem.NO_EVIDENCE, (gap,)) for gap in gaps]
@@ -92,6 +99,7 @@ async def checked_workload(
     seed: int,
     beat_s: float,
     repair_s: float,
+    may_leak: bool = False,
 ) -> AsyncIterator[Workload]:
     """Runs the clients during the block. Afterwards it waits for the cleanup, and adds the results to the report."""
     moments = itertools.count(1)
@@ -109,9 +117,9 @@ async def checked_workload(
         recording.cancel()
 
     changes = [change for change in recorder.changes if change.key in KEYS]
-    verdict = check_history(workload.requests, changes)
+    verdict = check_history(workload.requests, changes, may_leak=may_leak)
     report.violations += verdict.violations + find_shared_allocations(recorder.changes)
-    report.changes = len(changes)
+    report.changes, report.deletions = len(changes), recorder.deletions
     report.applied_unknown, report.applied_late = verdict.applied_unknown, verdict.applied_late
     report.checked = workload.responses.total()
     report.unknown = len(workload.requests) - report.checked
@@ -149,7 +157,13 @@ async def run_faults(
     random, report = Random(seed), Report()
     between_faults = min(requests // len(faults), MAX_RESPONSES_BETWEEN_FAULTS)
     load = checked_workload(
-        plane.store_urls, plane.transports, report, seed=seed, beat_s=plane.beat_s, repair_s=plane.repair_s
+        plane.store_urls,
+        plane.transports,
+        report,
+        seed=seed,
+        beat_s=plane.beat_s,
+        repair_s=plane.repair_s,
+        may_leak=plane.may_leak,
     )
     async with load as workload:
         schedule: list[Fault] = []

@@ -315,3 +315,20 @@ def test_no_random_history_of_a_correct_server_has_a_violation():
         assert not verdict.violations, (seed, str(verdict.violations[0]))
         late_writes += verdict.applied_late
     assert late_writes
+
+
+@pytest.mark.parametrize(
+    ("message", "held"),
+    [
+        ("Invalid value: 30001: provided port is already allocated", {"node_ports": (30001,)}),
+        ("failed to allocate IP 10.96.0.21: provided IP is already allocated", {"cluster_ips": ("10.96.0.21",)}),
+    ],
+)
+def test_a_port_or_an_address_is_only_allocated_while_a_service_has_it(script, message, held):
+    patch = script.start(Verb.PATCH, note="allocates")
+    script.end(patch, 200, script.apply(patch, **held))
+    script.end(script.start(Verb.CREATE, message=message), 422)
+    assert script.problems() == []
+    script.write(Verb.DELETE)
+    script.end(script.start(Verb.CREATE, message=message), 422)
+    assert script.problems() == [Problem.WRONG_REJECTION]

@@ -12,7 +12,7 @@ from apiserver.client import Transport
 from tests.histories.faults import Fault
 from tests.histories.history import Problem, Verb
 from tests.histories.in_process import run_in_process
-from tests.histories.run import Report, find_missing_evidence, run_faults
+from tests.histories.run import DEPENDENTS, Report, find_missing_evidence, run_faults
 from tests.kvcluster.failover.virtual import in_virtual_time
 
 MORE_SEEDS = [pytest.param(1 + seed % 2, seed, 3000, marks=pytest.mark.slow) for seed in range(3, 13)]
@@ -55,6 +55,7 @@ COMPLETE = Report(
     faults=Counter(Fault),
     checked=100,
     acknowledged=Counter(itertools.product(["configmaps", "services"], Verb)),
+    deletions=Counter(DEPENDENTS),
     applied_unknown=1,
 )
 
@@ -68,6 +69,7 @@ COMPLETE = Report(
             {"acknowledged": COMPLETE.acknowledged - Counter([("services", Verb.PATCH)])},
             "no patch of services has succeeded",
         ),
+        ({"deletions": COMPLETE.deletions - Counter(["pods"])}, "the controllers have created and deleted no pods"),
         ({"applied_unknown": 0}, "no write with an unknown outcome was applied"),
     ],
 )

@@ -1,7 +1,8 @@
 """Cluster membership: replicated state, changed one member at a time by Raft entries of type CONF_CHANGE.
 
 An entry contains the whole new membership and the version it was derived from. So the proposer knows the result, only one of two
-concurrent changes takes effect, and a member that joins later needs nothing but the log.
+concurrent changes takes effect, and a member that joins later needs nothing but the log. The first leader repeats the
+founders in such an entry, together with the founding ID of the cluster's history (kvcluster/peer/identity.py).
 
 Upstream: server/etcdserver/api/membership.
 """
@@ -9,7 +10,7 @@ Upstream: server/etcdserver/api/membership.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
@@ -31,14 +32,16 @@ class Membership:
         members: The members by ID.
         removed: The IDs that must never be used again.
         version: The number of changes so far.
+        founding_id: The random number that the first leader has chosen, or 0 before its entry is applied.
     """
 
-    __slots__ = ("version", "members", "removed", "on_change")
+    __slots__ = ("version", "members", "removed", "founding_id", "on_change")
 
     def __init__(self) -> None:
         self.version = 0
         self.members: dict[int, RaftAttributes] = {}
         self.removed: dict[int, None] = {}
+        self.founding_id = 0
         self.on_change: Callable[[], object] = lambda: None
         """Called when an entry changes the membership."""
 
@@ -58,23 +61,29 @@ class Membership:
         members = {member_id: member for member_id, member in self.members.items() if member_id != id}
         return MembershipChange(self.version, members, self.removed | {id: None})
 
+    def as_founded(self, founding_id: int) -> MembershipChange:
+        """Returns the change that writes the present members and the founding ID into the log."""
+        return MembershipChange(self.version, dict(self.members), self.removed, founding_id)
+
     def to_json(self) -> list[Any]:
-        return [self.version, _members_to_json(self.members), sorted(self.removed)]
+        return [self.version, members_to_json(self.members), sorted(self.removed), self.founding_id]
 
     def load_json(self, value: list[Any]) -> None:
         """Restores the state from `to_json` output. Raises ValueError or TypeError if it is malformed."""
-        version, members, removed = value
+        version, members, removed, *optional = value  # a snapshot may be older than founding IDs
+        self.founding_id = int(optional[0]) if optional else 0
         self.version = int(version)
-        self.members = _members_from_json(members)
+        self.members = members_from_json(members)
         self.removed = dict.fromkeys(map(int, removed))
 
 
 class MembershipChange(NamedTuple):
-    """A proposed membership. `base` is the version that it was derived from."""
+    """A proposed membership. `base` is the version that it was derived from. Only the founding has a `founding_id`."""
 
     base: int
     members: dict[int, RaftAttributes]
     removed: dict[int, None]
+    founding_id: int = 0
 
 
 def check_urls(urls: Sequence[str]) -> tuple[str, ...]:
@@ -93,7 +102,8 @@ def check_urls(urls: Sequence[str]) -> tuple[str, ...]:
 
 
 def encode_change(change: MembershipChange) -> bytes:
-    return json.dumps([change.base, _members_to_json(change.members), sorted(change.removed)]).encode()
+    fields = [change.base, members_to_json(change.members), sorted(change.removed), change.founding_id]
+    return json.dumps(fields).encode()
 
 
 def decode_change(payload: bytes) -> MembershipChange:
@@ -102,8 +112,11 @@ def decode_change(payload: bytes) -> MembershipChange:
     Raises ValueError, TypeError or InvalidMemberUrlsError for a change that no correct member proposes and that would
     stop the cluster.
     """
-    base, members, removed = json.loads(payload)
-    change = MembershipChange(base, _members_from_json(members), dict.fromkeys(map(int, removed)))
+    base, members, removed, *optional = json.loads(payload)  # an entry may be older than founding IDs
+    founding_id = int(optional[0]) if optional else 0
+    if not 0 <= founding_id < 1 << 64:
+        raise ValueError("a founding ID has 64 bits")
+    change = MembershipChange(base, members_from_json(members), dict.fromkeys(map(int, removed)), founding_id)
     for member in change.members.values():
         check_urls(member.peer_urls)
     if all(member.is_learner for member in change.members.values()) or not all(
@@ -113,11 +126,11 @@ def decode_change(payload: bytes) -> MembershipChange:
     return change
 
 
-def _members_to_json(members: dict[int, RaftAttributes]) -> list[Any]:
+def members_to_json(members: Mapping[int, RaftAttributes]) -> list[Any]:
     return [[id, list(member.peer_urls), member.is_learner] for id, member in sorted(members.items())]
 
 
-def _members_from_json(value: list[Any]) -> dict[int, RaftAttributes]:
+def members_from_json(value: list[Any]) -> dict[int, RaftAttributes]:
     return {int(id): RaftAttributes(tuple(urls), bool(is_learner)) for id, urls, is_learner in value}
 
 
@@ -127,6 +140,7 @@ def apply_membership(state: Any, change: MembershipChange) -> Applied:
     if change.base != membership.version:
         raise MembershipConflictError
     membership.version += 1
+    membership.founding_id = membership.founding_id or change.founding_id
     membership.members, membership.removed = change.members, change.removed
     for id in change.removed:
         state.attributes.pop(id, None)

@@ -53,6 +53,9 @@ class MemberConfig:
     # The id of the existing cluster that this member joins, or 0 if the members start a new cluster. A joining member
     # waits for the log, and `members` is the membership at the time of joining.
     joins_cluster_id: int = 0
+    # The random number that this member writes into the log with the founders, if it becomes the cluster's first leader.
+    # With 0 it writes no such entry, which suits members whose owner connects them itself, as a test cluster does.
+    founding_id: int = 0
     incarnation: int = 0
     seed: int = 0
     # etcd's --heartbeat-interval (100 ms) and --election-timeout (1 s).

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import sys
 
-from kvcluster.apply import Applier, MembershipChange, RaftAttributes, State, encode_change, ops
+from kvcluster.apply import Applier, Membership, MembershipChange, RaftAttributes, State, encode_change, ops
+from kvcluster.apply.membership import apply_membership
 from kvcluster.lease import Lessor
 from kvcluster.member.config import MemberConfig
 from kvcluster.member.proposals import ENTRY_HEADER_BYTES
@@ -17,15 +18,18 @@ from kvcluster.raft import Entry, EntryType, LogStorage, chunks_of
 from kvcluster.watch import WatchHub
 
 
-def remove_other_members(config: MemberConfig, storage: LogStorage) -> None:
+def remove_other_members(config: MemberConfig, storage: LogStorage) -> Membership | None:
     """Adds an entry to the log that removes all members but `config.id`. Call it before the member is created.
 
     All entries of the log count as committed. etcd drops the entries after this member's commit index, but they may
     have been acknowledged to clients.
+
+    Returns the membership after that entry, or None if the log is empty, so that nothing was changed.
     """
     if not storage.last_index():
-        return
-    membership = _replay(config, storage).membership
+        return None
+    state = _replay(config, storage)
+    membership = state.membership
     member = membership.members.get(config.id, RaftAttributes(config.record.peer_urls))
     removed = {id: None for id in (*membership.removed, *membership.members) if id != config.id}
     change = MembershipChange(membership.version, {config.id: member._replace(is_learner=False)}, removed)
@@ -34,6 +38,8 @@ def remove_other_members(config: MemberConfig, storage: LogStorage) -> None:
     data = bytes([ops.MEMBERSHIP]).ljust(ENTRY_HEADER_BYTES, b"\0") + encode_change(change)
     storage.append([Entry(hard_state.term, index, EntryType.CONF_CHANGE, data)])
     storage.set_hard_state(hard_state._replace(commit=index))
+    apply_membership(state, change)
+    return membership
 
 
 def _replay(config: MemberConfig, storage: LogStorage) -> State:

@@ -230,6 +230,7 @@ class Member:
         self._has_had_leader = False
         self._first_peers: dict[int, None] = {}
         """The first two peers that have connected since the start."""
+        self._is_founding = False
         self._is_publishing = False
         self._is_raising_alarm = False
         self._rejected_tick = -1
@@ -298,6 +299,13 @@ class Member:
             name, client_urls = published.get(id, ("", ()))
             records.append(MemberRecord(id, name, member.peer_urls, client_urls, member.is_learner))
         return records
+
+    def find_name(self, id: int) -> str:
+        """Returns the name of a member, or "" if neither the cluster nor this member's flags have one for it."""
+        if id == self.id:
+            return self.name
+        records = (*self.members(), *self.config.members)
+        return next((record.name for record in records if record.id == id and record.name), "")
 
     @property
     def is_learner(self) -> bool:
@@ -653,12 +661,13 @@ class Member:
         node = self._node
         has_leader = self.leader != NO_MEMBER
         if has_leader:
+            # A change of the membership comes first, so that the log begins with the founders.
+            if self._proposals.queued_changes and self.now_tick >= self._change_tick:
+                self._propose_change()
             if self._forwards:
                 self._step_forwards()
             if self._proposals.queued:
                 self._propose_queued()
-            if self._proposals.queued_changes and self.now_tick >= self._change_tick:
-                self._propose_change()
         if self._reads.has_work(self.now_tick, has_leader):
             self._reads.begin_batch(self._timeout_tick + self.config.request_timeout_ticks)
             if node.read_index(self._reads.context):
@@ -855,6 +864,8 @@ class Member:
                 for read_done in self._reads.pop_batch():
                     self._respond(read_done, LeaderChangedError())
             self._has_had_leader = True
+        if leader == self.id and not self.membership.founding_id:
+            self._found()
         self._publish()
 
     def _observe_leadership(self) -> None:
@@ -889,6 +900,18 @@ class Member:
                 revoker.on_revoked,
                 auth_info=auth_info,
             )
+
+    def _found(self) -> None:
+        """Writes the founders and the founding ID into the log, once. Only the leader calls it."""
+        # The founding may be among the entries that this member has yet to apply.
+        if self._is_founding or not self.config.founding_id or self.is_replaying:
+            return
+        self._is_founding = True
+        self.change_members(self.membership.as_founded(self.config.founding_id), self._on_founded)
+
+    def _on_founded(self, applied: Applied) -> None:
+        # After a failure, the next Ready proposes again, unless the entry of an earlier leader has come first.
+        self._is_founding = False
 
     def _publish(self) -> None:
         """Publishes this member's name and client URLs in the cluster, once."""

@@ -9,7 +9,7 @@ import asyncio
 import os
 from typing import Any
 
-from kvcluster.peer.protocol import RESPONSE_BYTES, HelloResponse, decode_response, encode_join
+from kvcluster.peer.protocol import RESPONSE_BYTES, ResponseKind, decode_response, encode_join
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 
 HANDSHAKE_S = 5.0
@@ -17,10 +17,11 @@ HANDSHAKE_S = 5.0
 SECRET_IS_MISSING = (
     "this cluster requires a secret: start this member with --peer-secret-file and the same file as the others"
 )
+SECRETS_DIFFER = "the secrets differ: --peer-secret-file must have the same content on all members"
 
 
 class PeerAuthenticationError(ValueError):
-    """The peer did not prove that it knows the secret. The message is its response, or describes what is missing."""
+    """The two sides have different secrets, or only one of them has a secret. The message says which."""
 
 
 async def fetch_membership(
@@ -30,43 +31,44 @@ async def fetch_membership(
     async with asyncio.timeout(HANDSHAKE_S):
         reader, writer = await asyncio.open_connection(*address, ssl=client_context)
         try:
-            response, payload = await send_hello(reader, writer, encode_join(), secret)
+            return await send_hello(reader, writer, encode_join(), secret)
         except asyncio.IncompleteReadError as error:
             raise ValueError("the connection was closed before the response") from error
         finally:
             writer.close()
-    if not response.is_welcome:
-        raise ValueError(SECRET_IS_MISSING if response.is_challenge else payload.decode("utf-8", "replace"))
-    return payload
 
 
 async def send_hello(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, hello: bytes, secret: PeerSecret | None
-) -> tuple[HelloResponse, bytes]:
-    """Performs the dialer's side of the handshake. Returns the response and its payload.
+) -> bytes:
+    """Performs the dialer's side of the handshake, and returns the payload of the RESPONSE.
 
-    Raises PeerAuthenticationError (a ValueError) if the peer sends no valid proof, ValueError for an invalid response,
-    and IncompleteReadError if the connection closes early.
+    Raises PeerAuthenticationError (a ValueError) if the secrets differ, ValueError for an invalid response, and
+    IncompleteReadError if the connection closes early.
     """
     writer.write(hello)
-    response, _, payload = await _read_response(reader)
+    kind, _, payload = await _read_response(reader)
     if secret is None:
-        return response, payload
-    if not response.is_challenge:
+        if kind is not ResponseKind.RESPONSE:
+            raise PeerAuthenticationError(SECRET_IS_MISSING)
+        return payload
+    if kind is not ResponseKind.CHALLENGE:
         raise PeerAuthenticationError(
             "it does not use the secret of --peer-secret-file; start all members with the same file"
         )
     challenge, nonce = payload, os.urandom(NONCE_BYTES)
     writer.write(nonce + secret.prove(DIALER, hello, challenge, nonce))
-    response, header, payload = await _read_response(reader)
+    kind, header, payload = await _read_response(reader)
+    if kind is not ResponseKind.RESPONSE:
+        raise PeerAuthenticationError(SECRETS_DIFFER)
     proof = await reader.readexactly(PROOF_BYTES)
     if not secret.is_proof(proof, ACCEPTOR, hello, challenge, nonce, header + payload):
-        raise PeerAuthenticationError(payload.decode("utf-8", "replace"))
-    return response, payload
+        raise PeerAuthenticationError(SECRETS_DIFFER)
+    return payload
 
 
-async def _read_response(reader: asyncio.StreamReader) -> tuple[HelloResponse, bytes, bytes]:
-    """Returns (the response, its fixed header as received, its payload)."""
+async def _read_response(reader: asyncio.StreamReader) -> tuple[ResponseKind, bytes, bytes]:
+    """Returns (the kind of the response, its fixed header as received, its payload)."""
     header = await reader.readexactly(RESPONSE_BYTES)
-    response = decode_response(header)
-    return response, header, await reader.readexactly(response.payload_bytes)
+    kind, payload_bytes = decode_response(header)
+    return kind, header, await reader.readexactly(payload_bytes)

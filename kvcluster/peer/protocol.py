@@ -1,30 +1,27 @@
 """The peer wire protocol: a handshake, then length-prefixed messages.
 
-    dialer   → HELLO      magic, cluster id, from, to, incarnation
-               or MEET    like HELLO with another magic, from a member that the acceptor did not know
+    dialer   → HELLO      who it is, whom it has dialed, and what it knows of that member
                or JOIN    like HELLO with another magic, from a new member that requests the membership
     acceptor → CHALLENGE  its nonce                       ┐ only if the acceptor has a secret (secret.py)
     dialer   → PROOF      its nonce, HMAC(DIALER, …)      ┘
-    acceptor → WELCOME    its own incarnation, and its protocol versions; for a JOIN the membership as JSON instead
-               or REJECTION with a reason, then closes      + HMAC(ACCEPTOR, …, this response), if there was a challenge
-    dialer   → messages   after a MEET, the first one contains its addresses as JSON
+    acceptor → RESPONSE   its own HELLO; for a JOIN the membership as JSON   + HMAC(ACCEPTOR, …), if there was a challenge
+               or REJECTION if the dialer's proof is wrong, then closes
+    dialer   → messages   the first one contains its addresses as JSON, if the acceptor's HELLO asks for them
                or PINGs   empty messages
     acceptor → PONG       one byte for each PING
                or ACK     one byte for each chunk of a snapshot that it has consumed (snapshots.py)
 
 With a secret, neither side trusts anything before the other's proof: the acceptor only checks the length and magic of a HELLO,
-and the dialer accepts no WELCOME or REJECTION without a proof. The acceptor sends its proof only for a HELLO with its own cluster
-and id, so nobody can impersonate it by passing a HELLO on to another member.
+and the dialer accepts no RESPONSE without a proof. That proof covers the acceptor's ID, so nobody can impersonate a member by
+passing a HELLO on to another one.
 
-Messages go one way, except for PONGs and ACKs; each direction has its own connection. The incarnation is chosen at random at
-each start of a member that keeps its log in memory. If a member returns with another incarnation, it has lost its vote and log.
-Under its old identity it could cause two leaders in a term or the loss of acknowledged writes, so both sides reject the
-connection.
+Each side decides from the two HELLOs whether it accepts the other (identity.py). If not, it closes the connection.
+Messages go one way, except for PONGs and ACKs; each direction has its own connection.
 
 The dialer uses the newest protocol version that both sides support, and sends nothing if there is none.
 Rules for changes, which make rolling upgrades possible (docs/store.md):
 
-- The handshake never changes, except that a WELCOME may get more bytes at its end.
+- The handshake never changes, except that a RESPONSE may get more bytes at its end.
 - A new optional message has a first byte of FIRST_OPTIONAL_KIND or more. Members skip unknown optional messages.
 - Every other change raises `newest` of VERSIONS, and the dialer uses it only if the acceptor has that version.
 - A release still supports the newest version of the release before it.
@@ -36,11 +33,11 @@ from __future__ import annotations
 
 import json
 import struct
+from enum import IntEnum
 from typing import NamedTuple
 
-MAGIC = b"kvpeer1\n"
-MEET_MAGIC = b"kvmeet1\n"
-JOIN_MAGIC = b"kvjoin1\n"
+MAGIC = b"kvpeer2\n"
+JOIN_MAGIC = b"kvjoin2\n"
 MAX_MESSAGE_BYTES = 1 << 30
 """The largest message. A snapshot is sent in chunks, so it may be larger.
 
@@ -52,9 +49,9 @@ PONG = b"\0"
 ACK = b"\1"
 FIRST_OPTIONAL_KIND = 0x80
 
-_HELLO = struct.Struct(">8sQQQQ")
-_RESPONSE = struct.Struct(">8sBQH")
-_REJECTION, _WELCOME, _RETRY_LATER, _CHALLENGE = range(4)
+_HELLO = struct.Struct(">8sQQQQQQ?Q?HH?")
+_RESPONSE = struct.Struct(">8sBH")
+_NOT_A_MEMBER = "the peer is not a member of a kvcluster cluster"
 
 HELLO_BYTES = _HELLO.size
 RESPONSE_BYTES = _RESPONSE.size
@@ -71,61 +68,103 @@ class Versions(NamedTuple):
     newest: int
 
 
-VERSIONS = Versions(3, 3)
-"""No release has had the versions 1 and 2."""
-_VERSIONS = struct.Struct(">HH")
+VERSIONS = Versions(4, 4)
+"""No release has had the versions 1 to 3."""
 
 
-class IncompatibleVersionError(ValueError):
-    """Two members have no protocol version in common."""
+class HistoryId(NamedTuple):
+    """Identifies a history: all entries that the members of one cluster have agreed on, and the state that they began with.
+
+    Attributes:
+        snapshot: A hash of the snapshot from which the cluster was restored, or 0 if it began empty.
+        founding: A random number from the cluster's first leader, or from --force-new-cluster. It is 0 until the member
+            has learned it, from a peer or from its log.
+    """
+
+    snapshot: int = 0
+    founding: int = 0
 
 
 class Hello(NamedTuple):
-    """The first message of the handshake.
+    """What one side of a connection tells the other in the handshake. The *receiver* is the member `to`.
 
-    With `is_meeting` it is a MEET: the acceptor does not know the sender yet, so the sender's addresses follow.
+    Attributes:
+        cluster_id: The sender's cluster ID.
+        sender: The sender's member ID.
+        to: The member that the dialer expects; in the acceptor's Hello, the dialer.
+        history_id: The sender's history.
+        log_id: The random number that identifies the sender's log.
+        has_entries: Whether that log has entries, apart from a restored snapshot.
+        receiver_log_id: The log ID with which the sender knows the receiver, or 0.
+        is_receiver_removed: Whether the sender knows that the receiver was removed.
+        versions: The protocol versions that the sender supports.
+        needs_addresses: Whether the acceptor does not know how to reach the dialer.
     """
 
     cluster_id: int
     sender: int
     to: int
-    incarnation: int
-    is_meeting: bool = False
+    history_id: HistoryId
+    log_id: int
+    has_entries: bool = False
+    receiver_log_id: int = 0
+    is_receiver_removed: bool = False
+    versions: Versions = VERSIONS
+    needs_addresses: bool = False
 
 
-class HelloResponse(NamedTuple):
-    """The fixed header of a response to a HELLO.
+class ResponseKind(IntEnum):
+    """What the acceptor sends. The payload of a CHALLENGE is its nonce, and that of a REJECTION is the reason."""
 
-    Attributes:
-        is_final: Whether a retry is useless.
-        payload_bytes: The size of the payload that follows. In a CHALLENGE it is the nonce.
-    """
-
-    is_welcome: bool
-    is_final: bool
-    is_challenge: bool
-    incarnation: int
-    payload_bytes: int
+    REJECTION = 0
+    RESPONSE = 1
+    CHALLENGE = 2
 
 
 def encode_join() -> bytes:
-    return _HELLO.pack(JOIN_MAGIC, 0, 0, 0, 0)
+    return JOIN_MAGIC.ljust(HELLO_BYTES, b"\0")
 
 
 def encode_hello(hello: Hello) -> bytes:
-    return _HELLO.pack(MEET_MAGIC if hello.is_meeting else MAGIC, *hello[:4])
+    return _HELLO.pack(
+        MAGIC,
+        hello.cluster_id,
+        hello.sender,
+        hello.to,
+        *hello.history_id,
+        hello.log_id,
+        hello.has_entries,
+        hello.receiver_log_id,
+        hello.is_receiver_removed,
+        *hello.versions,
+        hello.needs_addresses,
+    )
 
 
 def decode_hello(data: bytes) -> Hello:
-    """Decodes a HELLO or MEET. Raises ValueError for other bytes."""
-    magic, *fields = _HELLO.unpack(data)
-    if magic not in (MAGIC, MEET_MAGIC):
-        raise ValueError("the peer is not a member of a kvcluster cluster")
-    return Hello._make((*fields, magic == MEET_MAGIC))
+    """Decodes the HELLO at the start of `data`. Raises ValueError for other bytes."""
+    if len(data) < HELLO_BYTES or not data.startswith(MAGIC):
+        raise ValueError(_NOT_A_MEMBER)
+    _, cluster_id, sender, to, snapshot, founding, *about_logs, oldest, newest, needs_addresses = _HELLO.unpack_from(
+        data
+    )
+    log_id, has_entries, receiver_log_id, is_receiver_removed = about_logs
+    return Hello(
+        cluster_id=cluster_id,
+        sender=sender,
+        to=to,
+        history_id=HistoryId(snapshot, founding),
+        log_id=log_id,
+        has_entries=has_entries,
+        receiver_log_id=receiver_log_id,
+        is_receiver_removed=is_receiver_removed,
+        versions=Versions(oldest, newest),
+        needs_addresses=needs_addresses,
+    )
 
 
 def encode_addresses(addresses: Addresses) -> bytes:
-    """Encodes the first message after a MEET, with its length."""
+    """Encodes the first message to an acceptor that needs the dialer's addresses, with its length."""
     data = json.dumps(addresses).encode()
     return LENGTH.pack(len(data)) + data
 
@@ -141,60 +180,13 @@ def decode_addresses(data: bytes) -> Addresses:
     return addresses
 
 
-def encode_welcome(incarnation: int, payload: bytes = b"") -> bytes:
-    return _RESPONSE.pack(MAGIC, _WELCOME, incarnation, len(payload)) + payload
+def encode_response(kind: ResponseKind, payload: bytes) -> bytes:
+    return _RESPONSE.pack(MAGIC, kind, len(payload)) + payload
 
 
-def encode_versions(versions: Versions) -> bytes:
-    """Encodes the payload of the WELCOME for a HELLO or MEET."""
-    return _VERSIONS.pack(*versions)
-
-
-def negotiate_version(own: Versions, welcome_payload: bytes) -> int:
-    """Returns the protocol version of a connection. Raises IncompatibleVersionError."""
-    if len(welcome_payload) < _VERSIONS.size:
-        raise IncompatibleVersionError("it names no version of the peer protocol")
-    other = Versions(*_VERSIONS.unpack_from(welcome_payload))
-    version = min(own.newest, other.newest)
-    if version < max(own.oldest, other.oldest):
-        raise IncompatibleVersionError(
-            f"it speaks versions {other.oldest} to {other.newest} of the peer protocol, and this member {own.oldest} to "
-            f"{own.newest}; upgrade by one release at a time, or stop all members and upgrade them together"
-        )
-    return version
-
-
-def encode_rejection(incarnation: int, reason: str, *, is_final: bool = True) -> bytes:
-    payload = reason.encode()[:65_535]
-    return _RESPONSE.pack(MAGIC, _REJECTION if is_final else _RETRY_LATER, incarnation, len(payload)) + payload
-
-
-def encode_challenge(nonce: bytes) -> bytes:
-    return _RESPONSE.pack(MAGIC, _CHALLENGE, 0, len(nonce)) + nonce
-
-
-def decode_response(data: bytes) -> HelloResponse:
-    """Decodes the fixed header of a response to a HELLO. Raises ValueError for other bytes."""
-    magic, kind, incarnation, payload_bytes = _RESPONSE.unpack(data)
-    if magic != MAGIC or kind not in (_REJECTION, _WELCOME, _RETRY_LATER, _CHALLENGE):
-        raise ValueError("the peer is not a member of a kvcluster cluster")
-    return HelloResponse(kind == _WELCOME, kind == _REJECTION, kind == _CHALLENGE, incarnation, payload_bytes)
-
-
-class KnownIncarnations:
-    """The first incarnation seen of each member."""
-
-    def __init__(self) -> None:
-        self._first_seen: dict[int, int] = {}
-
-    def matches(self, member_id: int, incarnation: int) -> bool:
-        """Returns whether this is the member's first seen incarnation, and records it if there is none yet."""
-        return self._first_seen.setdefault(member_id, incarnation) == incarnation
-
-
-def lost_state_message(member_id: int) -> str:
-    """Returns the message that rejects a member with another incarnation."""
-    return (
-        f"member {member_id:x} has restarted without its data: a memory-only member that restarts has forgotten its "
-        "vote and its log, so it may not rejoin the cluster under its old identity"
-    )
+def decode_response(header: bytes) -> tuple[ResponseKind, int]:
+    """Decodes the header of a response. Returns its kind and the size of its payload. Raises ValueError for other bytes."""
+    magic, kind, payload_bytes = _RESPONSE.unpack(header)
+    if magic != MAGIC or kind > max(ResponseKind):
+        raise ValueError(_NOT_A_MEMBER)
+    return ResponseKind(kind), payload_bytes

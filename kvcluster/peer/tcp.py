@@ -4,13 +4,10 @@ Each member has one outgoing link to every other member. The link reconnects by 
 messages while it is down or has more than `max_buffer_bytes` unsent (Raft retransmits as needed). It never sends a
 message twice, because Raft cannot recognize a duplicate of a forwarded proposal. Incoming connections only receive.
 
-    link      dialing ──connect, HELLO, WELCOME──▶ up ──lost──▶ down ──backoff, or the peer connects──▶ dialing
-                ├──no connection──▶ down; the backoff doubles up to `max_retry_s`
-                ├──REJECTION──▶ stopped: `failed` is called with PeerRejectedError or MemberRemovedError. If the
-                │               cluster has a secret and the rejection has no proof, see `on_unverified`
-                └──unknown to the peer──▶ down; the next attempt sends a MEET. The peer was down when this member
-                                          was added, and may learn of it only from this member, if it leads
-                                          (etcd: rafthttp's remotes)
+    link      dialing ──connect, HELLO, RESPONSE──▶ up ──lost──▶ down ──backoff, or the peer connects──▶ dialing
+                └──no connection, or the gatekeeper does not accept the peer──▶ down; the backoff doubles up to `max_retry_s`
+              A peer that was down when this member was added may learn of it only from this member, if it leads. So the link
+              sends this member's addresses to a peer that asks for them (etcd: rafthttp's remotes).
               Messages sent while dialing are buffered, up to `max_held_bytes`: members that start together would
               otherwise lose their first messages, and Raft resends them only after half a second or more.
     incoming  new ──HELLO──▶ challenged ──PROOF──▶ accepted ──invalid message──▶ closed
@@ -23,21 +20,24 @@ Upstream: server/etcdserver/api/rafthttp.
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import os
 import socket
+import ssl
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, cast
 
-from kvcluster.errors import MemberRemovedError, PeerRejectedError
+from kvcluster.config import parse_url
 from kvcluster.member import (
     PeerMessage,
     decode_peer_message,
     encode_peer_message_chunks,
 )
 from kvcluster.peer.framing import CHUNK_BYTES, MessageSplitter
-from kvcluster.peer.handshake import HANDSHAKE_S, SECRET_IS_MISSING, PeerAuthenticationError, send_hello
+from kvcluster.peer.gatekeeper import Gatekeeper
+from kvcluster.peer.handshake import HANDSHAKE_S, SECRETS_DIFFER, PeerAuthenticationError, send_hello
 from kvcluster.peer.protocol import (
     ACK,
     FIRST_OPTIONAL_KIND,
@@ -46,23 +46,14 @@ from kvcluster.peer.protocol import (
     MAX_MESSAGE_BYTES,
     PING,
     PONG,
-    VERSIONS,
     Addresses,
-    Hello,
-    IncompatibleVersionError,
-    KnownIncarnations,
-    Versions,
+    ResponseKind,
     decode_addresses,
     decode_hello,
     encode_addresses,
-    encode_challenge,
     encode_hello,
     encode_join,
-    encode_rejection,
-    encode_versions,
-    encode_welcome,
-    lost_state_message,
-    negotiate_version,
+    encode_response,
 )
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 from kvcluster.peer.snapshots import BEGIN, CHUNK, SnapshotAcceptor, SnapshotSender
@@ -79,7 +70,7 @@ PING_S = 5.0
 It is close to etcd's (proberInterval, 4 s), and below the usual interval for scraping metrics.
 """
 MAX_LINKS = 64
-"""Limit on links. Beyond it, a MEET creates no link; only members in the log or in a snapshot get a link.
+"""Limit on links. Beyond it, only members in the log or in a snapshot are accepted.
 
 It is far above the size of a real cluster, for which etcd recommends at most seven members.
 """
@@ -88,6 +79,9 @@ MAX_UNAUTHENTICATED = 64
 
 All of MAX_LINKS members can connect at once.
 """
+
+MAX_LOGGED_STRANGERS = 64
+"""Limit on the distinct rejections of incoming connections that are logged, so that a scanner cannot fill the log."""
 
 Deliver = Callable[[PeerMessage], object]
 
@@ -111,8 +105,6 @@ class PeerLimits(NamedTuple):
     # The connection is closed if a member consumes no chunk of a snapshot for this time, because the snapshot keeps old
     # records in memory. By then the receiver has given up too (MAX_STALLED_TICKS in member/snapshot_receiver.py).
     snapshot_stall_s: float = 30.0
-    # The protocol versions that this member supports.
-    versions: Versions = VERSIONS
 
 
 class TcpPeerTransport:
@@ -120,20 +112,14 @@ class TcpPeerTransport:
 
     def __init__(
         self,
+        # Knows this member's identity and the newest membership, and decides which peers are accepted.
+        gatekeeper: Gatekeeper,
         *,
-        cluster_id: int,
-        member_id: int,
-        # Differs at every start of the member.
-        incarnation: int,
-        # Addresses of all members by id, including this one.
-        peers: Mapping[int, Addresses],
         # Called with each received message.
         deliver: Deliver,
         # Called with a member's id when messages to it cannot be sent, and when they can again.
         unreachable: Callable[[int], object],
         reachable: Callable[[int], object],
-        # Called if another member rejects this one.
-        failed: Callable[[PeerRejectedError | MemberRemovedError], object],
         # Called when a chunk was added to the IncomingSnapshot of a delivered message.
         chunk_arrived: Callable[[], object] = lambda: None,
         # Returns the membership as JSON, for new members.
@@ -144,25 +130,20 @@ class TcpPeerTransport:
         secret: PeerSecret | None = None,
         limits: PeerLimits = PeerLimits(),  # noqa: B008 - an immutable value
     ) -> None:
-        self.cluster_id = cluster_id
-        self.member_id = member_id
-        self.incarnation = incarnation
-        self.incarnations = KnownIncarnations()
+        self.gatekeeper = gatekeeper
+        self.member_id = gatekeeper.identity.member_id
         self.deliver = deliver
         self.unreachable = unreachable
         self.reachable = reachable
-        self.failed = failed
         self.chunk_arrived = chunk_arrived
         self.describe = describe
         self.client_context = client_context
         self.secret = secret
         self.limits = limits
-        self._unverified: dict[int, None] = {}
-        self._has_proof = False
-        self._removed: dict[int, None] = {}
+        self._logged_rejections: dict[str, None] = {}
         self._is_started = False
         self._is_stopped = False
-        self.addresses = peers.get(member_id, ())
+        self.addresses: Addresses = ()
         """The addresses of this member."""
         self.sent_bytes: Counter[int] = Counter()
         """Bytes sent, by peer id. The following counters are by peer id too.
@@ -174,9 +155,10 @@ class TcpPeerTransport:
         self.dropped_sends: Counter[int] = Counter()
         self.lost_links: Counter[int] = Counter()
         self.round_trips: dict[int, Histogram] = {}
-        self._links = {id: _Link(self, id, addresses) for id, addresses in peers.items() if id != member_id}
+        self._links: dict[int, _Link] = {}
         self._servers: list[asyncio.Server] = []
         self._incoming: dict[_Incoming, None] = {}
+        self.update_links()
 
     async def serve(self, listening: socket.socket, context: Any = None) -> None:
         """Accepts connections on a listening socket, with TLS if `context` is an ssl.SSLContext."""
@@ -189,25 +171,27 @@ class TcpPeerTransport:
         for link in self._links.values():
             link.start()
 
-    def set_peers(self, peers: Mapping[int, Addresses], removed: Iterable[int]) -> None:
-        """Updates the links after a membership change.
+    def update_links(self) -> None:
+        """Updates the links to the gatekeeper's membership. Call it after each change of that membership.
 
-        Removed members are rejected when they connect. Other members not in `peers` keep their links: this member may
-        not yet have applied the entries that added them.
+        Removed members lose their connections. Other members that it lacks keep their links: this member may not yet have
+        applied the entries that added them.
 
         A new address is used for the next connection. The current connection is kept: the member listens at the new
         address only after its restart, and a leader that was cut off until then would lose its quorum.
         """
-        self._removed = dict.fromkeys(removed)
-        for id in [id for id in self._links if id in self._removed]:
+        membership = self.gatekeeper.identity.membership
+        for id in [id for id in self._links if id in membership.removed]:
             self._links.pop(id).cancel()
-        for incoming in [incoming for incoming in self._incoming if incoming.sender in self._removed]:
+        for incoming in [incoming for incoming in self._incoming if incoming.sender in membership.removed]:
             incoming.close()
-        self.addresses = peers.get(self.member_id, self.addresses)
-        for id, addresses in peers.items():
-            if id in self._links:
+        for id, member in membership.members.items():
+            addresses = tuple(parse_url("peer URL", url) for url in member.peer_urls)
+            if id == self.member_id:
+                self.addresses = addresses
+            elif id in self._links:
                 self._links[id].addresses = addresses
-            elif id != self.member_id:
+            else:
                 self._add_link(id, addresses)
 
     def _add_link(self, id: int, addresses: Addresses) -> None:
@@ -216,10 +200,8 @@ class TcpPeerTransport:
             link.start()
 
     def meet(self, id: int, addresses: Addresses) -> None:
-        """Connects to an unknown member that has sent its addresses in a MEET. Raises ValueError above MAX_LINKS."""
+        """Connects to an unknown member that has sent its addresses."""
         if id not in self._links:
-            if len(self._links) >= MAX_LINKS:
-                raise ValueError(f"member {id:x} is not in this cluster, which has {len(self._links)} others")
             self._add_link(id, addresses)
 
     def is_up(self, member_id: int) -> bool:
@@ -230,9 +212,6 @@ class TcpPeerTransport:
     def up_s(self, member_id: int) -> float:
         """Returns for how many seconds the link to that member has been up, or 0 if it is down."""
         return asyncio.get_running_loop().time() - self._links[member_id].up_since if self.is_up(member_id) else 0.0
-
-    def is_removed(self, member_id: int) -> bool:
-        return member_id in self._removed
 
     def send(self, messages: Sequence[PeerMessage]) -> None:
         """Encodes and writes the messages, with one write per member. Drops what cannot be sent now."""
@@ -289,23 +268,19 @@ class TcpPeerTransport:
         if link is not None:
             link.on_peer_connected()
 
-    def on_verified(self, member_id: int) -> None:
-        """Records that the member has accepted this one."""
-        self._has_proof = True
-        self._unverified.pop(member_id, None)
+    def log_rejection(self, reason: str) -> None:
+        """Logs once why an incoming connection was not accepted. It is no warning, because the dialer warns itself."""
+        if reason not in self._logged_rejections and len(self._logged_rejections) < MAX_LOGGED_STRANGERS:
+            self._logged_rejections[reason] = None
+            log.info("rejected a peer: %s", reason)
 
-    def on_unverified(self, member_id: int, error: PeerAuthenticationError | IncompatibleVersionError) -> None:
-        """Handles a peer that failed to authenticate, or has an incompatible protocol version. This is logged once.
-
-        Another process may be using the port of a stopped member, so this member keeps running if any peer has accepted
-        it before. A starting member that cannot reach a quorum because of such failures has the wrong secret or
-        version, and stops.
-        """
-        if member_id not in self._unverified:
-            log.warning("peer %x: %s", member_id, error)
-            self._unverified[member_id] = None
-        if not self._has_proof and 2 * len(self._unverified) >= len(self._links) + 1:
-            self.failed(PeerRejectedError(f"member {member_id:x}: {error}"))
+    def has_room_for(self, member_id: int) -> bool:
+        """Returns whether a member may be accepted. Each one costs a link, and a log ID in the data directory."""
+        identity = self.gatekeeper.identity
+        if self.has_peer(member_id) or member_id in identity.peer_log_ids or member_id in identity.membership.removed:
+            return True
+        current = [id for id in identity.peer_log_ids if id not in identity.membership.removed]
+        return len(current) < MAX_LINKS
 
     def has_peer(self, member_id: int) -> bool:
         """Returns whether the cluster has another member with this id."""
@@ -319,6 +294,26 @@ class TcpPeerTransport:
             incoming.abort()
         for link in self._links.values():
             await link.stop()
+
+
+class _NotAcceptedError(Exception):
+    """The gatekeeper has not accepted the peer."""
+
+
+def _describe_failed_dial(error: Exception) -> str:
+    """Returns what an administrator must correct after a failed dial, or "" if the peer may just be down."""
+    if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError):
+        return (
+            f"the TLS handshake has failed: {error}. All members need https peer URLs, and certificates from the CA in "
+            "--peer-trusted-ca-file that are valid for these URLs"
+        )
+    if isinstance(error, ValueError):
+        return (
+            "another program responds at that URL. Correct the URL with `etcdctl member update`, or stop that program"
+        )
+    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return "this member's disk is full, so it cannot store the peer's log ID. Free some space"
+    return ""
 
 
 class _Link:
@@ -336,8 +331,6 @@ class _Link:
         self._held_bytes = 0
         self._redial = asyncio.Event()
         """Event that is set if the peer has connected to this member since the last dial began."""
-        self._is_unknown = False
-        """Whether the peer has just rejected this member as unknown."""
         self.snapshots: SnapshotSender | None = None
         """None while the link is down."""
         self.up_since = 0.0
@@ -409,13 +402,12 @@ class _Link:
                 self._owner.reachable(self._peer)
                 failures = 0
                 await self._read_responses(reader)
-            except (PeerRejectedError, MemberRemovedError) as rejection:
-                self._owner.failed(rejection)
-                return
-            except (PeerAuthenticationError, IncompatibleVersionError) as error:
-                self._owner.on_unverified(self._peer, error)
+            except _NotAcceptedError:
+                pass  # the gatekeeper has logged the reason
             except (OSError, TimeoutError, asyncio.IncompleteReadError, ValueError) as error:
                 log.debug("peer %x: %s", self._peer, error)
+                if self._writer is None:
+                    self._owner.gatekeeper.on_unreachable(self._peer, _describe_failed_dial(error))
             finally:
                 self._is_dialing = False
                 if self._pop_buffered():
@@ -462,24 +454,17 @@ class _Link:
         return self.addresses[self._attempt % len(self.addresses)]
 
     async def _handshake(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Performs the handshake."""
-        owner = self._owner
-        is_meeting, self._is_unknown = self._is_unknown, False
-        hello = encode_hello(Hello(owner.cluster_id, owner.member_id, self._peer, owner.incarnation, is_meeting))
-        response, payload = await send_hello(reader, writer, hello, owner.secret)
-        reason = payload.decode("utf-8", "replace")
-        if response.is_final and reason == MemberRemovedError.message:
-            raise MemberRemovedError
-        if response.is_challenge or response.is_final:
-            raise PeerRejectedError(SECRET_IS_MISSING if response.is_challenge else reason)
-        if not response.is_welcome:
-            self._is_unknown = not is_meeting
-            raise ValueError(reason)
-        if not owner.incarnations.matches(self._peer, response.incarnation):
-            raise ValueError(lost_state_message(self._peer))
-        negotiate_version(owner.limits.versions, payload)  # this release has only one version to choose
-        owner.on_verified(self._peer)
-        if is_meeting:
+        """Performs the handshake. Raises _NotAcceptedError, or the errors of the connection and of the data directory."""
+        owner, gatekeeper = self._owner, self._owner.gatekeeper
+        own = encode_hello(gatekeeper.build_hello(self._peer))
+        try:
+            peer = decode_hello(await send_hello(reader, writer, own, owner.secret))
+        except PeerAuthenticationError:
+            gatekeeper.on_response(self._peer, None)
+            raise _NotAcceptedError from None
+        if not gatekeeper.on_response(self._peer, peer):
+            raise _NotAcceptedError
+        if peer.needs_addresses:
             writer.write(encode_addresses(owner.addresses))
 
     def cancel(self) -> None:
@@ -506,7 +491,7 @@ class _Incoming(asyncio.Protocol):
         self._splitter = MessageSplitter(owner.limits.max_message_bytes)
         self._snapshots: SnapshotAcceptor | None = None
         self._hello = self._challenge = self._nonce = b""
-        self._is_welcome = False
+        self._is_accepted = False
         self._is_meeting = False
         """Whether the next message contains the sender's addresses."""
         self.sender = 0
@@ -547,22 +532,25 @@ class _Incoming(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         self._owner.received_bytes[self.sender] += len(data)
         try:
-            if not self._is_welcome:
+            if not self._is_accepted:
                 self._buffer += data
                 if not self._handshake():
                     return
                 data = self._take(len(self._buffer))
             for chunks in self._splitter.split(data):
                 self._on_message(*chunks)
-        except ValueError as error:
-            log.warning("peer connection closed: %s", error)
+        except (ValueError, OSError) as error:
+            if self._is_accepted:
+                log.warning("peer connection closed: %s", error)
+            else:
+                self._owner.log_rejection(str(error))
             self.close()
         except Exception:
             log.exception("closing the connection of member %x: its message caused an exception", self.sender)
             self.close()
 
     def _handshake(self) -> bool:
-        """Continues the handshake. Returns whether the other side has been accepted. Raises ValueError."""
+        """Continues the handshake. Returns whether the other side has been accepted. Raises ValueError or OSError."""
         owner = self._owner
         if not self._hello:
             self._hello = self._take(HELLO_BYTES)
@@ -570,7 +558,7 @@ class _Incoming(asyncio.Protocol):
                 decode_hello(self._hello)
             if self._hello and owner.secret is not None:
                 self._challenge = os.urandom(NONCE_BYTES)
-                self._write(encode_challenge(self._challenge))
+                self._write(encode_response(ResponseKind.CHALLENGE, self._challenge))
         if not self._hello:
             return False
         if owner.secret is None:
@@ -580,8 +568,8 @@ class _Incoming(asyncio.Protocol):
             return False
         self._nonce = proof[:NONCE_BYTES]
         if not owner.secret.is_proof(proof[NONCE_BYTES:], DIALER, self._hello, self._challenge, self._nonce):
-            self._reject("the secrets differ: --peer-secret-file must have the same content on all members")
-            return False
+            self._write(encode_response(ResponseKind.REJECTION, SECRETS_DIFFER.encode()))
+            raise ValueError(SECRETS_DIFFER)
         return self._respond()
 
     def _take(self, size: int) -> bytes:
@@ -596,50 +584,34 @@ class _Incoming(asyncio.Protocol):
         """Responds to the HELLO, after authentication if there is a secret. Returns whether the peer is accepted."""
         owner = self._owner
         if self._hello == encode_join():
-            self._write(self._with_proof(encode_welcome(owner.incarnation, owner.describe())))
+            self._send_response(owner.describe())
             self.close()
             return False
-        hello = decode_hello(self._hello)
-        if hello.cluster_id != owner.cluster_id:
-            self._reject(f"cluster ID mismatch: this is cluster {owner.cluster_id:x}, not {hello.cluster_id:x}")
-        elif hello.to != owner.member_id:
-            self._reject(f"this is member {owner.member_id:x}, not {hello.to:x}")
-        elif owner.is_removed(hello.sender):
-            self._reject(MemberRemovedError.message, sends_proof=True)
-        elif hello.sender == owner.member_id or not (hello.is_meeting or owner.has_peer(hello.sender)):
-            # The sender may have been added a moment ago, unknown to this member. It will retry with a MEET.
-            self._reject(f"member {hello.sender:x} is not in this cluster", is_final=False, sends_proof=True)
-        elif not owner.incarnations.matches(hello.sender, hello.incarnation):
-            self._reject(lost_state_message(hello.sender), sends_proof=True)
-        else:
-            self._stop_timer()
-            self._write(self._with_proof(encode_welcome(owner.incarnation, encode_versions(owner.limits.versions))))
-            self._is_welcome = True
-            self._snapshots = SnapshotAcceptor(self._send_ack)
-            self._is_meeting = hello.is_meeting
-            self.sender = hello.sender
-            owner.on_peer_connected(hello.sender)
-        return self._is_welcome
+        peer = decode_hello(self._hello)
+        if not owner.has_room_for(peer.sender):
+            raise ValueError(f"it is not in this cluster, and this member already knows {MAX_LINKS} others")
 
-    def _reject(self, reason: str, *, is_final: bool = True, sends_proof: bool = False) -> None:
-        """Rejects the connection.
+        # The response shows what this member knew before. It is sent only when the peer's log ID is durable.
+        own = owner.gatekeeper.build_hello(peer.sender)._replace(needs_addresses=not owner.has_peer(peer.sender))
+        is_accepted = owner.gatekeeper.on_hello(peer)
+        self._send_response(encode_hello(own))
+        if not is_accepted:
+            raise ValueError(f"member {peer.sender:x} of cluster {peer.cluster_id:x}, whose log says why")
 
-        With `sends_proof` it sends a proof. That is safe only if this is the member that was dialed; otherwise the proof
-        could be misused.
-        """
-        log.warning("rejected a peer: %s", reason)
-        response = encode_rejection(self._owner.incarnation, reason, is_final=is_final)
-        self._write(
-            self._with_proof(response) if sends_proof or self._owner.secret is None else response + bytes(PROOF_BYTES)
-        )
-        self.close()
+        self._stop_timer()
+        self._is_accepted = True
+        self._snapshots = SnapshotAcceptor(self._send_ack)
+        self._is_meeting = own.needs_addresses
+        self.sender = peer.sender
+        owner.on_peer_connected(peer.sender)
+        return True
 
-    def _with_proof(self, response: bytes) -> bytes:
-        """Returns the response, followed by this member's proof if there is a secret."""
-        secret = self._owner.secret
-        if secret is None:
-            return response
-        return response + secret.prove(ACCEPTOR, self._hello, self._challenge, self._nonce, response)
+    def _send_response(self, payload: bytes) -> None:
+        """Sends the RESPONSE, followed by this member's proof if there is a secret."""
+        response, secret = encode_response(ResponseKind.RESPONSE, payload), self._owner.secret
+        if secret is not None:
+            response += secret.prove(ACCEPTOR, self._hello, self._challenge, self._nonce, response)
+        self._write(response)
 
     def _write(self, data: bytes) -> None:
         assert self._transport is not None

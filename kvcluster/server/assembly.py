@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import TYPE_CHECKING, Any
 
 from kvcluster.config import ServerConfig
@@ -13,6 +14,11 @@ if TYPE_CHECKING:
     from kvcluster.rpc import RpcServices
     from kvcluster.server.listener import ClientListener
     from kvcluster.support.security.tls import ReloadingTls
+
+
+def draw_id() -> int:
+    """Returns a random number from 1 to 2**63 - 1."""
+    return int.from_bytes(os.urandom(8), "big") >> 1 or 1  # importing `secrets` would load random and OpenSSL
 
 
 def request_timeout_ms(config: ServerConfig) -> int:

@@ -1,7 +1,9 @@
 """A member's data directory (--data-dir): its WAL, and its identity in member.json.
 
-first start     flags ──▶ configuration ──▶ an empty log, then member.json
-later starts    member.json ──▶ configuration; the flags --initial-… are ignored, as in etcd
+first start     flags ──▶ configuration and identity ──▶ an empty log, then member.json
+later starts    member.json ──▶ configuration and identity; the flags --initial-… are ignored, as in etcd
+
+member.json is written again whenever the identity changes (kvcluster/peer/identity.py).
 
 Upstream: server/storage/datadir.
 """
@@ -16,6 +18,8 @@ from typing import Any
 from kvcluster.config import MEMBER_FILE, ServerConfig
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.member import MemberConfig, MemberRecord
+from kvcluster.peer.identity import Identity, build_identity, identity_from_json, identity_to_json
+from kvcluster.peer.protocol import HistoryId
 from kvcluster.server.assembly import common_fields
 from kvcluster.support.process.own_dir import find_data_dir_warning, read_own_file
 from kvcluster.wal import LOCK_FILE, DirFiles, DiskStorage
@@ -67,10 +71,23 @@ class DataDir:
                 self._files.close()
                 raise CorruptLogError(str(directory.absolute() / MEMBER_FILE), f"is corrupt: {error}") from None
 
-    @property
-    def log_id(self) -> int:
-        """A random number that identifies this log to the other members."""
-        return int(self._member["log_id"])
+    def read_identity(self, member: MemberConfig) -> Identity:
+        """Returns the stored identity of the member that `find_config` has returned. Raises CorruptLogError."""
+        try:
+            if "identity" in self._member:
+                return identity_from_json(member.cluster_id, member.id, self._member["identity"])
+            # A directory from before history IDs. All members of its cluster get the same one.
+            history_id = HistoryId(founding=member.cluster_id)
+            return build_identity(member, int(self._member["log_id"]), history_id)
+        except (ValueError, TypeError, LookupError) as error:
+            path = Path(self._config.data_dir).absolute() / MEMBER_FILE
+            raise CorruptLogError(str(path), f"is corrupt: {error!r}") from None
+
+    def save_identity(self, identity: Identity) -> None:
+        """Makes the member's identity durable. Raises OSError."""
+        self._member["identity"] = identity_to_json(identity)
+        self._member.pop("log_id", None)  # so that an older version, which would ignore the identity, cannot start
+        self._files.write(MEMBER_FILE, [json.dumps(self._member, indent=2).encode()])
 
     def find_config(self, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig | None:
         """Returns the configuration of a restarting member, with its current name and client URLs; None on a first start."""
@@ -92,8 +109,8 @@ class DataDir:
             **common_fields(self._config, incarnation),
         )
 
-    def open_log(self, member: MemberConfig) -> DiskStorage:
-        """Opens the log, or creates it for a new member. Raises CorruptLogError, ConfigError, OSError."""
+    def open_log(self, member: MemberConfig, identity: Identity) -> DiskStorage:
+        """Opens the log, or creates it and stores `identity` for a new member. Raises CorruptLogError, ConfigError, OSError."""
         voters = [] if member.joins_cluster_id else [record.id for record in member.members]
         is_new = not self._member
         try:
@@ -107,10 +124,9 @@ class DataDir:
             self._member = {
                 "id": member.id,
                 "joins_cluster_id": member.joins_cluster_id,
-                "log_id": member.incarnation,
                 "members": [[record.id, record.name, record.peer_urls, record.is_learner] for record in member.members],
             }
-            self._files.write(MEMBER_FILE, [json.dumps(self._member, indent=2).encode()])
+            self.save_identity(identity)
         return storage
 
     def rename(self, path: Path) -> None:

@@ -122,8 +122,7 @@ class EventLog:
 
     def _name_of(self, id: int) -> str:
         """Returns a member's name, or its ID if it has not published a name."""
-        records = (*self._member.members(), *self._member.config.members)
-        return next((record.name for record in records if record.id == id and record.name), f"{id:x}")
+        return self._member.find_name(id) or f"{id:x}"
 
     def _info(self, message: str, *arguments: object) -> None:
         log.info(f"%s {message}", self._member.name, *arguments, stacklevel=2)

@@ -4,7 +4,7 @@
     kvcluster serve --name m3 --initial-cluster-state existing --initial-cluster m0=…,…,m3=…
         queries the other members ─▶ finds its own entry by its peer URLs ─▶ starts with an empty log, and receives the data
 
-A member without --data-dir cannot be restarted: remove it, and add a new one.
+The new member also learns the history ID and the log IDs of its peers from the member that responds, its *sponsor*.
 
 Upstream: server/etcdserver/bootstrap.go and cluster_util.go.
 """
@@ -18,79 +18,101 @@ from typing import Any
 from kvcluster.config import ServerConfig, parse_url
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member, MemberConfig, MemberRecord
+from kvcluster.peer.gatekeeper import explain_lost_log
 from kvcluster.peer.handshake import fetch_membership
+from kvcluster.peer.identity import (
+    Identity,
+    build_joining_identity,
+    find_joining_member,
+    has_started_before,
+    identity_from_json,
+    identity_to_json,
+)
 from kvcluster.peer.secret import PeerSecret
-from kvcluster.server.assembly import common_fields
+from kvcluster.server.assembly import common_fields, draw_id
 
 
-def describe_membership(member: Member) -> bytes:
-    """Encodes the membership as JSON, for a joining member."""
-    rows = [[record.id, record.name, list(record.peer_urls), record.is_learner] for record in member.members()]
-    return json.dumps({"cluster_id": member.cluster_id, "members": rows}).encode()
+def describe_membership(member: Member, identity: Identity) -> bytes:
+    """Encodes what a joining member needs to know, as JSON."""
+    description = {
+        "cluster_id": identity.cluster_id,
+        "sponsor": identity.member_id,
+        "identity": identity_to_json(identity),
+        "members": [[id, member.find_name(id)] for id in identity.membership.members],
+    }
+    return json.dumps(description).encode()
 
 
-async def build_joining_config(
+async def join(
     config: ServerConfig,
     client_urls: tuple[str, ...],
     incarnation: int,
     client_context: Any = None,
     secret: PeerSecret | None = None,
-) -> MemberConfig:
-    """Builds the configuration of a joining member. Raises ConfigError.
+) -> tuple[MemberConfig, Identity]:
+    """Returns the configuration and the identity of a joining member. Raises ConfigError.
 
-    A lagging member may not know the new member yet, so the first response that matches is used.
+    A lagging member may not know the new member yet, and a stranger may respond at one of the URLs. So the first
+    response that matches is used.
     """
     mismatch: ConfigError | None = None
-    async for membership in _fetch_memberships(config, client_context, secret):
+    async for sponsor, names in _fetch_memberships(config, client_context, secret):
         try:
-            return _build_config(config, client_urls, incarnation, membership)
+            own_id = _find_own_id(config, sponsor)
         except ConfigError as error:
             mismatch = mismatch or error
+            continue
+        records = []
+        for id, member in sponsor.membership.members.items():
+            record = MemberRecord(id, names.get(id, ""), member.peer_urls, (), member.is_learner)
+            records.append(record._replace(name=config.name, client_urls=client_urls) if id == own_id else record)
+        member_config = MemberConfig(
+            id=own_id, members=tuple(records), joins_cluster_id=sponsor.cluster_id, **common_fields(config, incarnation)
+        )
+        return member_config, build_joining_identity(sponsor, own_id, log_id=draw_id())
     raise mismatch or ConfigError("--initial-cluster: no other member is listed")
 
 
-def _build_config(
-    config: ServerConfig, client_urls: tuple[str, ...], incarnation: int, membership: dict[str, Any]
-) -> MemberConfig:
-    """Builds the configuration from a peer's membership. Raises ConfigError if it does not match the flags."""
-    records = [
-        MemberRecord(id, name, tuple(urls), (), bool(is_learner))
-        for id, name, urls, is_learner in membership["members"]
-    ]
-    wanted = sorted(config.initial_advertise_peer_urls)
-    own = next((record for record in records if sorted(record.peer_urls) == wanted), None)
-    if own is None:
+def _find_own_id(config: ServerConfig, sponsor: Identity) -> int:
+    """Returns the joining member's ID in the sponsor's membership. Raises ConfigError if that does not match the flags."""
+    wanted = ",".join(sorted(config.initial_advertise_peer_urls))
+    own_id = find_joining_member(sponsor, config.initial_advertise_peer_urls)
+    if own_id is None:
         raise ConfigError(
-            f"--initial-cluster-state: the cluster has no member with the peer URLs {', '.join(wanted)}; add it first "
+            f"--initial-cluster-state: the cluster has no member with the peer URLs {wanted}; add it first "
             "(etcdctl member add)"
         )
     named = sorted(sorted(urls) for urls in config.members().values())
-    actual = sorted(sorted(record.peer_urls) for record in records)
+    actual = sorted(sorted(member.peer_urls) for member in sponsor.membership.members.values())
     if named != actual:
         raise ConfigError(
             f"--initial-cluster: names {len(named)} members, but the cluster has {len(actual)}: "
             + ", ".join(url for urls in actual for url in urls)
         )
-    members = tuple(record._replace(name=config.name, client_urls=client_urls) if record is own else record
-                    for record in records)  # fmt: skip
-    return MemberConfig(
-        id=own.id, members=members, joins_cluster_id=membership["cluster_id"], **common_fields(config, incarnation)
-    )
+    if has_started_before(sponsor, own_id):
+        state = f"its data directory {config.data_dir} is empty" if config.data_dir else "it has no --data-dir"
+        raise ConfigError(
+            f"--initial-cluster-state: member {config.name} ({own_id:x}) has lost its log and its vote: it has run before, "
+            f"and {state}. {explain_lost_log(own_id, config.name, wanted)}"
+        )
+    return own_id
 
 
 async def _fetch_memberships(
     config: ServerConfig, client_context: Any, secret: PeerSecret | None
-) -> AsyncIterator[dict[str, Any]]:
-    """Yields the membership that each peer reports. Raises ConfigError if none of them responds."""
+) -> AsyncIterator[tuple[Identity, dict[int, str]]]:
+    """Yields the identity of each peer that responds, and the members' names by ID. Raises ConfigError if none responds."""
     failures = []
     has_response = False
     for url in [url for name, urls in config.members().items() if name != config.name for url in urls]:
         try:
-            membership = json.loads(await fetch_membership(parse_url("initial-cluster", url), client_context, secret))
-        except (OSError, ValueError, TimeoutError) as error:
+            response = json.loads(await fetch_membership(parse_url("initial-cluster", url), client_context, secret))
+            sponsor = identity_from_json(response["cluster_id"], response["sponsor"], response["identity"])
+            names = dict(response["members"])
+        except (OSError, ValueError, TimeoutError, TypeError, KeyError) as error:
             failures.append(f"{url}: {str(error) or type(error).__name__}")
         else:
             has_response = True
-            yield membership
+            yield sponsor, names
     if failures and not has_response:
         raise ConfigError(f"--initial-cluster: no cluster member is reachable ({'; '.join(failures)})")

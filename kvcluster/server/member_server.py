@@ -13,25 +13,27 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import socket
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from kvcluster.config import ServerConfig, is_https, parse_retention, parse_url
-from kvcluster.errors import MemberRemovedError, StoppedError
+from kvcluster.config import ServerConfig, is_https, parse_retention
+from kvcluster.errors import StoppedError
 from kvcluster.member import Member, MemberConfig, MemberRecord, member_id
 from kvcluster.member.force_new_cluster import remove_other_members
+from kvcluster.peer.gatekeeper import Gatekeeper, check_flags
+from kvcluster.peer.identity import Identity, build_identity, start_new_history
 from kvcluster.peer.secret import PeerSecret, read_secret
 from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage
 from kvcluster.rpc import RpcServices
-from kvcluster.server.assembly import build_listener, build_services, common_fields, request_timeout_ms
+from kvcluster.server.assembly import build_listener, build_services, common_fields, draw_id, request_timeout_ms
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
-from kvcluster.server.joining import build_joining_config, describe_membership
+from kvcluster.server.joining import describe_membership, join
 from kvcluster.server.keepalive import build_keepalive_policy
 from kvcluster.server.listener import ClientListener, bind_url, max_message_bytes, remove_file, url_of
 from kvcluster.server.peer_monitor import PeerMonitor
@@ -60,8 +62,11 @@ def build_member_config(config: ServerConfig, client_urls: tuple[str, ...], inca
     return MemberConfig(id=own.id, members=tuple(records), **common_fields(config, incarnation))
 
 
-def _addresses(records: Iterable[MemberRecord]) -> dict[int, tuple[tuple[str, int], ...]]:
-    return {record.id: tuple(parse_url("peer URL", url) for url in record.peer_urls) for record in records}
+def _find_own_peer_urls(config: ServerConfig) -> tuple[str, ...]:
+    """Returns the peer URLs that the flags give this member. A restart may leave out the flags --initial-…."""
+    if config.initial_advertise_peer_urls == ServerConfig.initial_advertise_peer_urls:
+        return config.listen_peer_urls
+    return config.initial_advertise_peer_urls
 
 
 class MemberServer:
@@ -146,32 +151,11 @@ class MemberServer:
         self._peer_context = build_peer_client_context(config.peer_tls) if config.peer_tls.is_on else None
         self._peer_secret = read_secret(config.peer_secret_file) if config.peer_secret_file else None
         self.client_url = urls[0]
-        incarnation = int.from_bytes(os.urandom(8), "big") >> 1  # importing `secrets` would load random and OpenSSL
-        client_urls = config.advertise_client_urls or urls
-        if config.data_dir:
-            from kvcluster.server.data_dir import DataDir  # noqa: PLC0415 - a member in memory needs no WAL
-
-            self._directory = DataDir(config)
-        directory = self._directory
-        member_config = directory.find_config(client_urls, incarnation) if directory else None
-        if member_config is None and config.initial_cluster_state == "existing":
-            member_config = await build_joining_config(
-                config, client_urls, incarnation, self._peer_context, self._peer_secret
-            )
-        elif member_config is None:
-            member_config = build_member_config(config, client_urls, incarnation)
-        storage: LogStorage
-        if directory is not None:
-            storage = directory.open_log(member_config)
-            if config.force_new_cluster:
-                remove_other_members(member_config, storage)
-        else:
-            voters = [] if member_config.joins_cluster_id else [record.id for record in member_config.members]
-            storage = MemoryStorage(voters)
-        member = Member(member_config, storage)
+        member_config, identity, storage = await self._open_storage(config.advertise_client_urls or urls)
+        member = Member(replace(member_config, founding_id=draw_id()), storage)
         self._driver = Driver(member, storage, tick_s=member_config.tick_ms / 1000)
         self._driver.slow_apply_s = config.warning_apply_duration_s
-        await self._start_peers(member_config, directory.log_id if directory else incarnation)
+        await self._start_peers(member_config, identity)
         self._warn_about_open_peer_port()
         services = self._build_services()
         self._driver.build_unauthenticated_services = partial(self._build_services, trusts_callers=True)
@@ -182,6 +166,37 @@ class MemberServer:
             await self._start_listener(services, sockets)
         if parse_retention(config.auto_compaction_mode, config.auto_compaction_retention):
             self._start_compactor()
+
+    async def _open_storage(self, client_urls: tuple[str, ...]) -> tuple[MemberConfig, Identity, LogStorage]:
+        """Finds out who this member is: from its data directory, from the cluster that it joins, or from its flags."""
+        config, incarnation = self.config, draw_id()
+        if config.data_dir:
+            from kvcluster.server.data_dir import DataDir  # noqa: PLC0415 - a member in memory needs no WAL
+
+            self._directory = DataDir(config)
+        directory = self._directory
+        member_config = directory.find_config(client_urls, incarnation) if directory else None
+        if directory is not None and member_config is not None:
+            identity = directory.read_identity(member_config)
+            check_flags(identity, config.name, _find_own_peer_urls(config), str(config.data_dir))
+        elif config.initial_cluster_state == "existing":
+            member_config, identity = await join(
+                config, client_urls, incarnation, self._peer_context, self._peer_secret
+            )
+        else:
+            member_config = build_member_config(config, client_urls, incarnation)
+            identity = build_identity(member_config, log_id=draw_id())
+
+        if directory is None:
+            voters = [] if member_config.joins_cluster_id else [record.id for record in member_config.members]
+            return member_config, identity, MemoryStorage(voters)
+        storage = directory.open_log(member_config, identity)
+        if config.force_new_cluster and (membership := remove_other_members(member_config, storage)) is not None:
+            # The new history comes first. After a crash in between, the log then cannot reach the former members.
+            identity = start_new_history(identity, membership, founding_id=draw_id())
+            directory.save_identity(identity)
+            storage.sync()
+        return member_config, identity, storage
 
     def _warn_about_open_peer_port(self) -> None:
         config = self.config
@@ -241,19 +256,23 @@ class MemberServer:
                 listening = self._bind(flag, url)
                 await listener.serve_http(listening, is_tls=is_https(url), has_gateway=has_gateway)
 
-    async def _start_peers(self, member_config: MemberConfig, log_id: int) -> None:
+    async def _start_peers(self, member_config: MemberConfig, identity: Identity) -> None:
         driver = self.driver
+        gatekeeper = Gatekeeper(
+            identity,
+            save=self._save_identity,
+            stop=driver.fail_soon,
+            last_index=driver.storage.last_index,
+            find_name=driver.member.find_name,
+            data_dir=str(self.config.data_dir),
+        )
         self._peers = driver.peers = TcpPeerTransport(
-            cluster_id=member_config.cluster_id,
-            member_id=member_config.id,
-            incarnation=log_id,
-            peers=_addresses(member_config.members),
+            gatekeeper,
             deliver=driver.deliver,
             unreachable=driver.unreachable,
             reachable=driver.reachable,
-            failed=driver.fail,
             chunk_arrived=driver.wake,
-            describe=lambda: describe_membership(self.member),
+            describe=lambda: describe_membership(self.member, gatekeeper.identity),
             client_context=self._peer_context,
             secret=self._peer_secret,
         )
@@ -271,16 +290,19 @@ class MemberServer:
             await self._peers.serve(listening, self._peer_tls.context if self._peer_tls and is_https(url) else None)
         self._peers.start()
         ids = sorted(record.id for record in member_config.members)
-        if member_config.id == ids[0] and len(ids) > 1 and not member_config.joins_cluster_id:
+        is_founding = not member_config.joins_cluster_id and not identity.membership.version
+        if is_founding and member_config.id == ids[0] and len(ids) > 1:
             self._tasks.start(self._campaign_when_connected(self._peers, ids[1:]))
+
+    def _save_identity(self, identity: Identity) -> None:
+        if self._directory is not None:
+            self._directory.save_identity(identity)
 
     def _observe_membership(self) -> None:
         """Connects to new members, and stops this member if it was removed."""
-        member = self.member
-        if member.is_removed:
-            self.driver.fail_soon(MemberRemovedError())
-        elif self._peers is not None and member.membership.members:
-            self._peers.set_peers(_addresses(member.members()), member.membership.removed)
+        assert self._peers is not None
+        self._peers.gatekeeper.on_membership(self.member.membership)
+        self._peers.update_links()
 
     async def _campaign_when_connected(self, peers: TcpPeerTransport, peer_ids: list[int]) -> None:
         """Campaigns as soon as a quorum is connected, so that a new cluster need not wait for an election timeout.

@@ -6,14 +6,16 @@ Upstream: etcdutl/snapshot (etcdutl snapshot restore).
 from __future__ import annotations
 
 import hashlib
-import os
 from dataclasses import replace
 from pathlib import Path
 
 from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError, CorruptSnapshotError
 from kvcluster.member.restore import convert_backup, export_snapshot
+from kvcluster.peer.identity import build_identity
+from kvcluster.peer.protocol import HistoryId
 from kvcluster.raft import ConfState, HardState, Snapshot
+from kvcluster.server.assembly import draw_id
 from kvcluster.server.data_dir import DataDir
 from kvcluster.server.member_server import build_member_config
 from kvcluster.support.process.own_dir import check_not_link, make_data_dir
@@ -64,12 +66,13 @@ def restore_snapshot(config: ServerConfig, database: bytes, *, bump_revision: in
         unfinished = target / UNFINISHED_DIR
     if not is_new and any(path != unfinished for path in target.iterdir()):
         raise ConfigError(f"--data-dir: {target} is not empty")
-    member = build_member_config(config, (), int.from_bytes(os.urandom(8), "big") >> 1)
+    member = build_member_config(config, (), draw_id())
+    identity = build_identity(member, draw_id(), HistoryId(snapshot=_hash_snapshot(database, bump_revision)))
     state = convert_backup(database, member.members, bump_revision)
     _remove(unfinished)
     directory = DataDir(replace(config, data_dir=str(unfinished)))
     try:
-        log = directory.open_log(member)
+        log = directory.open_log(member, identity)
         log.apply_snapshot(Snapshot(1, 1, ConfState(tuple(sorted(record.id for record in member.members))), state))
         log.set_hard_state(HardState(term=1, commit=1))
         log.sync()
@@ -81,6 +84,13 @@ def restore_snapshot(config: ServerConfig, database: bytes, *, bump_revision: in
     finally:
         directory.close()
         _remove(unfinished)
+
+
+def _hash_snapshot(database: bytes, bump_revision: int) -> int:
+    """Returns a nonzero 64-bit number that is equal for two members only if they begin with the same data."""
+    digest = hashlib.sha256(database)
+    digest.update(str(bump_revision).encode())
+    return int.from_bytes(digest.digest()[:8], "big") or 1
 
 
 def _remove(directory: Path) -> None:

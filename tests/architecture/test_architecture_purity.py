@@ -31,6 +31,7 @@ IMPURE = {"asyncio", "socket", "time", "random", "os", "threading", "logging", "
 """Modules of the standard library that do I/O, read clocks or return random numbers."""
 
 DECIDING = [
+    "kvcluster/peer/identity.py",
     "apiserver/explore/running/checkpoints.py",
     "apiserver/explore/running/durations.py",
     "apiserver/explore/running/experiment.py",

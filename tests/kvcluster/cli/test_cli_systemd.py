@@ -76,4 +76,6 @@ def is_notified(systemd: socket.socket) -> bool:
 async def assert_removed(member: subprocess.Popen[str]) -> None:
     _, log = await asyncio.to_thread(member.communicate, timeout=WAIT_S)
     assert member.returncode == 0, log
-    assert log.endswith("kvcluster: the member has been permanently removed from the cluster\n")
+    assert log.splitlines()[-1].startswith(
+        "kvcluster: the member has been permanently removed from the cluster. To use"
+    )

@@ -15,6 +15,7 @@ from kvcluster.peer.proxy import Proxy
 from kvcluster.peer.secret import PeerSecret
 from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import Entry, EntryType, Message, MessageType
+from tests.kvcluster.peer.gatekeepers import build_gatekeeper
 from tests.ports import free_ports
 
 DELAY_S = 0.05
@@ -38,8 +39,8 @@ class Net:
             url = f"http://127.0.0.1:{sock.getsockname()[1]}"
             self.links.routes[NAMES[id]] = (f"http://127.0.0.1:{ports[id]}", url)
             transport = self.transports[id] = TcpPeerTransport(
-                cluster_id=1, member_id=id, incarnation=id, peers={id: (("127.0.0.1", ports[id]),) for id in ports},
-                deliver=self.inboxes[id].put_nowait, unreachable=ignore, reachable=ignore, failed=ignore,
+                build_gatekeeper(id, {id: ("127.0.0.1", ports[id]) for id in ports}),
+                deliver=self.inboxes[id].put_nowait, unreachable=ignore, reachable=ignore,
                 secret=PeerSecret(bytes(32)),
             )  # fmt: skip
             await transport.serve(sock)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import socket
 import unittest.mock
 from collections.abc import AsyncIterator
@@ -12,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from kvcluster.apply import Membership
 from kvcluster.errors import ConfigError, PeerRejectedError
 from kvcluster.member import LeaseRequest, encode_peer_message
 from kvcluster.peer import snapshots, tcp
@@ -23,21 +25,26 @@ from kvcluster.peer.protocol import (
     RESPONSE_BYTES,
     VERSIONS,
     Hello,
+    ResponseKind,
     Versions,
+    decode_hello,
     encode_hello,
     encode_join,
-    encode_versions,
-    encode_welcome,
+    encode_response,
 )
 from kvcluster.peer.secret import PeerSecret, read_secret
 from kvcluster.peer.tcp import PeerLimits, TcpPeerTransport
 from kvcluster.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot, chunks_of
 from kvcluster.support.timing.histogram import Histogram
+from tests.kvcluster.peer.gatekeepers import CLUSTER, HISTORY, build_gatekeeper, build_members
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
-CLUSTER = 0xC1
-WELCOME_BYTES = RESPONSE_BYTES + len(encode_versions(VERSIONS))
+WELCOME_BYTES = RESPONSE_BYTES + HELLO_BYTES
+
+
+def hello(sender: int, to: int, log_id: int = 100) -> bytes:
+    return encode_hello(Hello(CLUSTER, sender, to, HISTORY, log_id))
 
 
 class Member:
@@ -47,28 +54,34 @@ class Member:
         self,
         id: int,
         addresses: dict[int, tuple[str, int]],
-        incarnation: int,
-        cluster_id: int,
         secret: PeerSecret | None,
         limits: PeerLimits,
+        **identity: Any,
     ) -> None:
         self.inbox: asyncio.Queue[Any] = asyncio.Queue()
         self.unreachable: asyncio.Queue[int] = asyncio.Queue()
         self.reachable: asyncio.Queue[int] = asyncio.Queue()
         self.rejection: asyncio.Future[PeerRejectedError] = asyncio.get_running_loop().create_future()
         self.transport = TcpPeerTransport(
-            cluster_id=cluster_id,
-            member_id=id,
-            incarnation=incarnation,
-            peers={id: (address,) for id, address in addresses.items()},
+            build_gatekeeper(id, addresses, stop=self._on_stopped, **identity),
             deliver=self.inbox.put_nowait,
             unreachable=self.unreachable.put_nowait,
             reachable=self.reachable.put_nowait,
-            failed=lambda error: None if self.rejection.done() else self.rejection.set_result(error),
             describe=lambda: b"the members",
             secret=secret,
             limits=limits,
         )
+
+    def _on_stopped(self, error: Any) -> None:
+        if not self.rejection.done():
+            self.rejection.set_result(error)
+
+    def apply_membership(self, addresses: dict[int, tuple[str, int]], removed: tuple[int, ...] = ()) -> None:
+        membership = Membership()
+        membership.version = self.transport.gatekeeper.identity.membership.version + 1
+        membership.members, membership.removed = build_members(addresses), dict.fromkeys(removed)
+        self.transport.gatekeeper.on_membership(membership)
+        self.transport.update_links()
 
 
 class Net:
@@ -80,10 +93,9 @@ class Net:
         self.members: list[Member] = []
         self.limits = PeerLimits(retry_s=0.01, handshake_s=WAIT_S)
 
-    async def start(
-        self, id: int, incarnation: int = 100, cluster_id: int = CLUSTER, secret: PeerSecret | None = None
-    ) -> Member:
-        member = Member(id, self.addresses, incarnation, cluster_id, secret, self.limits)
+    async def start(self, id: int, secret: PeerSecret | None = None, **identity: Any) -> Member:
+        """Starts a member. `identity` has further arguments of `build_gatekeeper`."""
+        member = Member(id, self.addresses, secret, self.limits, **identity)
         self.members.append(member)
         listening = self.sockets.pop(id, None)
         if listening is not None:
@@ -265,18 +277,31 @@ async def test_a_stopped_member_is_unreachable_until_it_starts(net: Net):
 
 
 async def test_a_member_that_restarts_without_its_log_is_rejected(net: Net):
-    """A member that has lost its log must not vote again. Members remember the first incarnation, whoever has connected."""
-    one, two = await net.start(1), await net.start(2, incarnation=100)
+    """A member that has lost its log must not vote again. Members remember the first log ID, whoever has connected."""
+    one, two = await net.start(1), await net.start(2, log_id=100)
     await exchange(two, one, append(2, 1))
     await two.transport.stop()
-    again = await net.start(2, incarnation=101)
+    again = await net.start(2, log_id=101)
     rejection = await again.rejection
-    assert "member 2 has restarted without its data" in str(rejection)
-    assert "may not rejoin the cluster under its old identity" in str(rejection)
+    assert "member 2 has lost its log and its vote" in str(rejection)
     assert isinstance(rejection, PeerRejectedError)
     again.transport.send([append(2, 1)])
     assert one.inbox.empty()
     assert not one.rejection.done()
+
+
+async def test_no_message_passes_before_the_log_id_of_the_peer_is_stored(net: Net, caplog):
+    save = unittest.mock.Mock(side_effect=OSError(errno.ENOSPC, "No space left on device"))
+    one, two = await net.start(1, save=save), await net.start(2)
+    for _ in range(3):
+        one.transport.send([append(1, 2)])
+        two.transport.send([append(2, 1)])
+        assert (await one.unreachable.get(), await two.unreachable.get()) == (2, 1)
+    save.side_effect = None
+    await exchange(one, two, append(1, 2, 9))
+    await exchange(two, one, append(2, 1, 9))
+    assert save.call_args.args[0].peer_log_ids == {2: 100}
+    assert sum("disk is full" in message for message in caplog.messages) == 1
 
 
 async def test_members_meet_if_only_one_of_them_knows_the_other(net: Net):
@@ -287,9 +312,9 @@ async def test_members_meet_if_only_one_of_them_knows_the_other(net: Net):
     two = await net.start(2)
     await exchange(two, one, append(2, 1))
     await exchange(one, two, append(1, 2))
-    one.transport.set_peers({1: (everybody[1],)}, removed=())
+    one.apply_membership({1: everybody[1]})
     await exchange(one, two, append(1, 2))
-    one.transport.set_peers({1: (everybody[1],)}, removed=(2,))
+    one.apply_membership({1: everybody[1]}, removed=(2,))
     assert "permanently removed" in str(await two.rejection)
 
 
@@ -297,15 +322,14 @@ async def test_members_meet_if_only_one_of_them_knows_the_other(net: Net):
 async def test_a_member_that_sends_no_valid_address_is_not_met(net: Net, addresses: bytes):
     await net.start(1)
     reader, writer = await net.dial(1)
-    writer.write(encode_hello(Hello(CLUSTER, 9, 1, 1, is_meeting=True)) + LENGTH.pack(len(addresses)) + addresses)
+    writer.write(hello(9, 1) + LENGTH.pack(len(addresses)) + addresses)
     assert len(await reader.read()) == WELCOME_BYTES
     writer.close()
 
 
 async def test_members_of_consecutive_releases_exchange_messages(net: Net):
     one = await net.start(1)
-    net.limits = net.limits._replace(versions=Versions(VERSIONS.newest, VERSIONS.newest + 1))
-    two = await net.start(2)
+    two = await net.start(2, versions=Versions(VERSIONS.newest, VERSIONS.newest + 1))
     await exchange(one, two, append(1, 2))
     await exchange(two, one, append(2, 1))
 
@@ -315,12 +339,11 @@ async def test_a_member_without_a_common_protocol_version_stops_and_the_others_c
     one, two = await net.start(1), await net.start(2)
     await exchange(one, two, append(1, 2))
     await exchange(two, one, append(2, 1))
-    net.limits = net.limits._replace(versions=Versions(8, 9))
-    three = await net.start(3)
-    assert "of the peer protocol, and this member 8 to 9; upgrade by one release" in str(await three.rejection)
+    three = await net.start(3, versions=Versions(8, 9))
+    assert "of the peer protocol, and this member 8 to 9. Upgrade by one release" in str(await three.rejection)
     for _ in range(3):
         assert await one.unreachable.get() == 3
-    assert sum(message.startswith("peer 3: it speaks versions 8 to 9") for message in caplog.messages) in (1, 2)
+    assert sum(message.startswith("member 1 cannot use member 3 at http://") for message in caplog.messages) == 1
     assert not (one.rejection.done() or two.rejection.done())
     await exchange(one, two, append(1, 2))
     for member in net.members:
@@ -331,41 +354,56 @@ async def test_unknown_optional_messages_are_skipped(net: Net):
     one = await net.start(1)
     _, writer = await net.dial(1)
     messages = [bytes([FIRST_OPTIONAL_KIND]) + b"of a newer release", encode_peer_message(append(2, 1))]
-    writer.write(encode_hello(Hello(CLUSTER, 2, 1, 5)) + b"".join(LENGTH.pack(len(data)) + data for data in messages))
+    writer.write(hello(2, 1) + b"".join(LENGTH.pack(len(data)) + data for data in messages))
     assert await one.inbox.get() == append(2, 1)
     writer.close()
 
 
-async def test_a_member_of_another_cluster_is_rejected(net: Net):
-    await net.start(1)
-    two = await net.start(2, cluster_id=0xC2)
-    assert str(await two.rejection) == "cluster ID mismatch: this is cluster c1, not c2"
+async def test_a_member_of_another_cluster_stops_only_if_a_majority_rejects_it():
+    net = Net(3)
+    one, stranger = await net.start(1), await net.start(3, cluster_id=0xC2)
+    for _ in range(3):
+        assert (await one.unreachable.get(), await stranger.unreachable.get()) == (3, 1)
+    assert not (one.rejection.done() or stranger.rejection.done())
+    two = await net.start(2)
+    assert "cluster ID mismatch: that URL belongs to cluster c1, and this member to c2" in str(await stranger.rejection)
+    await exchange(one, two, append(1, 2))
+    assert not (one.rejection.done() or two.rejection.done())
+    for member in net.members:
+        await member.transport.stop()
 
 
-@pytest.mark.parametrize(
-    ("hello", "text"),
-    [
-        (Hello(CLUSTER, 2, 3, 1), "this is member 1, not 3"),
-        (Hello(CLUSTER, 9, 1, 1), "member 9 is not in this cluster"),
-        (Hello(CLUSTER, 1, 1, 1), "member 1 is not in this cluster"),
-    ],
-)
-async def test_a_handshake_with_wrong_ids_is_rejected(net: Net, hello: Hello, text: str):
-    await net.start(1)
+@pytest.mark.parametrize(("sender", "to"), [(2, 3), (1, 1)])
+async def test_a_handshake_with_wrong_ids_is_rejected(net: Net, sender: int, to: int):
+    one = await net.start(1)
     reader, writer = await net.dial(1)
-    writer.write(encode_hello(hello))
+    message = encode_peer_message(append(sender, 1))
+    writer.write(hello(sender, to) + LENGTH.pack(len(message)) + message)
     response = await reader.read()
-    assert response[RESPONSE_BYTES:].decode() == text
+    assert decode_hello(response[RESPONSE_BYTES:]).sender == 1
+    assert one.inbox.empty()
     writer.close()
+
+
+async def test_unknown_members_cannot_grow_the_identity_without_limit(net: Net):
+    one = await net.start(1)
+    for sender in range(100, 100 + tcp.MAX_LINKS + 5):
+        reader, writer = await net.dial(1)
+        writer.write(hello(sender, 1))
+        await reader.read(1)
+        writer.close()
+    assert len(one.transport.gatekeeper.identity.peer_log_ids) == tcp.MAX_LINKS
+    two = await net.start(2)
+    await exchange(two, one, append(2, 1))
 
 
 @pytest.mark.parametrize(
     "data",
     [
-        b"GET / HTTP/1.1\r\nHost: example.\r\nAccept: */*\r\n\r\n",
-        encode_hello(Hello(CLUSTER, 2, 1, 5)) + LENGTH.pack(2**32 - 1) + b"x",
-        encode_hello(Hello(CLUSTER, 2, 1, 5)) + LENGTH.pack(5) + b"\x00noise",
-        encode_hello(Hello(CLUSTER, 2, 1, 5)) + LENGTH.pack(1) + b"\x07",
+        b"GET / HTTP/1.1\r\nHost: example.\r\nAccept: */*\r\nUser-Agent: a browser\r\n\r\n",
+        hello(2, 1) + LENGTH.pack(2**32 - 1) + b"x",
+        hello(2, 1) + LENGTH.pack(5) + b"\x00noise",
+        hello(2, 1) + LENGTH.pack(1) + b"\x07",
     ],
 )
 async def test_invalid_data_closes_only_its_own_connection(net: Net, data: bytes):
@@ -375,7 +413,7 @@ async def test_invalid_data_closes_only_its_own_connection(net: Net, data: bytes
     assert len(await reader.read()) in (0, WELCOME_BYTES)
     writer.close()
     assert one.inbox.empty()
-    two = await net.start(2, incarnation=5)
+    two = await net.start(2)
     await exchange(two, one, append(2, 1))
 
 
@@ -442,8 +480,8 @@ async def test_messages_to_a_member_that_does_not_read_are_dropped(net: Net):
     welcomed = asyncio.Event()
 
     async def welcome(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await reader.readexactly(40)
-        writer.write(tcp.encode_welcome(7, encode_versions(VERSIONS)))
+        await reader.readexactly(HELLO_BYTES)
+        writer.write(encode_response(ResponseKind.RESPONSE, hello(2, 1)))
         welcomed.set()
 
     silent_server = await asyncio.start_server(welcome, sock=net.sockets.pop(2), limit=1024)
@@ -504,7 +542,7 @@ async def test_a_new_address_is_used_for_the_next_connection(net: Net):
     one, two = await net.start(1), await net.start(2)
     await exchange(one, two, append(1, 2))
     new_socket = socket.create_server(("127.0.0.1", 0))
-    one.transport.set_peers({1: (net.addresses[1],), 2: (new_socket.getsockname()[:2],)}, ())
+    one.apply_membership({1: net.addresses[1], 2: new_socket.getsockname()[:2]})
     await exchange(one, two, append(1, 2, 1))
     await two.transport.stop()
     assert await one.unreachable.get() == 2
@@ -526,25 +564,18 @@ async def test_members_with_the_same_secret_exchange_messages(net: Net):
     assert await fetch_membership(net.addresses[1], secret=SECRET) == b"the members"
 
 
-async def test_a_member_without_the_secret_of_the_others_is_rejected(net: Net):
-    one, two = await net.start(1, secret=SECRET), await net.start(2)
-    assert "start this member with --peer-secret-file" in str(await two.rejection)
-    assert one.inbox.empty()
-
-
-async def test_a_member_with_a_secret_rejects_a_cluster_without_one(net: Net):
-    await net.start(1)
-    two = await net.start(2, secret=SECRET)
-    assert "does not use the secret" in str(await two.rejection)
-
-
-async def test_a_member_with_another_secret_fails_and_the_others_continue():
+@pytest.mark.parametrize(
+    ("secret", "wrong_secret"),
+    [(SECRET, OTHER_SECRET), (SECRET, None), (None, SECRET)],
+    ids=["other", "missing", "extra"],
+)
+async def test_a_member_with_the_wrong_secret_fails_and_the_others_continue(secret, wrong_secret):
     net = Net(3)
     async with asyncio.timeout(WAIT_S):
-        one, other = await net.start(1, secret=SECRET), await net.start(3, secret=OTHER_SECRET)
+        one, other = await net.start(1, secret), await net.start(3, wrong_secret)
         assert await one.unreachable.get() in (2, 3)
-        two = await net.start(2, secret=SECRET)
-        assert "the secrets differ" in str(await other.rejection)
+        two = await net.start(2, secret)
+        assert "Start all members with --peer-secret-file and the same file" in str(await other.rejection)
         await exchange(one, two, append(1, 2))
         await exchange(two, one, append(2, 1))
         assert not (one.rejection.done() or two.rejection.done())
@@ -553,7 +584,12 @@ async def test_a_member_with_another_secret_fails_and_the_others_continue():
 
 
 @pytest.mark.parametrize(
-    "response", [tcp.encode_rejection(7, "go away"), tcp.encode_welcome(7), tcp.encode_challenge(bytes(32))]
+    "response",
+    [
+        encode_response(ResponseKind.REJECTION, b"go away"),
+        encode_response(ResponseKind.RESPONSE, hello(2, 1)),
+        encode_response(ResponseKind.CHALLENGE, bytes(32)),
+    ],
 )
 async def test_another_process_on_a_stopped_members_port_learns_nothing(net: Net, response: bytes):
     """A member never sends messages to a process that cannot prove that it knows the secret, and does not stop because of it."""
@@ -563,7 +599,7 @@ async def test_another_process_on_a_stopped_members_port_learns_nothing(net: Net
     received: asyncio.Queue[bytes] = asyncio.Queue()
 
     async def pretend(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(response + tcp.encode_welcome(7) + bytes(32))
+        writer.write(response + encode_response(ResponseKind.RESPONSE, hello(2, 1)) + bytes(32))
         received.put_nowait(await reader.read())
         writer.close()
 
@@ -575,7 +611,7 @@ async def test_another_process_on_a_stopped_members_port_learns_nothing(net: Net
     other_process.close()
 
 
-@pytest.mark.parametrize("first", [encode_hello(Hello(CLUSTER, 2, 1, 100)), encode_join()])
+@pytest.mark.parametrize("first", [hello(2, 1), encode_join()])
 async def test_a_connection_without_a_proof_can_neither_read_nor_send(net: Net, first: bytes):
     one = await net.start(1, secret=SECRET)
     reader, writer = await net.dial(1)
@@ -589,19 +625,17 @@ async def test_a_connection_without_a_proof_can_neither_read_nor_send(net: Net, 
 
 async def test_a_proof_is_valid_for_one_connection_only(net: Net):
     """Every connection has a new challenge, so a recorded proof is useless."""
-    one = await net.start(1, secret=SECRET)
-    hello, nonce = encode_hello(Hello(CLUSTER, 2, 1, 100)), bytes(32)
+    await net.start(1, secret=SECRET)
+    first, nonce = hello(2, 1), bytes(32)
     reader, writer = await net.dial(1)
-    writer.write(hello)
+    writer.write(first)
     challenge = (await reader.readexactly(RESPONSE_BYTES + 32))[RESPONSE_BYTES:]
-    proof = nonce + SECRET.prove(b"dialer  ", hello, challenge, nonce)
+    proof = nonce + SECRET.prove(b"dialer  ", first, challenge, nonce)
     writer.write(proof)
-    assert await reader.readexactly(WELCOME_BYTES) == encode_welcome(
-        one.transport.incarnation, encode_versions(VERSIONS)
-    )
+    assert decode_hello((await reader.readexactly(WELCOME_BYTES))[RESPONSE_BYTES:]).sender == 1
     writer.close()
     reader, writer = await net.dial(1)
-    writer.write(hello + proof)
+    writer.write(first + proof)
     assert b"the secrets differ" in await reader.read()
     writer.close()
 

@@ -1,0 +1,266 @@
+"""Carries out the decisions of identity.py: stores a member's identity, logs each mismatch once, and stops the member.
+
+The TCP transport and the simulator share this class. Each message names the members, the URL or the data directory, and what
+the administrator can do. docs/store-service.md lists them.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection
+from contextlib import suppress
+
+from kvcluster.apply import Membership
+from kvcluster.errors import ConfigError, MemberRemovedError, PeerRejectedError
+from kvcluster.peer.identity import (
+    REJECTIONS,
+    Decision,
+    Identity,
+    Verdict,
+    build_hello,
+    decide,
+    find_rival,
+    follow_membership,
+)
+from kvcluster.peer.protocol import VERSIONS, Hello, Versions
+
+log = logging.getLogger(__name__)
+
+_REPLACE = (
+    "`etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory and "
+    "--initial-cluster-state=existing"
+)
+
+
+def check_flags(identity: Identity, name: str, peer_urls: Collection[str], data_dir: str) -> None:
+    """Raises ConfigError if the identity in a data directory gives one of the member's peer URLs to another member.
+
+    A URL that belongs to no member is no contradiction, because the member may have missed a `member update`.
+    """
+    own = identity.membership.members.get(identity.member_id)
+    if own is None:
+        return  # the member was removed, and stops for that reason
+    rival = find_rival(identity, peer_urls)
+    if rival is not None:
+        raise ConfigError(
+            f"--data-dir: {data_dir} contains the data of member {identity.member_id:x} at {','.join(own.peer_urls)}, but "
+            f"{name} is started with the peer URL {','.join(peer_urls)}, which belongs to member {rival:x}. Start each "
+            "member with its own data directory and its own peer URL"
+        )
+
+
+def explain_lost_log(id: int, name: str, peer_urls: str) -> str:
+    """Returns what an administrator can do for a member that has lost its log."""
+    return (
+        f"If its data still exists, start it with that --data-dir. Otherwise replace it: run `etcdctl member remove {id:x}` "
+        f"and `etcdctl member add {name} --peer-urls={peer_urls}`, and start it with an empty data directory and "
+        "--initial-cluster-state=existing"
+    )
+
+
+class Gatekeeper:
+    """Decides on the peers of one member.
+
+    Args:
+        identity: The member's identity at its start.
+        save: Makes an identity durable. It may raise OSError.
+        stop: Stops the member with an error.
+        last_index: Returns the index of the last entry in the member's log.
+        find_name: Returns the name of a member, or "" if it is unknown.
+        data_dir: The member's data directory, for messages; "" if its data is only in memory.
+        versions: The versions of the peer protocol that the member supports.
+    """
+
+    def __init__(
+        self,
+        identity: Identity,
+        *,
+        save: Callable[[Identity], object],
+        stop: Callable[[PeerRejectedError | MemberRemovedError], object],
+        last_index: Callable[[], int],
+        find_name: Callable[[int], str] = lambda id: "",
+        data_dir: str = "",
+        versions: Versions = VERSIONS,
+    ) -> None:
+        self.identity = identity
+        self._saved = identity
+        self._save = save
+        self._stop = stop
+        self._last_index = last_index
+        self._find_name = find_name
+        self._data_dir = data_dir
+        self._versions = versions
+        self._rejected_by: dict[int, None] = {}
+        self._warnings: dict[int, str] = {}
+        """The last warning about each peer whose link is down."""
+
+    def build_hello(self, to: int) -> Hello:
+        """Returns what this member tells the member `to`."""
+        return build_hello(self.identity, to, self._last_index(), self._versions)
+
+    def on_hello(self, peer: Hello) -> bool:
+        """Decides on a peer that has dialed this member, and has the secret if there is one. Returns whether it is accepted.
+
+        It warns of nothing, because this member dials its own peers too, and a stranger warns in its own log.
+
+        Raises:
+            OSError: The peer's log ID cannot be stored. The peer must get no response.
+        """
+        decision = decide(self.identity, self.build_hello(peer.sender), peer, rejected_by=())
+        if decision.must_stop:
+            self._stop_member(decision, peer.sender, peer)
+        self._commit(decision)
+        return decision.verdict is Verdict.ACCEPTED
+
+    def on_response(self, dialed: int, peer: Hello | None) -> bool:
+        """Decides on the response of a peer that this member has dialed. Returns whether the peer is accepted.
+
+        `peer` is None if the response shows that the two have different secrets, or that only one has a secret.
+
+        Raises:
+            OSError: The peer's log ID cannot be stored. The connection must carry no message.
+        """
+        decision = decide(self.identity, self.build_hello(dialed), peer, rejected_by=[*self._rejected_by, dialed])
+        if decision.verdict in REJECTIONS:
+            self._rejected_by[dialed] = None
+        else:
+            self._rejected_by.pop(dialed, None)
+        self._commit(decision)
+
+        if decision.must_stop:
+            self._stop_member(decision, dialed, peer)
+        elif decision.verdict is Verdict.ACCEPTED:
+            self._warnings.pop(dialed, None)
+        else:
+            self._warn(dialed, self._explain(decision.verdict, dialed, peer))
+        return decision.verdict is Verdict.ACCEPTED
+
+    def on_unreachable(self, dialed: int, problem: str = "") -> None:
+        """Records that a dial has brought no response. `problem` is logged once; it is empty if nothing listens there."""
+        self._rejected_by.pop(dialed, None)
+        if problem:
+            self._warn(dialed, problem)
+
+    def on_membership(self, applied: Membership) -> None:
+        """Follows the membership that the member has applied, and stops the member if it was removed."""
+        self.identity = follow_membership(self.identity, applied)
+        # The log has the change too, so a full disk loses nothing. The next handshake tries again.
+        with suppress(OSError):
+            self._store(self.identity)
+        if self.identity.member_id in self.identity.membership.removed:
+            self._stop(MemberRemovedError(self._explain_removal()))
+
+    def _commit(self, decision: Decision) -> None:
+        """Makes the identity of a decision durable, if the decision has changed it. Raises OSError."""
+        if decision.identity != self.identity:
+            self._store(decision.identity)
+            self.identity = decision.identity
+        else:
+            with suppress(OSError):
+                self._store(self.identity)
+
+    def _store(self, identity: Identity) -> None:
+        if identity != self._saved:
+            self._save(identity)
+            self._saved = identity
+
+    # ---- messages ----
+
+    def _warn(self, peer_id: int, problem: str) -> None:
+        if self._warnings.get(peer_id) != problem:
+            self._warnings[peer_id] = problem
+            own_name = self._describe(self.identity.member_id)
+            log.warning("%s cannot use %s: %s", own_name, self._describe_with_url(peer_id), problem)
+
+    def _stop_member(self, decision: Decision, peer_id: int, peer: Hello | None) -> None:
+        own_id = self.identity.member_id
+        if decision.verdict is Verdict.REMOVED:
+            self._stop(MemberRemovedError(self._explain_removal()))
+        elif decision.verdict is Verdict.LOST_LOG:
+            if self._data_dir:
+                cause = f"its data directory {self._data_dir} was emptied or replaced"
+            else:
+                cause = "it has restarted without --data-dir"
+            self._stop(
+                PeerRejectedError(
+                    f"{self._describe(own_id)} has lost its log and its vote: {cause}. It may not rejoin the cluster, "
+                    f"because {self._describe_with_url(peer_id)} knows it with another log. {self._explain_lost_log(own_id)}"
+                )
+            )
+        else:
+            message = (
+                f"a majority of the voters reject {self._describe(own_id)}. One of them is "
+                f"{self._describe_with_url(peer_id)}: {self._explain(decision.verdict, peer_id, peer)}"
+            )
+            if self._data_dir and decision.verdict in (Verdict.OTHER_CLUSTER, Verdict.OTHER_MEMBER):
+                message += f". The flags --initial-… count only if the data directory {self._data_dir} is empty"
+            elif self._data_dir:
+                message += f". This member's data directory is {self._data_dir}"
+            self._stop(PeerRejectedError(message))
+
+    def _explain(self, verdict: Verdict, dialed: int, peer: Hello | None) -> str:
+        """Returns why the link to a dialed member is down, and what to do."""
+        if peer is None:
+            return (
+                "the secrets differ, or only one of the two members has a secret. Start all members with "
+                "--peer-secret-file and the same file"
+            )
+        correct_url = f"If the URL is wrong, correct it with `etcdctl member update {dialed:x}`, or remove the member"
+        match verdict:
+            case Verdict.OTHER_VERSION:
+                return (
+                    f"it speaks versions {peer.versions.oldest} to {peer.versions.newest} of the peer protocol, and this "
+                    f"member {self._versions.oldest} to {self._versions.newest}. Upgrade by one release at a time, or "
+                    "stop all members and upgrade them together"
+                )
+            case Verdict.OTHER_CLUSTER:
+                return (
+                    f"cluster ID mismatch: that URL belongs to cluster {peer.cluster_id:x}, and this member to "
+                    f"{self.identity.cluster_id:x}. All founders need the same --initial-cluster and "
+                    f"--initial-cluster-token, and a later member needs --initial-cluster-state=existing. {correct_url}"
+                )
+            case Verdict.OTHER_MEMBER:
+                return (
+                    f"member {peer.sender:x} responds at that URL. Check the --data-dir of the process there; an added "
+                    f"member needs an empty one and --initial-cluster-state=existing. {correct_url}"
+                )
+            case Verdict.OTHER_HISTORY:
+                return (
+                    "its data has another history. One of the two members has the data directory of an earlier cluster, "
+                    "was restored from another snapshot, or was started with --force-new-cluster. Restore all members "
+                    f"from one snapshot, or replace the member with the wrong data: {_REPLACE}"
+                )
+            case Verdict.PEER_LOST_LOG:
+                return (
+                    "it has lost its log and its vote, because its data directory was emptied, replaced or left out. "
+                    + self._explain_lost_log(dialed)
+                )
+            case Verdict.UNKNOWN_HISTORY:
+                return (
+                    "the first election of the cluster was interrupted, so the two members cannot compare their histories "
+                    "yet. Start the other founders"
+                )
+        assert verdict is Verdict.PEER_REMOVED, verdict
+        return "it was removed from the cluster. Stop it"
+
+    def _explain_lost_log(self, id: int) -> str:
+        return explain_lost_log(id, self._find_name(id) or "NAME", self._list_urls(id))
+
+    def _explain_removal(self) -> str:
+        delete = f"delete its data directory {self._data_dir}, " if self._data_dir else ""
+        return (
+            f"{MemberRemovedError.message}. To use {self._describe(self.identity.member_id)} again, {delete}add it with "
+            "`etcdctl member add`, and start it with --initial-cluster-state=existing"
+        )
+
+    def _describe(self, id: int) -> str:
+        name = self._find_name(id)
+        return f"member {name} ({id:x})" if name else f"member {id:x}"
+
+    def _describe_with_url(self, id: int) -> str:
+        urls = self._list_urls(id)
+        return f"{self._describe(id)} at {urls}" if urls else self._describe(id)
+
+    def _list_urls(self, id: int) -> str:
+        member = self.identity.membership.members.get(id)
+        return "" if member is None else ",".join(member.peer_urls)

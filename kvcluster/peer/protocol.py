@@ -49,7 +49,7 @@ PONG = b"\0"
 ACK = b"\1"
 FIRST_OPTIONAL_KIND = 0x80
 
-_HELLO = struct.Struct(">8sQQQQQQ?Q?HH?")
+_HELLO = struct.Struct(">8sQQQQQQ?Q?HH??")
 _RESPONSE = struct.Struct(">8sBH")
 _NOT_A_MEMBER = "the peer is not a member of a kvcluster cluster"
 
@@ -98,6 +98,7 @@ class Hello(NamedTuple):
         receiver_log_id: The log ID with which the sender knows the receiver, or 0.
         is_receiver_removed: Whether the sender knows that the receiver was removed.
         versions: The protocol versions that the sender supports.
+        has_secret: Whether the dialer has a secret. If the acceptor has none, the dialer will not trust it.
         needs_addresses: Whether the acceptor does not know how to reach the dialer.
     """
 
@@ -110,6 +111,7 @@ class Hello(NamedTuple):
     receiver_log_id: int = 0
     is_receiver_removed: bool = False
     versions: Versions = VERSIONS
+    has_secret: bool = False
     needs_addresses: bool = False
 
 
@@ -137,6 +139,7 @@ def encode_hello(hello: Hello) -> bytes:
         hello.receiver_log_id,
         hello.is_receiver_removed,
         *hello.versions,
+        hello.has_secret,
         hello.needs_addresses,
     )
 
@@ -145,10 +148,10 @@ def decode_hello(data: bytes) -> Hello:
     """Decodes the HELLO at the start of `data`. Raises ValueError for other bytes."""
     if len(data) < HELLO_BYTES or not data.startswith(MAGIC):
         raise ValueError(_NOT_A_MEMBER)
-    _, cluster_id, sender, to, snapshot, founding, *about_logs, oldest, newest, needs_addresses = _HELLO.unpack_from(
-        data
-    )
-    log_id, has_entries, receiver_log_id, is_receiver_removed = about_logs
+    fields = _HELLO.unpack_from(data)
+    cluster_id, sender, to, snapshot, founding = fields[1:6]
+    log_id, has_entries, receiver_log_id, is_receiver_removed = fields[6:10]
+    oldest, newest, has_secret, needs_addresses = fields[10:]
     return Hello(
         cluster_id=cluster_id,
         sender=sender,
@@ -159,6 +162,7 @@ def decode_hello(data: bytes) -> Hello:
         receiver_log_id=receiver_log_id,
         is_receiver_removed=is_receiver_removed,
         versions=Versions(oldest, newest),
+        has_secret=has_secret,
         needs_addresses=needs_addresses,
     )
 

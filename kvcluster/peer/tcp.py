@@ -456,7 +456,7 @@ class _Link:
     async def _handshake(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Performs the handshake. Raises _NotAcceptedError, or the errors of the connection and of the data directory."""
         owner, gatekeeper = self._owner, self._owner.gatekeeper
-        own = encode_hello(gatekeeper.build_hello(self._peer))
+        own = encode_hello(gatekeeper.build_hello(self._peer)._replace(has_secret=owner.secret is not None))
         try:
             peer = decode_hello(await send_hello(reader, writer, own, owner.secret))
         except PeerAuthenticationError:
@@ -588,6 +588,9 @@ class _Incoming(asyncio.Protocol):
             self.close()
             return False
         peer = decode_hello(self._hello)
+        if peer.has_secret and owner.secret is None:
+            self._write(encode_response(ResponseKind.REJECTION, SECRETS_DIFFER.encode()))
+            raise ValueError(SECRETS_DIFFER)
         if not owner.has_room_for(peer.sender):
             raise ValueError(f"it is not in this cluster, and this member already knows {MAX_LINKS} others")
 

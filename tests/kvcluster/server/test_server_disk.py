@@ -134,7 +134,7 @@ async def test_member_that_has_lost_files_does_not_start_with_less(start: StartS
     restore_snapshot(ServerConfig(data_dir=str(restored)), extract_database(snapshots[-1].read_bytes()))
     found = await client_of(await start(data_dir=str(restored))).range(b"\0", b"\0")
     last_index = int(snapshots[-1].name.partition("-")[0], 16)
-    assert [kv.key for kv in found.kvs] == keys[: last_index - 2]  # the first two entries of the log are no puts
+    assert [kv.key for kv in found.kvs] == keys[: last_index - 3]  # the first three entries of the log are no puts
 
 
 def find_files(directory: Path, pattern: str) -> list[Path]:

@@ -16,7 +16,6 @@ from kvcluster.client import RemoteClient, connect
 from kvcluster.errors import ConfigError, MemberRemovedError, UnhealthyClusterError
 from kvcluster.member import membership
 from kvcluster.server import MemberServer
-from kvcluster.server.joining import describe_membership
 from tests.kvcluster.member.network import Network
 from tests.ports import free_ports
 
@@ -175,9 +174,9 @@ async def test_peer_url_can_be_added_only_once(cluster: Cluster):
 async def test_joining_needs_only_one_member_that_knows_the_new_one(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
     """Another one may be behind."""
     await cluster.join("m1")
-    behind = describe_membership(cluster.first.member)
-    await cluster.add("m2")
     assert cluster.first._peers is not None
+    behind = cluster.first._peers.describe()
+    await cluster.add("m2")
     monkeypatch.setattr(cluster.first._peers, "describe", lambda: behind)
     server = await cluster.start("m2")
     await server.ready()
@@ -412,7 +411,7 @@ async def test_members_restart_from_snapshots_with_all_members(durable_cluster: 
 
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
-async def test_force_new_cluster_continues_with_one_member(durable_cluster: Cluster, has_snapshot: bool):
+async def test_force_new_cluster_continues_with_one_member(durable_cluster: Cluster, has_snapshot: bool, caplog):
     for name in ("m1", "m2"):
         await durable_cluster.join(name)
     async with await connect(durable_cluster.first.client_url) as client:
@@ -429,5 +428,8 @@ async def test_force_new_cluster_continues_with_one_member(durable_cluster: Clus
             assert [member.name for member in await client.members()] == ["m1"]
         if fields:
             await server.stop()
-    with pytest.raises(MemberRemovedError, match="permanently removed"):
-        await asyncio.shield((await durable_cluster.start("m0")).failed)
+
+    # A former member has another history, so it gets no entry of the new one.
+    former = await durable_cluster.start("m0")
+    await former.driver.until(lambda: "its data has another history" in caplog.text)
+    assert len(former.member.members()) == 3 and not former.member.leader

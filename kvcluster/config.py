@@ -177,7 +177,7 @@ class ServerConfig:
     peer_tls: TlsFiles = TlsFiles(prefix="peer-")
     """The certificates for connections between members."""
     peer_secret_file: Annotated[
-        str, Flag("A file of at least 32 random bytes, mode 0600; members with a different secret are rejected.")
+        str | Path, Flag("A file of at least 32 random bytes, mode 0600; members with a different secret are rejected.")
     ] = ""
     listen_metrics_urls: Annotated[
         tuple[str, ...], Flag("Additional URLs that serve only health checks and metrics.", LIST)

@@ -60,6 +60,7 @@ from kvcluster.errors import (
     LeaderChangedError,
     LeaseNotFoundError,
     ProposalDroppedError,
+    RequestTimeoutError,
     StoppedError,
     WrongLoopError,
 )
@@ -201,7 +202,7 @@ class EmbeddedClient(UnaryCalls):
         """Returns the member for a request that needs the leader. Raises the error of a read, such as its timeout."""
         if not self._follows_leader or host.member.is_leader:
             return host
-        error = await _start_read_barrier(host)
+        error = await _wait_for_read_barrier(host, host.loop.time() + self._timeout_s)
         if error is not None and not isinstance(error, LeaderChangedError):
             raise error
         return self._host()
@@ -259,7 +260,7 @@ class EmbeddedClient(UnaryCalls):
     # -- reads ------------------------------------------------------------------------------------------------------
 
     async def _wait_readable(self, serializable: bool) -> Member:
-        """Returns a member once its store can be read. Raises the read barrier's error, or TimeoutError."""
+        """Returns a member once its store can be read. Raises the read barrier's last error after `timeout_s`."""
         self._reads += 1
         if self._reads % YIELD_EVERY == 0:
             await unpatched.sleep(0)
@@ -270,7 +271,7 @@ class EmbeddedClient(UnaryCalls):
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self._timeout_s
         while True:
-            error = await _start_read_barrier(host)
+            error = await _wait_for_read_barrier(host, deadline_s)
             if error is None:
                 return member
             if not is_retryable(error, is_read=True) or loop.time() >= deadline_s:
@@ -402,9 +403,10 @@ class EmbeddedClient(UnaryCalls):
     async def _txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
         payload = request.SerializeToString()
         plan = parse_txn(payload)
-        if (
-            not plan.writes or plan.has_nested or plan.ranges
-        ):  # the service decides how to read, and queues large ranges
+        if not plan.writes:  # the service decides how to read. As for any read, the deadline is the client's.
+            async with asyncio.timeout(self._timeout_s):
+                return await super()._txn(request)
+        if plan.has_nested or plan.ranges:  # the service queues large ranges
             return await super()._txn(request)
         check_txn(plan, self._max_txn_ops)
         try:
@@ -680,12 +682,23 @@ async def _run_steps(steps: Steps[T], turn_cost: int) -> T:
             budget = turn_cost
 
 
-def _start_read_barrier(host: MemberHost) -> asyncio.Future[EtcdError | None]:
-    """Returns a future that gets None once the member can serve a linearizable read, or else the error."""
+async def _wait_for_read_barrier(host: MemberHost, deadline_s: float) -> EtcdError | None:
+    """Returns None once the member can serve a linearizable read, or else the error.
+
+    The member itself may take two request timeouts (member/reads.py), so the wait also ends at `deadline_s`.
+    """
     future: asyncio.Future[EtcdError | None] = host.loop.create_future()
     host.member.read_barrier(partial(_settle, future))
     host.wake()
-    return future
+    timer = host.loop.call_at(deadline_s, _time_out, future)
+    try:
+        return await future
+    finally:
+        timer.cancel()
+
+
+def _time_out(future: asyncio.Future[EtcdError | None]) -> None:
+    _settle(future, RequestTimeoutError())
 
 
 def _settle(future: asyncio.Future[Any], result: Any) -> None:

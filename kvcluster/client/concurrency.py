@@ -50,6 +50,13 @@ DEFAULT_TTL_S = 60
 """defaultSessionTTL of etcd's clientv3/concurrency. The locks of a crashed client are released after it."""
 CLEANUP_RETRY_S = 1.0
 """The backoff after a failure to remove an abandoned key. It is etcd's default election timeout."""
+CLEANUP_TIMEOUT_S = 5.0
+"""How long the end of an `async with` block waits for the store, to delete a key or to revoke a lease.
+
+It outlasts an election, and leaves half of the 10 s that Docker gives a process after SIGTERM.
+"""
+SHORT_CLEANUP_TIMEOUT_S = 1.0
+"""The same, while an earlier cleanup of the session is still unfinished. So nested blocks do not add up their timeouts."""
 
 
 class SessionExpired(KvClusterError):
@@ -119,17 +126,23 @@ class Session:
     ) -> None:
         assert self._keep_alive is not None
         self._is_open = False
+        timeout_s = self._cleanup_timeout_s
         for task in self._cleanup_retries:
             task.cancel()
         try:
             await self._keep_alive.__aexit__(exc_type, exc, traceback)
         finally:
             if self._owns_lease:
-                try:
-                    await confirm_leader(self.client)
-                    await self.client.revoke(self.lease)
-                except (KvClusterError, OSError):
-                    pass  # it expires by itself
+                for task in self._cleanups:  # their keys end with the lease
+                    task.cancel()
+                with suppress(KvClusterError, OSError):  # it then expires by itself
+                    async with asyncio.timeout(timeout_s):
+                        await confirm_leader(self.client)
+                        await self.client.revoke(self.lease)
+
+    @property
+    def _cleanup_timeout_s(self) -> float:
+        return SHORT_CLEANUP_TIMEOUT_S if self._cleanups or self._cleanup_retries else CLEANUP_TIMEOUT_S
 
 
 async def _read_oldest_contender(client: Client, prefix: bytes) -> RangeResult:
@@ -240,9 +253,10 @@ async def _leave_queue(session: Session, key: bytes) -> None:
 
 
 async def _abandon_queue(session: Session, key: bytes) -> None:
-    """Leaves the queue while an exception propagates. The deletion continues if the caller is cancelled.
+    """Leaves the queue at the end of a block, or while an exception propagates. It raises no error of the store.
 
-    If it fails, the caller has no lock to release. So it is retried until the session ends or enters the queue again.
+    The deletion continues if it takes longer than the session's cleanup timeout, or if the caller is cancelled. If it
+    fails, the caller has no lock to release. So it is retried until the session ends or enters the queue again.
     """
 
     async def retry() -> None:
@@ -262,10 +276,11 @@ async def _abandon_queue(session: Session, key: bytes) -> None:
                 session._cleanup_retries[retrying] = key
                 retrying.add_done_callback(session._cleanup_retries.pop)
 
+    timeout_s = session._cleanup_timeout_s
     task = asyncio.create_task(clean_up())
     session._cleanups[task] = key
     task.add_done_callback(session._cleanups.pop)
-    await asyncio.shield(task)
+    await asyncio.wait([task], timeout=timeout_s)  # it never cancels the task
 
 
 def _compare_holder(prefix: bytes, key: bytes, create_revision: int) -> Compare:
@@ -361,13 +376,12 @@ class Lock:
         await self.acquire()
         return self
 
-    async def __aexit__(self, exc_type: type[BaseException] | None, *_: object) -> None:
-        if exc_type is asyncio.CancelledError and self.key:  # an error here would hide the session's LeaseLost
+    async def __aexit__(self, *_: object) -> None:
+        """Releases the lock. If the store is unavailable, it returns after 5 s, and the session goes on trying."""
+        if self.key:
             key = self.key
             self.key, self.revision = b"", 0
             await _abandon_queue(self._session, key)
-        else:
-            await self.release()
 
 
 class Election:

@@ -40,7 +40,7 @@ class PeerSecret:
         return hmac.compare_digest(proof, self.prove(side, hello, challenge, nonce, response))
 
 
-def read_secret(path: str) -> PeerSecret:
+def read_secret(path: str | os.PathLike[str]) -> PeerSecret:
     """Reads the secret from a file that only its owner can read. Raises ConfigError."""
     flag = "--peer-secret-file"
     try:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import configparser
+import logging
 import os
 import re
 import shlex
@@ -10,14 +12,18 @@ import shutil
 import socket
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import yaml
 
+from kvcluster import Server, ServerConfig
 from kvcluster.cli.config_file import read_config_file
 from kvcluster.cli.serving import build_config
 from kvcluster.client.sync import connect
+from kvcluster.errors import PeerRejectedError
+from tests.kvcluster.server.test_server_tls import Authority
 from tests.ports import free_ports
 from tests.processes import run_process
 from tests.waiting import WAIT_S
@@ -66,11 +72,47 @@ def test_systemd_accepts_the_unit(tmp_path: Path):
     assert verified.returncode == 0 and file.name not in verified.stderr, verified.stderr
 
 
-def test_the_file_for_three_machines_is_valid(tmp_path: Path):
-    (tmp_path / "file").write_text(localize(THREE_MEMBERS, tmp_path))
-    flags, ignored = read_config_file(str(tmp_path / "file"))
-    config = build_config(flags)
-    assert (len(config.members()), config.peer_tls.client_cert_auth, ignored) == (3, True, [])
+async def test_three_machines_with_mtls_outlast_a_member_that_is_set_up_wrongly(tmp_path: Path, caplog):
+    caplog.set_level(logging.INFO, "kvcluster")
+    (tmp_path / "kvcluster").mkdir()
+    authority = Authority(tmp_path / "kvcluster")
+    ports = iter(free_ports(6))
+    addresses = {f"10.0.0.1{number}:{port}": f"127.0.0.1:{next(ports)}" for number in range(3) for port in (2379, 2380)}
+
+    def configure(number: int) -> ServerConfig:
+        """Changes the file of m0 as the administrator of another machine does."""
+        name = f"m{number}"
+        authority.issue(name)
+        text = THREE_MEMBERS.replace("name: m0", f"name: {name}").replace("/m0.", f"/{name}.")
+        text = text.replace("urls: https://10.0.0.10", f"urls: https://10.0.0.1{number}")
+        text = text.replace("/var/lib/kvcluster", f"/var/lib/{name}")
+        for address, local_address in addresses.items():
+            text = text.replace(address, local_address)
+        (tmp_path / "file").write_text(localize(text, tmp_path))
+        flags, ignored = read_config_file(str(tmp_path / "file"))
+        assert ignored == []
+        return replace(build_config(flags), heartbeat_interval=20, election_timeout=200)
+
+    configs = [configure(number) for number in range(3)]
+    assert configs[0].peer_tls.client_cert_auth and not configs[0].peer_secret_file
+    async with asyncio.timeout(WAIT_S), Server(configs[0]) as m0, Server(configs[1]) as m1:
+        async with Server(configs[2]) as m2:
+            await m2.ready()
+            await m2.client().put(b"order", b"paid")
+            while caplog.text.count("connected to peer m2") < 2:  # noqa: ASYNC110 - a log has no event
+                await asyncio.sleep(0.01)
+
+        # The third machine is set up again: first with its old file, and then without the line `initial-cluster`.
+        shutil.rmtree(configs[2].data_dir)
+        with pytest.raises(PeerRejectedError, match="member m2 .* has lost its log"):
+            async with Server(configs[2]) as m2:
+                await m2.wait_stopped()
+        shutil.rmtree(configs[2].data_dir)
+        async with Server(replace(configs[2], initial_cluster="")):
+            while caplog.text.count("cluster ID mismatch") < 2:  # noqa: ASYNC110 - likewise
+                await asyncio.sleep(0.01)
+            for healthy in (m0, m1):
+                assert (await healthy.client().get(b"order")).kv is not None
 
 
 @pytest.mark.skipif(not shutil.which("make"), reason="make is not installed")

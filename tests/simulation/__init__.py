@@ -15,6 +15,7 @@ ballast                                outgrows the smallest disk
 host, disk                             run one member with its disk
 history, checkers, liveness            detect violations
 swarm                                  chooses the options of a seed
+mistakes/                              runs in which an administrator makes mistakes
 """
 
 from tests.simulation.checkers import ElectionSafety, Kind, Linearizability, LogMatching, Operation, StateEquality
@@ -24,4 +25,4 @@ from tests.simulation.history import ChangeHistory, EventSequence, KeyChange, Vi
 from tests.simulation.liveness import CatchUp, SnapshotCount
 from tests.simulation.network import Network, NetworkOptions
 from tests.simulation.simulation import Simulation, SimulationOptions, SimulationReport
-from tests.simulation.swarm import RESTARTS, draw_options
+from tests.simulation.swarm import RESTARTS, draw_options, draw_options_for_mistakes

@@ -41,12 +41,12 @@ class NetworkOptions:
 
 
 class Network:
-    """The network between members, which are identified by ID. `send` adds messages, and `deliver` yields them."""
+    """The network between hosts, which are identified by ID. `send` adds messages, and `deliver` yields them."""
 
     def __init__(self, random: Random, options: NetworkOptions) -> None:
         self._random = random
         self._options = options
-        self._in_flight: list[tuple[int, int, int, bytes]] = []  # heap of (due step, order of sending, to, bytes)
+        self._in_flight: list[tuple[int, int, int, bytes]] = []  # heap of (due step, order of sending, port, bytes)
         self._order = 0
         self._delays = range(1, options.max_delay_steps + 1)
         self._long_delays = range(1, options.max_straggle_steps + 1)
@@ -60,20 +60,23 @@ class Network:
     def send(self, now: int, messages: Sequence[PeerMessage]) -> None:
         """Sends messages at step `now`; each arrives later, perhaps twice, perhaps never."""
         for message in messages:
-            self.sent += 1
-            if not self._is_healed and self._is_lost(message):
-                self.dropped += 1
-                continue
-            data = encode_peer_message(message)
-            sent_at = self._transmit(now, message, len(data))
-            self._push(sent_at + self._delay_steps(), message.to, data)
-            is_proposal = isinstance(message, Message) and message.type is MessageType.PROP
-            if not (self._is_healed or is_proposal) and self._random.random() < self._options.duplicate:
-                self._push(sent_at + self._delay_steps(), message.to, data)
+            self.send_over(now, (message.sender, message.to), message.to, message)
 
-    def _transmit(self, now: int, message: PeerMessage, size_bytes: int) -> int:
+    def send_over(self, now: int, link: tuple[int, int], port: int, message: PeerMessage) -> None:
+        """Sends a message over the link between two hosts. `deliver_with_ports` yields it together with `port`."""
+        self.sent += 1
+        if not self._is_healed and self._is_lost(link):
+            self.dropped += 1
+            return
+        data = encode_peer_message(message)
+        sent_at = self._transmit(now, link, message, len(data))
+        self._push(sent_at + self._delay_steps(), port, data)
+        is_proposal = isinstance(message, Message) and message.type is MessageType.PROP
+        if not (self._is_healed or is_proposal) and self._random.random() < self._options.duplicate:
+            self._push(sent_at + self._delay_steps(), port, data)
+
+    def _transmit(self, now: int, link: tuple[int, int], message: PeerMessage, size_bytes: int) -> int:
         """Queues a message on its link. Returns the step in which its last byte is sent."""
-        link = (message.sender, message.to)
         end = max(now, self._busy_until.get(link, 0))
         if link in self._bytes_per_step:
             end += size_bytes / self._bytes_per_step[link]
@@ -82,8 +85,8 @@ class Network:
         self._busy_until[link] = end
         return int(end)
 
-    def _is_lost(self, message: PeerMessage) -> bool:
-        if self._cut.get((message.sender, message.to)) or len(self._in_flight) >= self._options.max_in_flight:
+    def _is_lost(self, link: tuple[int, int]) -> bool:
+        if self._cut.get(link) or len(self._in_flight) >= self._options.max_in_flight:
             return True
         return self._random.random() < self._options.drop
 
@@ -93,14 +96,23 @@ class Network:
         is_late = self._random.random() < self._options.straggle
         return self._random.choice(self._long_delays if is_late else self._delays)
 
-    def _push(self, due: int, to: int, data: bytes) -> None:
+    def _push(self, due: int, port: int, data: bytes) -> None:
         self._order += 1
-        heappush(self._in_flight, (due, self._order, to, data))
+        heappush(self._in_flight, (due, self._order, port, data))
 
     def deliver(self, now: int) -> Iterable[PeerMessage]:
         """Yields the messages that have arrived by step `now`, in order of arrival."""
+        return (message for _, message in self.deliver_with_ports(now))
+
+    def deliver_with_ports(self, now: int) -> Iterable[tuple[int, PeerMessage]]:
+        """Yields the port and the message of each arrival by step `now`, in order of arrival."""
         while self._in_flight and self._in_flight[0][0] <= now:
-            yield decode_peer_message(heappop(self._in_flight)[3])
+            _, _, port, data = heappop(self._in_flight)
+            yield port, decode_peer_message(data)
+
+    def can_connect(self, one: int, other: int) -> bool:
+        """Returns whether a connection can be opened, which needs the links in both directions."""
+        return not (self._cut.get((one, other)) or self._cut.get((other, one)))
 
     def cut(self, sender: int, to: int) -> None:
         """Cuts the link from `sender` to `to`."""
@@ -121,6 +133,6 @@ class Network:
         self._is_healed = True
         # The queue of a slow link was timed with its low bandwidth, which could keep the link slow for the rest of the run.
         latest = now + self._options.snapshot_steps + self._options.max_straggle_steps
-        self._in_flight = [(min(due, latest), order, to, data) for due, order, to, data in self._in_flight]
+        self._in_flight = [(min(due, latest), order, port, data) for due, order, port, data in self._in_flight]
         heapify(self._in_flight)
         self._busy_until = {link: min(end, latest) for link, end in self._busy_until.items()}

@@ -11,6 +11,7 @@ from dataclasses import replace
 from random import Random
 
 from kvcluster.mvcc import TierLimits
+from tests.simulation.checkers import Kind
 from tests.simulation.faults import FAULTS, FaultOptions
 from tests.simulation.network import NetworkOptions
 from tests.simulation.simulation import SimulationOptions
@@ -58,6 +59,30 @@ def draw_options(seed: int, *, members: int = 3, steps: int = SimulationOptions.
         faults=replace(options.faults, names=(*options.faults.names, SLOW_LINK)),
         decode_steps=random.choice(durations),
         snapshot_sync_steps=random.choice(durations[:-1]),
+    )
+
+
+def draw_options_for_mistakes(
+    seed: int, *, members: int = 3, steps: int = SimulationOptions.steps
+) -> SimulationOptions:
+    """Returns the options of a run with an administrator (mistakes/). One seed in four has two more members."""
+    random = Random(f"{seed} swarm with mistakes")
+    # Only the administrator changes the members.
+    candidates = [name for name in FAULTS if name not in (SLOW_LINK, "change members")]
+    names = [name for name in candidates if random.random() < 0.4]
+    return SimulationOptions(
+        members=members + random.choice([0, 0, 0, 2]),
+        steps=steps,
+        election_ticks=random.choice([5, 10]),
+        snapshot_entries=random.choice([5, 40, 200]),
+        catch_up_entries=random.choice([1, 10, 5000]),
+        max_sync_steps=random.choice([0, 0, 1]),
+        network=NetworkOptions(drop=random.choice([0.0, 0.02]), max_delay_steps=random.choice([1, 3])),
+        faults=FaultOptions(rate=random.choice([0.0, 0.01, 0.05]), max_steps=40, names=tuple(names or candidates)),
+        # No serializable reads: they need no peer, so a member serves them from whichever directory it was given.
+        workload=WorkloadOptions(
+            clients=3, call=0.1, weights=((Kind.PUT, 30), (Kind.DELETE, 5), (Kind.SWAP, 25), (Kind.READ, 30))
+        ),
     )
 
 

@@ -83,18 +83,22 @@ def test_a_seed_gives_the_same_run_again():
 
 @pytest.mark.integration
 def test_a_seed_gives_the_same_run_in_other_processes():
-    def line(hash_seed: str) -> str:
-        command = [sys.executable, "-m", "tests.simulation", "--seed", "7", "--steps", "300"]
+    def output(hash_seed: str) -> str:
+        command = [sys.executable, "-m", "tests.simulation", "--seed", "6", "--seeds", "2", "--steps", "300"]
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
         return subprocess.run(command, env=environment, capture_output=True, text=True, check=True).stdout
 
-    assert line("1") == line("2") == f"{run(7, steps=300)}\n"
+    first = output("1")
+    assert first == output("2")
+    assert first.startswith(f"{run(6, steps=300)}\n")
 
 
-def test_the_command_prints_one_line_per_seed(capsys):
+def test_the_command_prints_one_line_per_seed_and_a_table_of_the_mistakes(capsys):
     assert main(["--seeds", "2", "--seed", "3", "--steps", "100"]) == 0
     printed = capsys.readouterr().out.splitlines()
-    assert [line.split(":")[0] for line in printed] == ["seed 3", "seed 4"]
+    assert [line.split(":")[0] for line in printed[:2]] == ["seed 3", "seed 4"]
+    assert printed[2].split()[-4:] == ["stopped", "rejected", "tolerated", "excluded"]
+    assert printed[-1].startswith("total")
 
 
 def test_the_command_prints_how_to_repeat_a_violation(capsys, monkeypatch):
@@ -102,10 +106,10 @@ def test_the_command_prints_how_to_repeat_a_violation(capsys, monkeypatch):
         raise Violation("wrong data")
 
     monkeypatch.setattr(Simulation, "run", run)
-    assert main(["--seed", "9", "--steps", "100"]) == 1
+    assert main(["--seed", "8", "--steps", "100"]) == 1
     printed = capsys.readouterr().out
     assert "Violation: wrong data" in printed
-    assert "python -m tests.simulation --seed 9 --steps 100 --members 3 --trace" in printed
+    assert "python -m tests.simulation --seed 8 --steps 100 --members 3 --trace" in printed
 
 
 @pytest.mark.parametrize("arguments", [["--seeds", "0"], ["--members", "0"], ["--steps", "-1"], ["--seed", "x"]])

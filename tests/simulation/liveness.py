@@ -1,7 +1,8 @@
 """The liveness check: once faults end, and while the load continues, the cluster must become healthy and stay so.
 
 - Every member catches up, and every watch becomes synced (`CatchUp`).
-- No leader sends a member a second snapshot, unless the first one was rejected for lack of space (`SnapshotCount`).
+- No leader sends a member a second snapshot, unless the member had no room for the first one, or for the log after it
+  (`SnapshotCount`).
 
 The simulator and the chaos test share it. They measure time in steps and in seconds, and each sets its own deadline.
 """
@@ -52,6 +53,7 @@ class SnapshotCount:
     def __init__(self) -> None:
         self._sent: dict[tuple[int, int], int] = {}
         self._rejected: dict[tuple[int, int], int] = {}
+        self._outgrown: dict[tuple[int, int], None] = {}
 
     def __len__(self) -> int:
         return len(self._sent)
@@ -63,6 +65,16 @@ class SnapshotCount:
                 f"member {to:x} is sent a second snapshot in term {term}: at index {self._sent[term, to]}, then at {index}"
             )
         self._sent[term, to] = index
+
+    def observe_full_log(self, term: int, to: int, applied_index: int) -> None:
+        """Records that a member has no room for more entries, so that only a snapshot can help it (decision 0049).
+
+        If it has applied the snapshot of this term already, it may be sent one more.
+        """
+        index = self._sent.get((term, to))
+        if index is not None and index <= applied_index and (term, to) not in self._outgrown:
+            self._outgrown[term, to] = None
+            del self._sent[term, to]
 
     def forget(self, to: int) -> None:
         """Forgets the snapshots for a member that has restarted, which is a fault."""

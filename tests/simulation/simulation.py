@@ -168,6 +168,9 @@ class Simulation:
         if self._is_healed:
             for message in messages:
                 if isinstance(message, Message) and message.snapshot is not None:
+                    host = self.hosts.get(message.to)
+                    if host is not None and host.member is not None and host.member.room_problem:
+                        self._snapshots.observe_full_log(message.term, message.to, host.member.applied_index)
                     self._snapshots.observe(message.term, message.to, message.snapshot.index)
         self.network.send(self.now, messages)
 

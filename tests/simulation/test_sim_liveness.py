@@ -42,6 +42,24 @@ def test_a_snapshot_without_room_does_not_count_but_must_not_be_repeated():
         snapshots.observe_rejection(1, 2, index=20)
 
 
+def test_a_member_without_room_for_the_log_after_its_snapshot_may_be_sent_only_one_more():
+    snapshots = SnapshotCount()
+    snapshots.observe(1, 2, index=10)
+    snapshots.observe_full_log(1, 2, applied_index=15)
+    snapshots.observe(1, 2, index=20)
+    snapshots.observe_full_log(1, 2, applied_index=25)
+    with pytest.raises(Violation, match="second snapshot in term 1: at index 20, then at 30"):
+        snapshots.observe(1, 2, index=30)
+
+
+def test_a_full_log_does_not_excuse_a_snapshot_that_was_never_applied():
+    snapshots = SnapshotCount()
+    snapshots.observe(1, 2, index=10)
+    snapshots.observe_full_log(1, 2, applied_index=5)
+    with pytest.raises(Violation, match="second snapshot"):
+        snapshots.observe(1, 2, index=20)
+
+
 def test_each_leader_may_send_each_member_one_snapshot():
     snapshots = SnapshotCount()
     for term, to in [(1, 2), (1, 3), (2, 2)]:

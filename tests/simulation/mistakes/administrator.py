@@ -186,16 +186,17 @@ class Administrator:
         site = self._site
         self._start_all()
         machine = self._random.choice(site.machines)
+        peers = [other for other in site.machines if other is not machine]
         with self._draw_wrong_url() as (target, url):
             with self._count(f"member update to the URL of {target}"):
                 self._update_member(machine.config.id, url)
                 # Open connections outlast an update, so the member is restarted when no peer has its old URL any more.
                 # Otherwise it could lead, and a peer that cannot reach it could not forward writes.
-                site.run_until(self._have_all_stored_membership, "the members do not apply an update")
+                site.run_until(partial(self._have_stored_membership, peers), "the peers do not apply an update")
                 site.switch_off(machine)
                 site.run(self._random.randint(0, 20))
                 site.switch_on(machine)
-                site.check_serving([other for other in site.machines if other is not machine])
+                site.check_serving(peers)
             self._update_member(machine.config.id, machine.flags.url)
             self._start_all()
 
@@ -323,9 +324,9 @@ class Administrator:
         """Returns whether a member has met the machine's present directory."""
         return any(machine.directory in other.directory.met.values() for other in self._site.machines)
 
-    def _have_all_stored_membership(self) -> bool:
+    def _have_stored_membership(self, machines: Sequence[Machine]) -> bool:
         version = self._site.membership.version
-        return all(machine.directory.read_identity().membership.version == version for machine in self._site.machines)
+        return all(machine.directory.read_identity().membership.version == version for machine in machines)
 
     @contextmanager
     def _draw_wrong_url(self) -> Iterator[tuple[str, str]]:

@@ -170,14 +170,15 @@ def _own_key(session: Session, prefix: bytes) -> bytes:
     return prefix + b"%x" % session.lease
 
 
-def _fence_key(key: bytes) -> bytes:
-    """Returns the fence key of a contender's key. For `locks/jobs/1f`, that is `locks/.fence-jobs-1f`.
+def _fence_keys(key: bytes) -> list[bytes]:
+    """Returns the possible fence keys of a contender's key. The first one for which the user has a permission counts.
 
-    Under the name of the queue, it would count as a contender. Beside it, a permission for `locks/` covers it.
+    For `locks/jobs/1f`, the first is `.fence-locks-jobs-1f`. It has no slash, so it is in the queue of no lock. The second is
+    `locks/.fence-jobs-1f`, which a permission for `locks/` covers.
     """
     name, _, lease = key.rpartition(b"/")
     parent, slash, base_name = name.rpartition(b"/")
-    return parent + slash + b".fence-" + base_name + b"-" + lease
+    return [b".fence-" + key.replace(b"/", b"-"), parent + slash + b".fence-" + base_name + b"-" + lease]
 
 
 async def _enter_queue(session: Session, key: bytes, value: bytes) -> int:
@@ -205,13 +206,13 @@ async def _enter_queue(session: Session, key: bytes, value: bytes) -> int:
 async def _create_key(session: Session, put: PutOp, read_revision: int) -> TxnResult:
     """Creates a contender's key that was absent at `read_revision`, unless it exists or its fence key was written since."""
     is_absent = Compare(put.key, "create", "==", 0)
-    is_not_fenced = Compare(_fence_key(put.key), "mod", "<", read_revision + 1)
     try:
-        try:
-            return await session.client.txn([is_absent, is_not_fenced], [put])
-        except PermissionDeniedError:
-            # etcd's locks need a permission only for the queue's prefix. Such a user has no fence.
-            return await session.client.txn([is_absent], [put])
+        for fence_key in _fence_keys(put.key):
+            is_not_fenced = Compare(fence_key, "mod", "<", read_revision + 1)
+            with suppress(PermissionDeniedError):
+                return await session.client.txn([is_absent, is_not_fenced], [put])
+        # etcd's locks need a permission only for the queue's prefix. Such a user has no fence.
+        return await session.client.txn([is_absent], [put])
     except BaseException:
         session._unconfirmed_keys.add(put.key)
         raise
@@ -223,8 +224,10 @@ async def _void_unconfirmed_puts(session: Session, key: bytes) -> None:
         return
     await session.client.get(key)  # finds a member with a quorum
     # Without the lease, the late put fails too. If the fence itself is late, it only makes `_enter_queue` read again.
-    with suppress(LeaseNotFoundError, PermissionDeniedError):
-        await session.client.put(_fence_key(key), b"", lease=session.lease)
+    for fence_key in _fence_keys(key):
+        with suppress(LeaseNotFoundError, PermissionDeniedError):
+            await session.client.put(fence_key, b"", lease=session.lease)
+            break
     session._unconfirmed_keys.discard(key)
 
 
@@ -358,7 +361,7 @@ class Lock:
             await _abandon_queue(self._session, key)
             raise
         if not first.kvs or first.kvs[0].key != key:
-            await _leave_queue(self._session, key)
+            await _abandon_queue(self._session, key)
             return False
         self.key, self.revision = key, first.kvs[0].create_revision
         return True

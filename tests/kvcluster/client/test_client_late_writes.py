@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -64,6 +65,23 @@ async def test_a_late_put_does_not_block_other_contenders(client: Any, key: Key,
         await time_out(late, ENTRIES[entry](one, key("lock")))
         await late.apply()
         assert await Lock(other, key("lock")).try_acquire()
+
+
+async def test_the_fence_of_a_lock_does_not_block_the_lock_of_its_parent_path(client: Any, key: Key):
+    late = LateClient(client)
+    async with Session(late) as one, Session(client) as other:
+        await time_out(late, Lock(one, key("db/users")).acquire())
+        assert await Lock(other, key("db")).try_acquire()
+
+
+async def test_a_try_that_has_lost_leaves_the_queue_even_if_its_deletion_fails(client: Any, key: Key, monkeypatch):
+    monkeypatch.setattr("kvcluster.client.concurrency.CLEANUP_RETRY_S", 0)
+    failing = mock.Mock(wraps=client)
+    failing.delete_if = mock.AsyncMock(wraps=client.delete_if, side_effect=[TimeoutError, mock.DEFAULT])
+    async with Session(client) as holder, Session(failing) as loser, Session(client) as waiter:
+        async with Lock(holder, key("lock")):
+            assert not await Lock(loser, key("lock")).try_acquire()
+        await Lock(waiter, key("lock")).acquire()
 
 
 @pytest.mark.parametrize("writes", [1, 2], ids=["cleanup succeeds", "cleanup times out"])

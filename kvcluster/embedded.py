@@ -404,8 +404,10 @@ class EmbeddedClient(UnaryCalls):
         payload = request.SerializeToString()
         plan = parse_txn(payload)
         if not plan.writes:  # the service decides how to read. As for any read, the deadline is the client's.
-            async with asyncio.timeout(self._timeout_s):
-                return await super()._txn(request)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._timeout_s):
+                    return await super()._txn(request)
+            raise RequestTimeoutError
         if plan.has_nested or plan.ranges:  # the service queues large ranges
             return await super()._txn(request)
         check_txn(plan, self._max_txn_ops)
@@ -453,7 +455,7 @@ class EmbeddedClient(UnaryCalls):
         self._watchers.pop(watcher, None)
 
     def move_watches(self, from_member: Member) -> None:
-        """Moves the watchers of a stopped or leaderless member to the member that `find` returns, or lets them wait."""
+        """Moves the watchers of a stopped, paused or leaderless member to the member that `find` returns, or lets them wait."""
         for watcher in [watcher for watcher in self._watchers if watcher.member is from_member]:
             watcher.detach()
         self.resume_watches()

@@ -308,9 +308,7 @@ class AsyncCluster(ClusterMethods[int]):
         await self._stop(local_member)
 
     async def _stop(self, member: LocalMember) -> None:
-        stopped = await self._members.stop(member)
-        for client in list(self._clients):
-            client.move_watches(stopped)
+        self._move_watches(await self._members.stop(member))
         self._wake_waiters()
 
     @in_cluster_loop
@@ -342,17 +340,25 @@ class AsyncCluster(ClusterMethods[int]):
     def _tick(self, member: LocalMember) -> None:
         """Runs at every tick of a member.
 
-        Moves its watchers if it has been leaderless for too long and a leader exists.
+        Moves its watchers if it has been leaderless for too long and a leader exists. A paused member has no ticks, so
+        its watchers move at the leader's.
         """
         self._wake_waiters()
         driver = member.driver
+        if driver is not None and driver.member.is_leader:
+            for other in self._members:
+                if other.driver is not None and other.driver.is_paused:
+                    self._move_watches(other.driver.member)
         if driver is None or driver.member.leader:
             member.leaderless_ticks = 0
             return
         member.leaderless_ticks += 1
         if member.leaderless_ticks >= LEADERLESS_ELECTIONS * member.config.election_ticks and self.leader() is not None:
-            for client in list(self._clients):
-                client.move_watches(driver.member)
+            self._move_watches(driver.member)
+
+    def _move_watches(self, member: Member) -> None:
+        for client in list(self._clients):
+            client.move_watches(member)
 
     # -- state ------------------------------------------------------------------------------------------------------
 

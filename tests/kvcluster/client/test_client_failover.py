@@ -355,3 +355,15 @@ async def test_waiter_survives_a_failover_after_a_compaction(cluster: AsyncClust
         await cluster.faults.kill(member)
         await lock.release()
         await waiting
+
+
+async def test_an_embedded_watch_leaves_a_paused_member_unless_it_is_pinned_to_it():
+    async with AsyncCluster(members=3) as cluster:
+        leader = await cluster.wait_leader()
+        following, pinned = await cluster.client().watch(b"k"), await cluster.client(leader).watch(b"k")
+        await cluster.pause(leader)
+        await cluster.client().put(b"k", b"1")
+        async with asyncio.timeout(WAIT_S):
+            assert [event.kv.value for event in (await anext(aiter(following))).events] == [b"1"]
+            await cluster.resume(leader)
+            assert [event.kv.value for event in (await anext(aiter(pinned))).events] == [b"1"]

@@ -7,6 +7,7 @@ the administrator can do. docs/store-service.md lists them.
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
 
@@ -26,6 +27,8 @@ from kvcluster.peer.protocol import VERSIONS, Hello, Versions
 
 log = logging.getLogger(__name__)
 
+MAX_WARNINGS = 8
+"""How many warnings about one peer are remembered. Each of its URLs may have another problem, and few have more than two."""
 _REPLACE = (
     "`etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory and "
     "--initial-cluster-state=existing"
@@ -45,16 +48,17 @@ def check_flags(identity: Identity, name: str, peer_urls: Collection[str], data_
         raise ConfigError(
             f"--data-dir: {data_dir} contains the data of member {identity.member_id:x} at {','.join(own.peer_urls)}, but "
             f"{name} is started with the peer URL {','.join(peer_urls)}, which belongs to member {rival:x}. Start each "
-            "member with its own data directory and its own peer URL"
+            "member with its own data directory and its own peer URL. If `member update` has given it that URL while it "
+            "was down, start it once with its former URL in --initial-advertise-peer-urls"
         )
 
 
 def explain_lost_log(id: int, name: str, peer_urls: str) -> str:
     """Returns what an administrator can do for a member that has lost its log."""
     return (
-        f"If its data still exists, start it with that --data-dir. Otherwise replace it: run `etcdctl member remove {id:x}` "
-        f"and `etcdctl member add {name} --peer-urls={peer_urls}`, and start it with an empty data directory and "
-        "--initial-cluster-state=existing"
+        f"If its data still exists, start it with that --data-dir. If not, or if it is rejected again, replace it: run "
+        f"`etcdctl member remove {id:x}` and `etcdctl member add {name} --peer-urls={peer_urls}`, "
+        "and start it with an empty data directory and --initial-cluster-state=existing"
     )
 
 
@@ -91,8 +95,8 @@ class Gatekeeper:
         self._data_dir = data_dir
         self._versions = versions
         self._rejected_by: dict[int, None] = {}
-        self._warnings: dict[int, str] = {}
-        """The last warning about each peer whose link is down."""
+        self._warnings: dict[int, deque[str]] = {}
+        """The last warnings about each peer whose link is down."""
 
     def build_hello(self, to: int) -> Hello:
         """Returns what this member tells the member `to`."""
@@ -167,8 +171,9 @@ class Gatekeeper:
     # ---- messages ----
 
     def _warn(self, peer_id: int, problem: str) -> None:
-        if self._warnings.get(peer_id) != problem:
-            self._warnings[peer_id] = problem
+        warnings = self._warnings.setdefault(peer_id, deque(maxlen=MAX_WARNINGS))
+        if problem not in warnings:
+            warnings.append(problem)
             own_name = self._describe(self.identity.member_id)
             log.warning("%s cannot use %s: %s", own_name, self._describe_with_url(peer_id), problem)
 
@@ -184,7 +189,8 @@ class Gatekeeper:
             self._stop(
                 PeerRejectedError(
                     f"{self._describe(own_id)} has lost its log and its vote: {cause}. It may not rejoin the cluster, "
-                    f"because {self._describe_with_url(peer_id)} knows it with another log. {self._explain_lost_log(own_id)}"
+                    f"because {self._describe_with_url(peer_id)} knows it with another log. {self._explain_lost_log(own_id)}. "
+                    "If you have founded or restored the cluster anew, stop that peer, whose data is of the earlier cluster"
                 )
             )
         else:

@@ -126,6 +126,7 @@ def build_hello(identity: Identity, to: int, last_index: int, versions: Versions
         history_id=identity.history_id,
         log_id=identity.log_id,
         has_entries=last_index >= first_own_index,
+        has_peers=bool(identity.peer_log_ids),
         receiver_log_id=identity.peer_log_ids.get(to, 0),
         is_receiver_removed=to in identity.membership.removed,
         versions=versions,
@@ -211,9 +212,11 @@ def _knows_other_log(speaker: Hello, subject: Hello) -> bool:
 
 def _may_accuse(speaker: Hello, subject: Hello) -> bool:
     """Returns whether `subject` must believe `speaker` that it was removed or has lost its log."""
-    if _is_new(subject):
-        # This is what an emptied directory looks like, so it cannot tell which history it had. A member that was
-        # restored from another snapshot is new on purpose.
+    # The first member of a cluster that has grown from one founds a new history at once, if its directory is emptied.
+    has_founded_alone = not subject.has_peers and _knows_other_log(speaker, subject)
+    if _is_new(subject) or has_founded_alone:
+        # This is what an emptied directory looks like, so the member cannot tell which history it had. A member that
+        # was restored from another snapshot is new on purpose.
         return subject.history_id.snapshot in (0, speaker.history_id.snapshot)
     if subject.history_id.founding:
         return subject.history_id == speaker.history_id
@@ -235,14 +238,14 @@ def find_joining_member(sponsor: Identity, peer_urls: Collection[str]) -> int | 
     return next((id for id, member in members.items() if sorted(member.peer_urls) == sorted(peer_urls)), None)
 
 
-def has_started_before(sponsor: Identity, member_id: int) -> bool:
-    """Returns whether `sponsor` knows a log of this member, which therefore cannot join with an empty one."""
-    return member_id == sponsor.member_id or member_id in sponsor.peer_log_ids
+def has_started_before(sponsors: Collection[Identity], history_id: HistoryId, member_id: int) -> bool:
+    """Returns whether a sponsor of this history knows a log of the member, which therefore cannot join with an empty one."""
+    peers = [sponsor for sponsor in sponsors if sponsor.history_id == history_id]
+    return any(member_id == peer.member_id or member_id in peer.peer_log_ids for peer in peers)
 
 
 def build_joining_identity(sponsor: Identity, member_id: int, log_id: int) -> Identity:
     """Returns the identity of a new member, which learns all that the member `sponsor` knows."""
-    assert not has_started_before(sponsor, member_id)
     peer_log_ids = {**sponsor.peer_log_ids, sponsor.member_id: sponsor.log_id}
     return sponsor._replace(member_id=member_id, log_id=log_id, peer_log_ids=peer_log_ids)
 

@@ -5,7 +5,7 @@
     acceptor → CHALLENGE  its nonce                       ┐ only if the acceptor has a secret (secret.py)
     dialer   → PROOF      its nonce, HMAC(DIALER, …)      ┘
     acceptor → RESPONSE   its own HELLO; for a JOIN the membership as JSON   + HMAC(ACCEPTOR, …), if there was a challenge
-               or REJECTION if the dialer's proof is wrong, then closes
+               or REJECTION if the dialer has another secret, or has one while the acceptor has none; then it closes
     dialer   → messages   the first one contains its addresses as JSON, if the acceptor's HELLO asks for them
                or PINGs   empty messages
     acceptor → PONG       one byte for each PING
@@ -43,14 +43,16 @@ MAX_MESSAGE_BYTES = 1 << 30
 
 The limit keeps a corrupt length from making the receiver buffer up to 4 GiB.
 """
+MAX_RESPONSE_BYTES = 16 << 20
+"""The largest payload in the handshake. The response to a JOIN needs 70 bytes for each member that was ever removed."""
 LENGTH = struct.Struct(">I")
 PING = LENGTH.pack(0)
 PONG = b"\0"
 ACK = b"\1"
 FIRST_OPTIONAL_KIND = 0x80
 
-_HELLO = struct.Struct(">8sQQQQQQ?Q?HH??")
-_RESPONSE = struct.Struct(">8sBH")
+_HELLO = struct.Struct(">8sQQQQQQ??Q?HH??")
+_RESPONSE = struct.Struct(">8sBI")
 _NOT_A_MEMBER = "the peer is not a member of a kvcluster cluster"
 
 HELLO_BYTES = _HELLO.size
@@ -95,6 +97,7 @@ class Hello(NamedTuple):
         history_id: The sender's history.
         log_id: The random number that identifies the sender's log.
         has_entries: Whether that log has entries, apart from a restored snapshot.
+        has_peers: Whether the sender knows the log ID of any peer.
         receiver_log_id: The log ID with which the sender knows the receiver, or 0.
         is_receiver_removed: Whether the sender knows that the receiver was removed.
         versions: The protocol versions that the sender supports.
@@ -108,6 +111,7 @@ class Hello(NamedTuple):
     history_id: HistoryId
     log_id: int
     has_entries: bool = False
+    has_peers: bool = False
     receiver_log_id: int = 0
     is_receiver_removed: bool = False
     versions: Versions = VERSIONS
@@ -136,6 +140,7 @@ def encode_hello(hello: Hello) -> bytes:
         *hello.history_id,
         hello.log_id,
         hello.has_entries,
+        hello.has_peers,
         hello.receiver_log_id,
         hello.is_receiver_removed,
         *hello.versions,
@@ -150,8 +155,8 @@ def decode_hello(data: bytes) -> Hello:
         raise ValueError(_NOT_A_MEMBER)
     fields = _HELLO.unpack_from(data)
     cluster_id, sender, to, snapshot, founding = fields[1:6]
-    log_id, has_entries, receiver_log_id, is_receiver_removed = fields[6:10]
-    oldest, newest, has_secret, needs_addresses = fields[10:]
+    log_id, has_entries, has_peers, receiver_log_id, is_receiver_removed = fields[6:11]
+    oldest, newest, has_secret, needs_addresses = fields[11:]
     return Hello(
         cluster_id=cluster_id,
         sender=sender,
@@ -159,6 +164,7 @@ def decode_hello(data: bytes) -> Hello:
         history_id=HistoryId(snapshot, founding),
         log_id=log_id,
         has_entries=has_entries,
+        has_peers=has_peers,
         receiver_log_id=receiver_log_id,
         is_receiver_removed=is_receiver_removed,
         versions=Versions(oldest, newest),
@@ -191,6 +197,6 @@ def encode_response(kind: ResponseKind, payload: bytes) -> bytes:
 def decode_response(header: bytes) -> tuple[ResponseKind, int]:
     """Decodes the header of a response. Returns its kind and the size of its payload. Raises ValueError for other bytes."""
     magic, kind, payload_bytes = _RESPONSE.unpack(header)
-    if magic != MAGIC or kind > max(ResponseKind):
+    if magic != MAGIC or kind > max(ResponseKind) or payload_bytes > MAX_RESPONSE_BYTES:
         raise ValueError(_NOT_A_MEMBER)
     return ResponseKind(kind), payload_bytes

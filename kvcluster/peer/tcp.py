@@ -80,6 +80,8 @@ MAX_UNAUTHENTICATED = 64
 All of MAX_LINKS members can connect at once.
 """
 
+CLOSED_DIALS = 3
+"""After this many failed dials in a row, a closed connection is worth a warning. A member that stops closes one or two."""
 MAX_LOGGED_STRANGERS = 64
 """Limit on the distinct rejections of incoming connections that are logged, so that a scanner cannot fill the log."""
 
@@ -300,8 +302,11 @@ class _NotAcceptedError(Exception):
     """The gatekeeper has not accepted the peer."""
 
 
-def _describe_failed_dial(error: Exception) -> str:
-    """Returns what an administrator must correct after a failed dial, or "" if the peer may just be down."""
+def _describe_failed_dial(error: Exception, failures: int) -> str:
+    """Returns what an administrator must correct after a failed dial, or "" if the peer may just be down.
+
+    `failures` is the number of dials that have failed before it in a row.
+    """
     if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError):
         return (
             f"the TLS handshake has failed: {error}. All members need https peer URLs, and certificates from the CA in "
@@ -313,6 +318,14 @@ def _describe_failed_dial(error: Exception) -> str:
         )
     if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
         return "this member's disk is full, so it cannot store the peer's log ID. Free some space"
+    if (
+        isinstance(error, asyncio.IncompleteReadError | ConnectionResetError | ssl.SSLEOFError)
+        and failures >= CLOSED_DIALS
+    ):
+        return (
+            "it closes each connection during the handshake. If it is running, check that its peer URL has the right "
+            "scheme (http or https), that it trusts this member's certificate, and that it has the same release"
+        )
     return ""
 
 
@@ -407,7 +420,7 @@ class _Link:
             except (OSError, TimeoutError, asyncio.IncompleteReadError, ValueError) as error:
                 log.debug("peer %x: %s", self._peer, error)
                 if self._writer is None:
-                    self._owner.gatekeeper.on_unreachable(self._peer, _describe_failed_dial(error))
+                    self._owner.gatekeeper.on_unreachable(self._peer, _describe_failed_dial(error, failures))
             finally:
                 self._is_dialing = False
                 if self._pop_buffered():

@@ -12,7 +12,7 @@ Upstream: server/etcdserver/bootstrap.go and cluster_util.go.
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
 from kvcluster.config import ServerConfig, parse_url
@@ -53,12 +53,14 @@ async def join(
     """Returns the configuration and the identity of a joining member. Raises ConfigError.
 
     A lagging member may not know the new member yet, and a stranger may respond at one of the URLs. So the first
-    response that matches is used.
+    response that matches is used. But all members are asked, because only one of them may know that this member has run before.
     """
     mismatch: ConfigError | None = None
-    async for sponsor, names in _fetch_memberships(config, client_context, secret):
+    responses = [response async for response in _fetch_memberships(config, client_context, secret)]
+    sponsors = [sponsor for sponsor, _ in responses]
+    for sponsor, names in responses:
         try:
-            own_id = _find_own_id(config, sponsor)
+            own_id = _find_own_id(config, sponsor, sponsors)
         except ConfigError as error:
             mismatch = mismatch or error
             continue
@@ -73,7 +75,7 @@ async def join(
     raise mismatch or ConfigError("--initial-cluster: no other member is listed")
 
 
-def _find_own_id(config: ServerConfig, sponsor: Identity) -> int:
+def _find_own_id(config: ServerConfig, sponsor: Identity, sponsors: Sequence[Identity]) -> int:
     """Returns the joining member's ID in the sponsor's membership. Raises ConfigError if that does not match the flags."""
     wanted = ",".join(sorted(config.initial_advertise_peer_urls))
     own_id = find_joining_member(sponsor, config.initial_advertise_peer_urls)
@@ -89,7 +91,7 @@ def _find_own_id(config: ServerConfig, sponsor: Identity) -> int:
             f"--initial-cluster: names {len(named)} members, but the cluster has {len(actual)}: "
             + ", ".join(url for urls in actual for url in urls)
         )
-    if has_started_before(sponsor, own_id):
+    if has_started_before(sponsors, sponsor.history_id, own_id):
         state = f"its data directory {config.data_dir} is empty" if config.data_dir else "it has no --data-dir"
         raise ConfigError(
             f"--initial-cluster-state: member {config.name} ({own_id:x}) has lost its log and its vote: it has run before, "

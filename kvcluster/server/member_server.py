@@ -178,7 +178,8 @@ class MemberServer:
         member_config = directory.find_config(client_urls, incarnation) if directory else None
         if directory is not None and member_config is not None:
             identity = directory.read_identity(member_config)
-            check_flags(identity, config.name, _find_own_peer_urls(config), str(config.data_dir))
+            if not config.force_new_cluster:  # the member that remains may take the address of a dead one
+                check_flags(identity, config.name, _find_own_peer_urls(config), str(config.data_dir))
         elif config.initial_cluster_state == "existing":
             member_config, identity = await join(
                 config, client_urls, incarnation, self._peer_context, self._peer_secret

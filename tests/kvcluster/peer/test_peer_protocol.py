@@ -28,7 +28,7 @@ histories = st.builds(HistoryId, ids, ids)
 versions = st.builds(Versions, st.integers(0, 9), st.integers(0, 9))
 
 
-@given(st.builds(Hello, ids, ids, ids, histories, ids, flags, ids, flags, versions, flags, flags))
+@given(st.builds(Hello, ids, ids, ids, histories, ids, flags, flags, ids, flags, versions, flags, flags))
 def test_hello_is_decoded_as_encoded(hello: Hello):
     assert len(encode_hello(hello)) == HELLO_BYTES
     assert decode_hello(encode_hello(hello)) == hello

@@ -199,6 +199,29 @@ async def test_a_new_member_rejects_an_emptied_one_that_only_its_sponsor_has_met
     assert f"member b ({id:x}) has lost its log" in await admin.start_rejected("b")
 
 
+async def test_the_emptied_first_member_of_a_cluster_that_has_grown_from_one_stops(admin: Administrator):
+    await admin.start("a", "a")
+    await admin.assert_serving("a")
+    await admin.change_members(lambda: admin.servers["a"].client().member_add([admin.urls["b"]]))
+    await admin.start("b", "ab", initial_cluster_state="existing")
+    await admin.assert_serving("ab")
+    await admin.stop("a")
+    admin.delete_directory("a")
+    assert "has lost its log" in await admin.start_rejected("a", "a")
+
+
+async def test_an_emptied_member_cannot_join_through_a_peer_that_has_never_met_it(admin: Administrator):
+    await admin.start("ab")
+    await admin.assert_serving("ab")
+    await admin.stop("b")
+    await admin.start("c")
+    await admin.assert_serving("c")
+    reason = await admin.start_rejected("b", data_dir=admin.directory / "wrong", initial_cluster_state="existing")
+    assert "it has run before" in reason
+    await admin.start("b")
+    await admin.assert_serving("abc")
+
+
 # ---- strangers ----
 
 
@@ -258,6 +281,14 @@ async def test_swapped_directories_are_rejected_at_the_start(admin: Administrato
     assert str(admin.directory / "c") in reason and admin.urls["b"] in reason and admin.urls["c"] in reason
 
 
+async def test_a_program_that_closes_each_connection_causes_one_warning(admin: Administrator):
+    port = int(admin.urls["c"].rpartition(":")[2])
+    async with await asyncio.start_server(lambda reader, writer: writer.close(), "127.0.0.1", port):
+        await admin.start("ab")
+        await admin.wait_for_warning("a", f"{admin.urls['c']}: it closes each connection")
+        await admin.assert_serving("ab")
+
+
 # ---- other histories ----
 
 
@@ -306,6 +337,14 @@ async def test_a_member_that_has_missed_the_restore_stops_no_restored_member(adm
     for name in "ab":
         assert "another history" in await admin.wait_for_warning(name, admin.urls["c"])
     await admin.assert_serving("ab")
+
+
+async def test_new_founders_do_not_serve_an_empty_store_beside_a_member_that_has_the_data(admin: Administrator):
+    """They cannot tell a new founding from the loss of their directories."""
+    await admin.found()
+    await admin.stop("ab")
+    admin.delete_directory("a")
+    assert "If you have founded or restored the cluster anew, stop that peer" in await admin.start_rejected("a")
 
 
 # ---- what is no mistake ----

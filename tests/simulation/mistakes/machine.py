@@ -223,11 +223,13 @@ class Machine(SimulatedHost):
             config = self._build_founder_config()
             self._create_log(config, build_identity(config, self._draw_id()))
             return
-        for sponsor in self._surroundings.find_sponsors(self):
+        sponsors = list(self._surroundings.find_sponsors(self))
+        identities = [sponsor.gatekeeper.identity for sponsor in sponsors if sponsor.gatekeeper is not None]
+        for sponsor in sponsors:
             assert sponsor.gatekeeper is not None
             known = sponsor.gatekeeper.identity
             own_id = find_joining_member(known, [self.flags.url])
-            if own_id is None or has_started_before(known, own_id):
+            if own_id is None or has_started_before(identities, known.history_id, own_id):
                 continue
             members = known.membership.members
             records = tuple(_build_record(id, member.peer_urls[0], member.is_learner) for id, member in members.items())

@@ -112,9 +112,8 @@ def decode_change(payload: bytes) -> MembershipChange:
     Raises ValueError, TypeError or InvalidMemberUrlsError for a change that no correct member proposes and that would
     stop the cluster.
     """
-    base, members, removed, *optional = json.loads(payload)  # an entry may be older than founding IDs
-    founding_id = int(optional[0]) if optional else 0
-    if not 0 <= founding_id < 1 << 64:
+    base, members, removed, founding_id = json.loads(payload)
+    if not isinstance(founding_id, int) or not 0 <= founding_id < 1 << 64:
         raise ValueError("a founding ID has 64 bits")
     change = MembershipChange(base, members_from_json(members), dict.fromkeys(map(int, removed)), founding_id)
     for member in change.members.values():

@@ -35,22 +35,37 @@ _REPLACE = (
 )
 
 
-def check_flags(identity: Identity, name: str, peer_urls: Collection[str], data_dir: str) -> None:
-    """Raises ConfigError if the identity in a data directory gives one of the member's peer URLs to another member.
+def check_flags(
+    identity: Identity, name: str, peer_urls: Collection[str], data_dir: str, *, is_joining: bool = False
+) -> None:
+    """Raises ConfigError if a member's flags contradict the identity in its data directory.
 
-    A URL that belongs to no member is no contradiction, because the member may have missed a `member update`.
+    A URL that belongs to no member is usually no contradiction, because the member may have missed a `member update`.
+
+    Args:
+        identity: The identity in the data directory.
+        name: The member's name, for the message.
+        peer_urls: The URLs at which the member listens, and those that it advertises.
+        data_dir: The data directory, for the message.
+        is_joining: Whether it has --initial-cluster-state=existing.
     """
     own = identity.membership.members.get(identity.member_id)
-    if own is None:
-        return  # the member was removed, and stops for that reason
+    if own is None or any(url in peer_urls for url in own.peer_urls):  # a removed member stops for that reason
+        return
+    contradiction = (
+        f"--data-dir: {data_dir} contains the data of member {identity.member_id:x} at {','.join(own.peer_urls)}, but "
+        f"{name} is started with the peer URL {','.join(peer_urls)}"
+    )
     rival = find_rival(identity, peer_urls)
     if rival is not None:
         raise ConfigError(
-            f"--data-dir: {data_dir} contains the data of member {identity.member_id:x} at {','.join(own.peer_urls)}, but "
-            f"{name} is started with the peer URL {','.join(peer_urls)}, which belongs to member {rival:x}. Start each "
-            "member with its own data directory and its own peer URL. If `member update` has given it that URL while it "
-            "was down, start it once with its former URL in --initial-advertise-peer-urls"
+            f"{contradiction}, which belongs to member {rival:x}. Start each member with its own data directory and its "
+            "own peer URL. If `member update` has given it that URL while it was down, start it once with its former URL "
+            "in --initial-advertise-peer-urls"
         )
+    # A copy of the only voter would be a quorum by itself.
+    if is_joining and identity.membership.voters == [identity.member_id]:
+        raise ConfigError(f"{contradiction}. A member that joins a cluster needs an empty data directory")
 
 
 def explain_lost_log(id: int, name: str, peer_urls: str) -> str:
@@ -94,6 +109,7 @@ class Gatekeeper:
         self._find_name = find_name
         self._data_dir = data_dir
         self._versions = versions
+        self._has_warned_of_former_cluster = False
         self._rejected_by: dict[int, None] = {}
         self._warnings: dict[int, deque[str]] = {}
         """The last warnings about each peer whose link is down."""
@@ -105,7 +121,7 @@ class Gatekeeper:
     def on_hello(self, peer: Hello) -> bool:
         """Decides on a peer that has dialed this member, and has the secret if there is one. Returns whether it is accepted.
 
-        It warns of nothing, because this member dials its own peers too, and a stranger warns in its own log.
+        It warns of no peer, because this member dials its own peers too, and a stranger warns in its own log.
 
         Raises:
             OSError: The peer's log ID cannot be stored. The peer must get no response.
@@ -113,6 +129,8 @@ class Gatekeeper:
         decision = decide(self.identity, self.build_hello(peer.sender), peer, rejected_by=())
         if decision.must_stop:
             self._stop_member(decision, peer.sender, peer)
+        elif decision.verdict is Verdict.OTHER_CLUSTER and self._is_missed_by(peer):
+            self._warn_of_former_cluster(peer)
         self._commit(decision)
         return decision.verdict is Verdict.ACCEPTED
 
@@ -176,6 +194,22 @@ class Gatekeeper:
             warnings.append(problem)
             own_name = self._describe(self.identity.member_id)
             log.warning("%s cannot use %s: %s", own_name, self._describe_with_url(peer_id), problem)
+
+    def _is_missed_by(self, peer: Hello) -> bool:
+        """Returns whether a stranger has met a member with this one's ID, which follows from the URL and the token."""
+        is_stranger = peer.sender not in self.identity.membership.members
+        return is_stranger and peer.to == self.identity.member_id and peer.receiver_log_id != 0
+
+    def _warn_of_former_cluster(self, peer: Hello) -> None:
+        if not self._has_warned_of_former_cluster:
+            self._has_warned_of_former_cluster = True
+            log.warning(
+                "%s serves another cluster than the one that dials it, %x. If it should be a member of that one, stop it, "
+                "and check --initial-cluster and the data directory %s",
+                self._describe_with_url(self.identity.member_id),
+                peer.cluster_id,
+                self._data_dir or "(--data-dir)",
+            )
 
     def _stop_member(self, decision: Decision, peer_id: int, peer: Hello | None) -> None:
         own_id = self.identity.member_id

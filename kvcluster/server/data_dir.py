@@ -18,8 +18,7 @@ from typing import Any
 from kvcluster.config import MEMBER_FILE, ServerConfig
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.member import MemberConfig, MemberRecord
-from kvcluster.peer.identity import Identity, build_identity, identity_from_json, identity_to_json
-from kvcluster.peer.protocol import HistoryId
+from kvcluster.peer.identity import Identity, identity_from_json, identity_to_json
 from kvcluster.server.assembly import common_fields
 from kvcluster.support.process.own_dir import find_data_dir_warning, read_own_file
 from kvcluster.wal import LOCK_FILE, DirFiles, DiskStorage
@@ -72,13 +71,15 @@ class DataDir:
                 raise CorruptLogError(str(directory.absolute() / MEMBER_FILE), f"is corrupt: {error}") from None
 
     def read_identity(self, member: MemberConfig) -> Identity:
-        """Returns the stored identity of the member that `find_config` has returned. Raises CorruptLogError."""
+        """Returns the stored identity of the member that `find_config` has returned. Raises ConfigError, CorruptLogError."""
+        if "identity" not in self._member:
+            # An upgrade could not tell which members share a history, or which of them has lost its log meanwhile.
+            raise ConfigError(
+                f"--data-dir: {self._config.data_dir} was written by a development version without history IDs. Start "
+                "that version, run `etcdctl snapshot save`, and restore each member with `kvcluster snapshot restore`"
+            )
         try:
-            if "identity" in self._member:
-                return identity_from_json(member.cluster_id, member.id, self._member["identity"])
-            # A directory from before history IDs. All members of its cluster get the same one.
-            history_id = HistoryId(founding=member.cluster_id)
-            return build_identity(member, int(self._member["log_id"]), history_id)
+            return identity_from_json(member.cluster_id, member.id, self._member["identity"])
         except (ValueError, TypeError, LookupError) as error:
             path = Path(self._config.data_dir).absolute() / MEMBER_FILE
             raise CorruptLogError(str(path), f"is corrupt: {error!r}") from None
@@ -86,7 +87,6 @@ class DataDir:
     def save_identity(self, identity: Identity) -> None:
         """Makes the member's identity durable. Raises OSError."""
         self._member["identity"] = identity_to_json(identity)
-        self._member.pop("log_id", None)  # so that an older version, which would ignore the identity, cannot start
         self._files.write(MEMBER_FILE, [json.dumps(self._member, indent=2).encode()])
 
     def find_config(self, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig | None:

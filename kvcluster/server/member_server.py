@@ -66,7 +66,7 @@ def _find_own_peer_urls(config: ServerConfig) -> tuple[str, ...]:
     """Returns the peer URLs that the flags give this member. A restart may leave out the flags --initial-…."""
     if config.initial_advertise_peer_urls == ServerConfig.initial_advertise_peer_urls:
         return config.listen_peer_urls
-    return config.initial_advertise_peer_urls
+    return tuple(dict.fromkeys((*config.initial_advertise_peer_urls, *config.listen_peer_urls)))
 
 
 class MemberServer:
@@ -179,7 +179,8 @@ class MemberServer:
         if directory is not None and member_config is not None:
             identity = directory.read_identity(member_config)
             if not config.force_new_cluster:  # the member that remains may take the address of a dead one
-                check_flags(identity, config.name, _find_own_peer_urls(config), str(config.data_dir))
+                urls, is_joining = _find_own_peer_urls(config), config.initial_cluster_state == "existing"
+                check_flags(identity, config.name, urls, str(config.data_dir), is_joining=is_joining)
         elif config.initial_cluster_state == "existing":
             member_config, identity = await join(
                 config, client_urls, incarnation, self._peer_context, self._peer_secret

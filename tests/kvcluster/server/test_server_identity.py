@@ -230,6 +230,7 @@ async def test_a_member_of_another_cluster_stops_no_healthy_member(admin: Admini
     await admin.stop("c")
     admin.delete_directory("c")
     await admin.start("c", initial_cluster="")
+    await admin.wait_for_warning("c", "serves another cluster")
     for _ in range(2):
         for name in "ab":
             assert "cluster ID mismatch" in await admin.wait_for_warning(name, admin.urls["c"])
@@ -279,6 +280,14 @@ async def test_swapped_directories_are_rejected_at_the_start(admin: Administrato
     await admin.stop("bc")
     reason = await admin.start_rejected("b", data_dir=admin.directory / "c")
     assert str(admin.directory / "c") in reason and admin.urls["b"] in reason and admin.urls["c"] in reason
+
+
+async def test_a_copy_of_the_only_voter_cannot_join(admin: Administrator):
+    await admin.start("a", "a")
+    await admin.assert_serving("a")
+    await admin.stop("a")
+    shutil.copytree(admin.directory / "a", admin.directory / "b")
+    assert "needs an empty data directory" in await admin.start_rejected("b", "ab", initial_cluster_state="existing")
 
 
 async def test_a_program_that_closes_each_connection_causes_one_warning(admin: Administrator):
@@ -397,16 +406,20 @@ async def test_a_member_moves_to_a_url_that_it_was_given_while_it_was_down(admin
     await admin.assert_serving("c")
 
 
-async def test_directories_from_before_history_ids_are_upgraded(admin: Administrator):
+async def test_a_moved_member_may_keep_an_initial_url_that_another_member_has_now(admin: Administrator):
     await admin.found()
-    await admin.stop("abc")
-    for name in "abc":
-        path = admin.directory / name / "member.json"
-        member = json.loads(path.read_text())
-        member["log_id"] = member.pop("identity")["log_id"]
-        path.write_text(json.dumps(member))
-    await admin.start("abc")
-    await admin.assert_serving("abc")
-    await admin.stop("b")
-    admin.delete_directory("b")
-    assert "has lost its log" in await admin.start_rejected("b")
+    await admin.stop("c")
+    await admin.start("c", initial_advertise_peer_urls=(admin.urls["a"],))
+    await admin.assert_serving("c")
+
+
+async def test_a_directory_from_before_history_ids_is_rejected_and_left_alone(admin: Administrator):
+    await admin.start("a", "a")
+    await admin.stop("a")
+    path = admin.directory / "a" / "member.json"
+    member = json.loads(path.read_text())
+    member["log_id"] = member.pop("identity")["log_id"]
+    path.write_text(json.dumps(member))
+    reason = await admin.start_rejected("a", "a")
+    assert str(path.parent) in reason and "kvcluster snapshot restore" in reason
+    assert json.loads(path.read_text()) == member

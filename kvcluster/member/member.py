@@ -864,7 +864,7 @@ class Member:
                 for read_done in self._reads.pop_batch():
                     self._respond(read_done, LeaderChangedError())
             self._has_had_leader = True
-        if leader == self.id and not self.membership.founding_id:
+        if leader == self.id and self.config.founding_id and not self.membership.founding_id:
             self._found()
         self._publish()
 
@@ -904,7 +904,7 @@ class Member:
     def _found(self) -> None:
         """Writes the founders and the founding ID into the log, once. Only the leader calls it."""
         # The founding may be among the entries that this member has yet to apply.
-        if self._is_founding or not self.config.founding_id or self.is_replaying:
+        if self._is_founding or self.is_replaying:
             return
         self._is_founding = True
         self.change_members(self.membership.as_founded(self.config.founding_id), self._on_founded)

@@ -222,8 +222,9 @@ class Gatekeeper:
                 cause = "it has restarted without --data-dir"
             self._stop(
                 PeerRejectedError(
-                    f"{self._describe(own_id)} has lost its log and its vote: {cause}. It may not rejoin the cluster, "
-                    f"because {self._describe_with_url(peer_id)} knows it with another log. {self._explain_lost_log(own_id)}. "
+                    f"{self._describe(own_id)} has lost its log and its vote: {cause}. It may not rejoin the cluster "
+                    f"under its old identity, because {self._describe_with_url(peer_id)} knows it with another log. "
+                    f"{self._explain_lost_log(own_id)}. "
                     "If you have founded or restored the cluster anew, stop that peer, whose data is of the earlier cluster"
                 )
             )

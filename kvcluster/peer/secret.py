@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hmac
 import os
+from pathlib import Path
 
 from kvcluster.errors import ConfigError
 from kvcluster.support.process.user_files import read_file
@@ -40,7 +41,7 @@ class PeerSecret:
         return hmac.compare_digest(proof, self.prove(side, hello, challenge, nonce, response))
 
 
-def read_secret(path: str | os.PathLike[str]) -> PeerSecret:
+def read_secret(path: str | Path) -> PeerSecret:
     """Reads the secret from a file that only its owner can read. Raises ConfigError."""
     flag = "--peer-secret-file"
     try:

@@ -47,7 +47,7 @@ def check_flags(
         name: The member's name, for the message.
         peer_urls: The URLs at which the member listens, and those that it advertises.
         data_dir: The data directory, for the message.
-        is_joining: Whether it has --initial-cluster-state=existing.
+        is_joining: Whether the flags tell it to join a cluster that has the member of the data directory.
     """
     own = identity.membership.members.get(identity.member_id)
     if own is None or any(url in peer_urls for url in own.peer_urls):  # a removed member stops for that reason

@@ -69,6 +69,16 @@ def _find_own_peer_urls(config: ServerConfig) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*config.initial_advertise_peer_urls, *config.listen_peer_urls)))
 
 
+def _is_told_to_join_itself(config: ServerConfig, identity: Identity) -> bool:
+    """Returns whether the flags are those of a new member, and list the member of the data directory as its peer."""
+    own = identity.membership.members.get(identity.member_id)
+    if own is None or config.initial_cluster_state != "existing":
+        return False
+    # Not `config.members()`, because a restart accepts any value of --initial-cluster.
+    listed_urls = [item.partition("=")[2] for item in config.initial_cluster.split(",")]
+    return any(url in listed_urls and url not in config.initial_advertise_peer_urls for url in own.peer_urls)
+
+
 class MemberServer:
     """Starts and stops one member with all its sockets."""
 
@@ -179,7 +189,7 @@ class MemberServer:
         if directory is not None and member_config is not None:
             identity = directory.read_identity(member_config)
             if not config.force_new_cluster:  # the member that remains may take the address of a dead one
-                urls, is_joining = _find_own_peer_urls(config), config.initial_cluster_state == "existing"
+                urls, is_joining = _find_own_peer_urls(config), _is_told_to_join_itself(config, identity)
                 check_flags(identity, config.name, urls, str(config.data_dir), is_joining=is_joining)
         elif config.initial_cluster_state == "existing":
             member_config, identity = await join(

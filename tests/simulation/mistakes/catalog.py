@@ -15,7 +15,7 @@ UNUSED_URL = "http://unused:2380"
 
 
 class Mistake(NamedTuple):
-    """A mistake. With `loses_log`, the machine may start an empty log under the ID of a member that has had another."""
+    """A mistake. With `loses_log`, the machine may start a new log under the ID of a member that has had another."""
 
     name: str
     make: Callable[[Site, Random, Machine], None]
@@ -97,7 +97,7 @@ ADDED_WITH_STATE_NEW = Mistake("added member with state new", empty_with_state_n
 AT_ANY_START = (
     Mistake("directory of another cluster", take_from_other_cluster),
     EARLIER_CLUSTER,
-    Mistake("directory from another snapshot", restore_other_snapshot),
+    Mistake("directory from another snapshot", restore_other_snapshot, loses_log=True),
     Mistake("wrong URL", use_unknown_url),
     Mistake("wrong token", use_other_token),
     Mistake("wrong secret", use_other_secret),

@@ -12,7 +12,6 @@ import pkgutil
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tarfile
@@ -34,6 +33,13 @@ from kvcluster.cli.app import app as kvcluster_app
 ROOT = Path(__file__).resolve().parents[1]
 TIMEOUT_S = 300
 """The limit of a script, which is only reached if a command hangs."""
+
+# CI runs the test suite at the same time, so the scripts reserve their ports as its tests do. The module is loaded by its
+# path: with the checkout on sys.path, its packages would replace the installed ones.
+_spec = importlib.util.spec_from_file_location("reserved_ports", ROOT / "tests" / "ports.py")
+assert _spec is not None and _spec.loader is not None
+reserved_ports = importlib.util.module_from_spec(_spec)
+_spec.loader.exec_module(reserved_ports)
 
 PRELUDE = """
 trap 'code=$?; set +ex; [ $code = 0 ] || { kvcluster down; apiserver down; }; exit $code' EXIT
@@ -217,8 +223,8 @@ def directory() -> Iterator[Path]:
 
 def run(directory: Path, script: str) -> str:
     """Runs a script with bash, requires that each command succeeds, and returns the output. Kills what it leaves behind."""
-    with socket.create_server(("127.0.0.1", 0)) as first, socket.create_server(("127.0.0.1", 0)) as second:
-        ports = {"PORT_1": str(first.getsockname()[1]), "PORT_2": str(second.getsockname()[1])}
+    first_port, second_port = reserved_ports.free_ports(2)
+    ports = {"PORT_1": str(first_port), "PORT_2": str(second_port)}
     environment = {"PATH": f"{Path(sys.executable).parent}:{os.defpath}", "HOME": str(directory), **ports}
     environment["EXAMPLES"] = str(ROOT / "examples")
     log = directory / "script.log"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -14,6 +13,7 @@ from apiserver import ApiServerConfig, LocalCluster, StatusError
 from apiserver.explore.cluster_copy import EFFECTS, Call, ClusterCopy
 from kvcluster.support.errors import UnusedFaultError
 from tests.builders import deployment
+from tests.ports import free_ports
 
 POD = "{apiVersion: v1, kind: Pod, metadata: {name: db}, spec: {containers: [{name: db, image: db}]}}"
 AUTOSCALER = {
@@ -141,8 +141,7 @@ def test_env_lasts_until_its_block_ends_or_else_the_scenario(kube: LocalCluster,
 
 
 def test_a_copy_has_a_port_of_its_own_if_port_and_seed_are_fields_of_server():
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    (port,) = free_ports(1)
     with LocalCluster(nodes=0, server=ApiServerConfig(port=port, seed=7)) as kube, start_copy(kube) as copy:
         assert kube.url.endswith(f":{port}")
         assert not copy.backend.url.endswith(f":{port}")

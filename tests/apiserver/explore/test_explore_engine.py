@@ -19,6 +19,7 @@ from apiserver.explore.reporting.progress import Lines
 from apiserver.explore.running.references import REFERENCES
 from tests.apiserver.explore.site_operators import end_budget_after_first_run, expect_inconclusive, shorten_start
 from tests.apiserver.testing.installations import BLOG, mirror
+from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration
@@ -97,8 +98,8 @@ def test_a_wait_that_never_ends_fails_the_scenario(kube: LocalCluster):
 
 
 def test_an_alarm_is_confirmed_even_if_the_runs_take_turns(kube: LocalCluster):
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        operator = mirror("all-or-nothing", f"port={free.getsockname()[1]}")
+    (port,) = free_ports(1)
+    operator = mirror("all-or-nothing", f"port={port}")
     result = kube.explore(scenario, operator=operator, only=AFTER_FIRST, patience_s=1, check=False)
     assert verdicts(result) == {AFTER_FIRST: "wrong state"}
     assert any("fixed port" in note for note in result.notes)

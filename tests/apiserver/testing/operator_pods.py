@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import socket
 import sys
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ import yaml
 from apiserver import LocalCluster
 from apiserver.sandbox.host_pod import find_host_pod_obstacle
 from kvcluster.support.security.pki import make_self_signed
+from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
 SCRIPT = Path(__file__).with_name("pod_operator.py")
@@ -94,8 +94,7 @@ def manager(tmp_path: Path) -> list[str]:
 
 @pytest.fixture
 def free_port() -> int:
-    with socket.create_server(("", 0)) as listener:
-        return int(listener.getsockname()[1])
+    return free_ports(1)[0]
 
 
 def install(kube: LocalCluster, port: int = 9443, *, has_certificate: bool = True, has_webhook: bool = True) -> None:

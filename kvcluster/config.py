@@ -145,7 +145,10 @@ class ServerConfig:
     max_learners: Annotated[int, Flag("Maximum number of learners.")] = 1
     heartbeat_interval: Annotated[int, Flag("Milliseconds between leader heartbeats.")] = 100
     election_timeout: Annotated[int, Flag("Milliseconds without a heartbeat before an election starts.")] = 1000
-    snapshot_count: Annotated[int, Flag("Number of writes between snapshots of the log.")] = 10_000
+    snapshot_count: Annotated[int, Flag("Number of writes between snapshots in --data-dir.")] = 10_000
+    snapshot_catchup_entries: Annotated[
+        int, Flag("Number of log entries to keep for a follower that lags. One that lags more is sent a snapshot.")
+    ] = 5_000
     max_request_bytes: Annotated[int, Flag("Largest request that is accepted, in bytes.")] = 1536 * 1024
     max_txn_ops: Annotated[int, Flag("Maximum number of operations in one transaction.")] = 128
     quota_backend_bytes: Annotated[
@@ -320,6 +323,8 @@ class ServerConfig:
         for flag in ("snapshot-count", "max-request-bytes", "max-txn-ops", "max-learners"):
             if self._value(flag) < 1:
                 raise ConfigError(f"--{flag}: {self._value(flag)} must be at least 1")
+        if self.snapshot_catchup_entries < 0:
+            raise ConfigError(f"--snapshot-catchup-entries: {self.snapshot_catchup_entries} must not be negative")
         if not 0 <= self.max_concurrent_streams < 2**32:
             raise ConfigError(
                 f"--max-concurrent-streams: {self.max_concurrent_streams} is not between 0 and 4294967295"
@@ -332,3 +337,8 @@ class ServerConfig:
             raise ConfigError("--watch-progress-notify-interval: must be finite")
         if self.watch_progress_notify_interval_s < 0.1:
             raise ConfigError("--watch-progress-notify-interval: must be at least 100ms")
+
+
+def request_timeout_ms(config: ServerConfig) -> int:
+    """Returns how long a request may take: etcd's ReqTimeout, which allows for two elections."""
+    return 5000 + 2 * config.election_timeout

@@ -40,7 +40,7 @@ from kvcluster.support.terminal import echo
 FOLLOW_POLL_S = 0.1
 """New log lines appear up to this much later, which still looks immediate."""
 TERMINATE_S = 10.0
-"""The timeout for an interrupted `up` to stop the members. A member that ignores SIGTERM is killed after 3 s."""
+"""The timeout for an interrupted `up` to stop the members. A member that ignores SIGINT is killed after 3 s."""
 STATE_DIR_VARIABLE = "KVCLUSTER_STATE_DIR"
 """`run` sets it, so that its command can call `kvcluster kill leader`, for example."""
 
@@ -497,7 +497,7 @@ async def kill(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
 @_cluster_command
 @names_argument
 async def stop(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
-    """Stop members gracefully. A leader transfers leadership first."""
+    """Stop members with SIGTERM. Each waits up to 7 s for its open calls."""
     return await _for_each_member(await _resolve_running(cluster, names), cluster.stop_member, "stopped")
 
 

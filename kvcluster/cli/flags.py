@@ -69,7 +69,7 @@ _IGNORED_SWITCHES = """
     discovery-insecure-transport enable-lease-checkpoint-persist
 """
 _IGNORED_VALUES = """
-    logger wal-dir max-snapshots max-wals snapshot-catchup-entries backend-batch-interval backend-batch-limit
+    logger wal-dir max-snapshots max-wals backend-batch-interval backend-batch-limit
     backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes compaction-batch-limit
     compaction-sleep-interval compact-hash-check-time corrupt-check-time downgrade-check-time health-check-interval
     health-check-timeout health-check-apply-lag health-check-failure-threshold health-check-success-threshold

@@ -18,7 +18,10 @@ SERVE = {
         listen-peer-urls initial-advertise-peer-urls initial-cluster initial-cluster-token initial-cluster-state
         force-new-cluster strict-reconfig-check max-learners heartbeat-interval election-timeout
     """,
-    "Storage": "auto-compaction-mode auto-compaction-retention quota-backend-bytes snapshot-count unsafe-no-fsync",
+    "Storage": """
+        auto-compaction-mode auto-compaction-retention quota-backend-bytes snapshot-count snapshot-catchup-entries
+        unsafe-no-fsync
+    """,
     "TLS for clients": "cert-file key-file trusted-ca-file client-cert-auth client-crl-file auto-tls",
     "Security between members": """
         peer-cert-file peer-key-file peer-trusted-ca-file peer-client-cert-auth peer-crl-file peer-auto-tls

@@ -9,6 +9,7 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable
 
+from kvcluster.support.process import guard
 from kvcluster.support.process.event_loop import new_fastest_loop
 from kvcluster.support.process.listening import raise_open_files_limit
 from kvcluster.support.terminal import echo
@@ -22,17 +23,37 @@ STDOUT = 1
 SIGPIPE_EXIT_CODE = 128 + 13
 """The exit code of a process killed by SIGPIPE."""
 LoopFactory = Callable[[], asyncio.AbstractEventLoop]
+Drain = Callable[[], Awaitable[None]]
 
 
 class UsageError(ValueError):
     """An invalid flag; exit code 2."""
 
 
-async def _until_stopped(command: Callable[[], Awaitable[int]], stop_s: float, fails_on_signal: bool) -> int:
-    """Runs the command until SIGINT or SIGTERM cancels it. Exits on a second signal, or `stop_s` after the first."""
+async def _until_stopped(
+    command: Callable[[], Awaitable[int]], stop_s: float, fails_on_signal: bool, drain: Drain | None
+) -> int:
+    """Runs the command until SIGINT or SIGTERM cancels it.
+
+    running ──SIGTERM──▶ draining ──done, or a signal──▶ cancelled ──a signal, or `stop_s`──▶ the process exits at once
+       └────SIGINT, the parent's exit, or no `drain`────────▶
+    """
     loop = asyncio.get_running_loop()
     task = asyncio.ensure_future(command())
     stopped_by: int | None = None
+    draining: asyncio.Future[None] | None = None
+
+    def on_signal(signum: int) -> None:
+        nonlocal draining
+        if draining is not None and not draining.done():
+            draining.cancel()
+            return
+        is_first = draining is None and stopped_by is None
+        if drain is not None and is_first and signum == signal.SIGTERM and not guard.is_orphaned.is_set():
+            draining = asyncio.ensure_future(drain())
+            draining.add_done_callback(lambda _: stop(signum))
+        else:
+            stop(signum)
 
     def stop(signum: int) -> None:
         nonlocal stopped_by
@@ -44,9 +65,9 @@ async def _until_stopped(command: Callable[[], Awaitable[int]], stop_s: float, f
 
     for signum in (signal.SIGINT, signal.SIGTERM):
         try:
-            loop.add_signal_handler(signum, stop, signum)
+            loop.add_signal_handler(signum, on_signal, signum)
         except NotImplementedError:  # Windows
-            signal.signal(signum, lambda number, _: loop.call_soon_threadsafe(stop, number))
+            signal.signal(signum, lambda number, _: loop.call_soon_threadsafe(on_signal, number))
     try:
         return await task
     except asyncio.CancelledError:
@@ -63,6 +84,7 @@ def run_command(
     new_event_loop: LoopFactory | None = None,
     error_code: int = 1,
     fails_on_signal: bool = False,
+    drain: Drain | None = None,
 ) -> int:
     """Runs the command and returns its exit code.
 
@@ -70,11 +92,12 @@ def run_command(
         *errors: The exception types to print as one line instead of a traceback.
         error_code: The exit code for those exceptions.
         fails_on_signal: Whether signal N gives the exit code 128 + N. By default, a signal is the normal way to stop.
+        drain: Awaited after SIGTERM, while the command still runs. Another signal cuts it short.
     """
     raise_open_files_limit()
     try:
         with asyncio.Runner(loop_factory=new_event_loop or new_fastest_loop) as runner:
-            code = runner.run(_until_stopped(command, stop_s, fails_on_signal))
+            code = runner.run(_until_stopped(command, stop_s, fails_on_signal, drain))
         return code if _is_stdout_open() else SIGPIPE_EXIT_CODE
     except UsageError as error:
         return fail(str(error), 2, prog)

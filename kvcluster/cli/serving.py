@@ -70,11 +70,13 @@ def main_serve(arguments: Sequence[str]) -> int:
         log.warning("--config-file is given: all other flags and ETCD_ variables are ignored")
     # Parsers of JSON logs stop at a line that is not JSON.
     announce = log.info if flags["log-format"] == "json" else partial(echo, flush=True)
+    server = MemberServer(config)
     return run_command(
-        lambda: _serve_until_removed(config, announce),
+        lambda: _serve_until_removed(server, announce),
         UsageError,
         KvClusterError,
         OSError,
+        drain=server.drain,
     )
 
 
@@ -106,18 +108,17 @@ def _tls(flags: Mapping[str, Any], prefix: str, crl_flag: str) -> TlsFiles:
     )
 
 
-async def _serve_until_removed(config: ServerConfig, announce: Callable[[str], object]) -> int:
+async def _serve_until_removed(server: MemberServer, announce: Callable[[str], object]) -> int:
     """Runs the member. As in etcd, a removed member exits with 0, so that its supervisor does not restart it."""
     try:
-        return await _serve(config, announce)
+        return await _serve(server, announce)
     except MemberRemovedError as removal:
         return fail(str(removal), 0)
 
 
-async def _serve(config: ServerConfig, announce: Callable[[str], object]) -> int:
-    server = MemberServer(config)
+async def _serve(server: MemberServer, announce: Callable[[str], object]) -> int:
     tasks: list[asyncio.Task[None]] = []
-    if config.data_dir:
+    if server.config.data_dir:
         sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
         await server.start()

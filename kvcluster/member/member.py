@@ -309,9 +309,11 @@ class Member:
 
     @property
     def is_learner(self) -> bool:
-        """Whether this member is a learner, or is not in its local copy of the membership."""
+        """Whether this member is a learner, or is not yet in its local copy of the membership. A removed one is not."""
         member = self.membership.members.get(self.id)
-        return member is None or member.is_learner
+        if member is None:
+            return not self.is_removed
+        return member.is_learner
 
     @property
     def is_removed(self) -> bool:

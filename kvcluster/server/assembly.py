@@ -7,7 +7,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Any
 
-from kvcluster.config import ServerConfig
+from kvcluster.config import ServerConfig, request_timeout_ms
 from kvcluster.server.driver import Driver
 
 if TYPE_CHECKING:
@@ -21,11 +21,6 @@ def draw_id() -> int:
     return int.from_bytes(os.urandom(8), "big") >> 1 or 1  # importing `secrets` would load random and OpenSSL
 
 
-def request_timeout_ms(config: ServerConfig) -> int:
-    """Returns how long a request may take: etcd's ReqTimeout, which allows for two elections."""
-    return 5000 + 2 * config.election_timeout
-
-
 def common_fields(config: ServerConfig, incarnation: int) -> dict[str, Any]:
     """Returns the fields of a MemberConfig that do not depend on the members of the cluster."""
     return {
@@ -36,6 +31,8 @@ def common_fields(config: ServerConfig, incarnation: int) -> dict[str, Any]:
         "request_timeout_ticks": max(request_timeout_ms(config) // config.heartbeat_interval, 1),
         "max_request_bytes": config.max_request_bytes,
         "snapshot_entries": config.snapshot_count,
+        # As in etcd, 0 means the default.
+        "catch_up_entries": config.snapshot_catchup_entries or ServerConfig.snapshot_catchup_entries,
     }
 
 

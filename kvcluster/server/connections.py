@@ -231,7 +231,7 @@ class ClientProtocol(asyncio.Protocol):
             self._first = b""
             self._stop_timer()
             address = transport.get_extra_info("peername")
-            limits_pings = self._port.keepalive.limits_tls_pings or transport.get_extra_info("ssl_object") is None
+            limits_pings = self._port.keepalive.limits_tls_pings or not self.is_tls
             self.wire = ServerConnection(
                 self._port.methods,
                 peer=f"{address[0]}:{address[1]}" if isinstance(address, tuple) else f"unix:{id(self)}",
@@ -310,11 +310,13 @@ class ClientProtocol(asyncio.Protocol):
         return before_bytes - self.wire.unread_bytes
 
     def expire(self, now_s: float) -> None:
-        """Fails the calls whose deadline has passed, and pings or drops a silent client."""
+        """Fails the calls whose deadline has passed, closes a drained connection, and pings or drops a silent client."""
         if self.wire is None:
             return
         self.wire.expire(now_s)
-        if self._was_active:
+        if self.wire.is_drained and not self.wire.has_output:
+            self._half_close()
+        elif self._was_active:
             self._was_active = False
             self._keepalive.on_activity()
         elif self._port.clock.running_s >= self._keepalive.due_s:
@@ -353,11 +355,23 @@ class ClientProtocol(asyncio.Protocol):
             wire.break_cycles()
             self._driver.wake()
 
-    def close(self) -> None:
-        """Sends GOAWAY, and closes the connection once everything is written."""
+    @property
+    def is_tls(self) -> bool:
+        return self.transport is not None and self.transport.get_extra_info("ssl_object") is not None
+
+    @property
+    def has_calls(self) -> bool:
+        return self.wire is not None and self.wire.call_count > 0
+
+    def start_draining(self) -> None:
+        """Sends GOAWAY. The connection accepts no new call, and is closed after its last one."""
         if self.wire is not None:
             self.wire.start_draining()
             self.flush()
+
+    def close(self) -> None:
+        """Sends GOAWAY, and closes the connection once everything is written."""
+        self.start_draining()
         self._half_close()
 
     def abort(self) -> None:

@@ -63,6 +63,8 @@ SMALL_BYTES = 64 << 10
 
 Larger writes take longer than the syncs by which the disk was judged, so they go to a thread.
 """
+LEADER_TRANSFER_S = 0.5
+"""How long a stopping leader waits for the leadership transfer. After Ctrl-C, the process has two seconds to exit."""
 
 
 def log_bug(error: Exception) -> None:
@@ -157,6 +159,19 @@ class Driver:
         self._next_tick = self.loop.time() + self.tick_s
         self._timer = self.loop.call_at(self._next_tick, self._tick)
         self.wake()
+
+    async def transfer_leadership(self, is_up: Callable[[int], bool]) -> None:
+        """Hands the leadership over before a stop, so that no election timeout is needed. Takes at most LEADER_TRANSFER_S.
+
+        `is_up` says whether the member with an ID is connected. Does nothing on a follower.
+        """
+        member = self.member
+        with suppress(TimeoutError, StoppedError):
+            async with asyncio.timeout(LEADER_TRANSFER_S):
+                while successor := member.leadership.find_successor(is_up):
+                    member.leadership.move(successor, lambda error: None)
+                    self.wake()
+                    await self.until(lambda id=successor: not (member.is_leader and is_up(id)))  # type: ignore[misc]
 
     def stop(self, error: EtcdError | None = None) -> None:
         """Fails all pending requests with `error` (default: server stopped) and stops. Idempotent."""

@@ -34,7 +34,7 @@ from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.server.plain_http import Request, Response, error_response
 from kvcluster.server.probe_connection import ProbeConnection
 from kvcluster.support.process.listening import open_files_limit
-from kvcluster.wire import CallCounts, Methods, ServerBacklog, ServerIntake
+from kvcluster.wire import CallCounts, Methods, ServerBacklog, ServerIntake, codes
 
 FIRST_REQUEST_S = 30.0
 """Timeout for the headers of a connection's first request.
@@ -97,6 +97,9 @@ class Http1:
         """Connections that have not sent a request yet, with the timer that will close them."""
         self._health = HealthChecks(driver)
         self._gateway: Any = None
+        self._busy: dict[Any, None] = {}
+        """aiohttp's protocols of the connections whose request is being served."""
+        self._is_draining = False
 
     def __call__(self) -> asyncio.Protocol:
         return ProbeConnection(self) if self._server is None else self.build_protocol()
@@ -172,6 +175,26 @@ class Http1:
             auto_decompress=False,
         )
 
+    @property
+    def has_requests(self) -> bool:
+        """Whether a request is being served. Valid only after `start_draining`, which closes the idle connections."""
+        return bool(self._busy or self.probe_connections)
+
+    def start_draining(self) -> None:
+        """Closes the idle connections. The others are closed after their current request."""
+        self._is_draining = True
+        for connection in list(self.probe_connections):
+            connection.start_draining()
+        for protocol in list(self._meters):
+            if protocol not in self._busy:
+                protocol.force_close()
+
+    def fail_calls(self, details: str) -> None:
+        """Ends the gateway's open calls with UNAVAILABLE. The services do not learn of it, so this is only for a stop."""
+        if self._gateway is not None:
+            for call in list(self._gateway.calls.values()):
+                call.finish(codes.UNAVAILABLE, details)
+
     async def stop(self) -> None:
         await asyncio.gather(*(connection.stop(STOP_GRACE_S) for connection in self.probe_connections))
         for timer in self.first_request_timers.values():
@@ -185,10 +208,15 @@ class Http1:
         meter = self._meters.get(request.protocol)
         if meter is None:  # the client has disconnected
             raise asyncio.CancelledError
+        self._busy[request.protocol] = None
         try:
-            return await self._route(request, meter)
+            response = await self._route(request, meter)
         finally:
+            del self._busy[request.protocol]
             meter.finish_request()
+        if self._is_draining:
+            response.force_close()
+        return response
 
     async def _route(self, request: Any, meter: RequestMeter) -> Any:
         """Returns aiohttp's response to a request that aiohttp has received."""

@@ -1,6 +1,9 @@
 """The client port of a member: accepts gRPC and HTTP/1.1 on the same sockets, with or without TLS.
 
-Upstream: server/embed/serve.go.
+    serving ──stop_accepting, drain──▶ only the open calls are served ──stop──▶ closed
+       └────────────────────────────────────stop───────────────────────────────▶
+
+Upstream: server/embed/serve.go, and stopServers in server/embed/etcd.go.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from functools import partial
 from typing import Any
 
 from kvcluster.config import find_socket_path, is_https, parse_url
-from kvcluster.errors import ConfigError
+from kvcluster.errors import ConfigError, StoppedError
 from kvcluster.rpc import GRPC_OVERHEAD_BYTES, RpcServices
 from kvcluster.server.connections import SNIFF_S, ClientPort
 from kvcluster.server.driver import Driver
@@ -57,8 +60,10 @@ ACCEPT_BACKOFF_S = 1.0
 SHUTDOWN_GRACE_S = 0.5
 """How long a stopping port waits for clients to read the pending output.
 
-Then it aborts them. With LEADER_TRANSFER_S (member_server.py), it must fit into the two seconds of an exit.
+Then it aborts them. With LEADER_TRANSFER_S (driver.py), it must fit into the two seconds of an exit.
 """
+GATEWAY_CONNECTION_LOST = "error reading from server: EOF"
+"""The error of a gateway call that outlasts a drain. etcd's gateway is a gRPC client of its member, and loses that connection."""
 
 
 def bind(flag: str, host: str, port: int, *, reuse_port: bool = False) -> socket.socket:
@@ -242,6 +247,7 @@ class ClientListener:
         self._tls = tls
         self.port = ClientPort(driver, services.methods, self._http1, limits, keepalive, backlog, intake, calls)
         self._servers: list[asyncio.Server] = []
+        self._metrics_servers: list[asyncio.Server] = []
         self._mixed_servers: list[MixedServer] = []
         self._socket_paths: list[str] = []
         driver.on_tick.append(self._tick)
@@ -256,24 +262,33 @@ class ClientListener:
             factory = partial(_refresh_and_build, self._tls, self.port)
             self._mixed_servers.append(MixedServer(listening, factory, self._tls.context))
             return url_of(listening, "https")
-        return await self._serve(self.port, listening, is_tls)
+        return await self._serve(self.port, listening, is_tls, self._servers)
 
     async def serve_http(self, listening: socket.socket, *, is_tls: bool = False, has_gateway: bool = True) -> str:
         """Serves only HTTP/1.1: for --listen-client-http-urls, or without the gateway for --listen-metrics-urls."""
-        return await self._serve(self._http1 if has_gateway else self._http1_without_gateway, listening, is_tls)
+        if has_gateway:
+            return await self._serve(self._http1, listening, is_tls, self._servers)
+        return await self._serve(self._http1_without_gateway, listening, is_tls, self._metrics_servers)
 
-    async def _serve(self, factory: Callable[[], asyncio.BaseProtocol], listening: socket.socket, is_tls: bool) -> str:
+    async def _serve(
+        self,
+        factory: Callable[[], asyncio.BaseProtocol],
+        listening: socket.socket,
+        is_tls: bool,
+        servers: list[asyncio.Server],
+    ) -> str:
+        """Serves a socket, adds its server to `servers`, and returns its URL."""
         url = url_of(listening, "https" if is_tls else "http")
         if is_unix_socket(listening):
             self._socket_paths.append(listening.getsockname())
             build = partial(PeerCredFilter, factory)
-            self._servers.append(await start_server(self._loop.create_unix_server, build, listening))
+            servers.append(await start_server(self._loop.create_unix_server, build, listening))
             return url
         context = None
         if is_tls and self._tls is not None:
             context = self._tls.context
             factory = partial(_refresh_and_build, self._tls, factory)
-        self._servers.append(await serve_tcp(factory, listening, context))
+        servers.append(await serve_tcp(factory, listening, context))
         return url
 
     def _tick(self) -> None:
@@ -290,17 +305,53 @@ class ClientListener:
         for connection, _, _ in list(self.port.clients()):
             connection.abort()
 
-    async def stop(self) -> None:
-        """Closes the port. Clients get a GOAWAY; their connections are aborted after SHUTDOWN_GRACE_S. Idempotent."""
+    async def stop_accepting(self) -> None:
+        """Makes the client URLs refuse new connections. As in etcd, the URLs for metrics stay open. Idempotent."""
         while self._socket_paths:  # before closing the sockets, because another server may use the path after that
             remove_file(self._socket_paths.pop())
-        for mixed_server in self._mixed_servers:
-            mixed_server.close()
-        await close_servers(self._servers)
+        while self._mixed_servers:
+            self._mixed_servers.pop().close()
+        servers, self._servers = self._servers, []
+        await close_servers(servers)
+
+    async def drain(self, timeout_s: float) -> None:
+        """Serves the open calls until all have ended, and breaks off those that last longer than `timeout_s`.
+
+        Call `stop_accepting` first, and stop the member afterwards. It also returns if the member stops meanwhile.
+        """
+        connections = self.port.connections
+        try:
+            async with asyncio.timeout(timeout_s):
+                # etcd first shuts down its HTTP server, which also serves gRPC over TLS.
+                self._http1.start_draining()
+                for connection in list(connections):
+                    if connection.wire is None:  # it has sent no request, and could still turn out to be HTTP/1.1
+                        connection.abort()
+                    elif connection.is_tls:
+                        connection.start_draining()
+                await self._driver.until(lambda: not self._http1.has_requests)
+
+                # Until now, the gRPC connections without TLS have accepted new calls.
+                for connection in list(connections):
+                    connection.start_draining()
+                await self._driver.until(lambda: not any(connection.has_calls for connection in connections))
+        except TimeoutError:
+            self._http1.fail_calls(GATEWAY_CONNECTION_LOST)
+            for connection in list(connections):
+                connection.abort()
+        except StoppedError:
+            pass
+
+    async def stop(self) -> None:
+        """Closes the port. Clients get a GOAWAY; their connections are aborted after SHUTDOWN_GRACE_S. Idempotent."""
+        await self.stop_accepting()
+        await close_servers(self._metrics_servers)
         if self._tick in self._driver.on_tick:
             self._driver.on_tick.remove(self._tick)
         for connection in list(self.port.connections):
             connection.close()
+        if not self._driver.is_running:
+            self._http1.fail_calls(StoppedError.message)
         await self._http1.stop()
         await self._http1_without_gateway.stop()
         if self.port.connections:

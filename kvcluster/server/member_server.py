@@ -2,6 +2,7 @@
 
     start: bind all sockets ─▶ member ─▶ driver ─▶ connect to the other members ─▶ serve clients
     ready: a leader is known, and the cluster has this member's name and client URLs
+    drain: accept no connections, and wait for the open calls; only on SIGTERM, before the stop
     stop:  transfer leadership, accept no connections, fail pending requests with "server stopped", close the sockets
 
 Without --data-dir the log is in memory, and a stopped member cannot restart. With it, see data_dir.py.
@@ -20,7 +21,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from kvcluster.config import ServerConfig, is_https, parse_retention
+from kvcluster.config import ServerConfig, is_https, parse_retention, request_timeout_ms
 from kvcluster.errors import StoppedError
 from kvcluster.member import Member, MemberConfig, MemberRecord, member_id
 from kvcluster.member.force_new_cluster import remove_other_members
@@ -30,7 +31,7 @@ from kvcluster.peer.secret import PeerSecret, read_secret
 from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage
 from kvcluster.rpc import RpcServices
-from kvcluster.server.assembly import build_listener, build_services, common_fields, draw_id, request_timeout_ms
+from kvcluster.server.assembly import build_listener, build_services, common_fields, draw_id
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
 from kvcluster.server.joining import describe_membership, join
@@ -46,9 +47,6 @@ if TYPE_CHECKING:
     from kvcluster.server.data_dir import DataDir
 
 log = logging.getLogger(__name__)
-
-LEADER_TRANSFER_S = 0.5
-"""How long a stopping leader waits for the leadership transfer; the whole process has less than two seconds to exit."""
 
 
 def build_member_config(config: ServerConfig, client_urls: tuple[str, ...], incarnation: int) -> MemberConfig:
@@ -385,17 +383,17 @@ class MemberServer:
                 self.failed.result()
             raise StoppedError
 
-    async def _transfer_leadership(self, peers: TcpPeerTransport) -> None:
-        """Transfers the leadership before stopping, so that no election timeout is needed. Takes at most LEADER_TRANSFER_S."""
-        member = self.member
-        try:
-            async with asyncio.timeout(LEADER_TRANSFER_S):
-                while successor := member.leadership.find_successor(peers.is_up):
-                    member.leadership.move(successor, lambda error: None)
-                    self.driver.wake()
-                    await self.driver.until(lambda id=successor: not (member.is_leader and peers.is_up(id)))  # type: ignore[misc]
-        except (TimeoutError, StoppedError):
-            pass
+    async def drain(self) -> None:
+        """Accepts no new connection, and serves the open calls for at most the request timeout. `stop` must follow.
+
+        etcd does so after SIGTERM. A leader still leads meanwhile.
+        """
+        if self._listener is None:  # the start has not come that far, or the transport is grpcio
+            return
+        timeout_s = request_timeout_ms(self.config) / 1000
+        log.info("stopping; open calls have %g s to end, unless another signal arrives", timeout_s)
+        await self._listener.stop_accepting()
+        await self._listener.drain(timeout_s)
 
     async def stop(self) -> None:
         """Stops the server gracefully. Idempotent, and safe after a failed start."""
@@ -411,7 +409,7 @@ class MemberServer:
         try:
             await cancel_tasks(self._tasks)
             if self._peers is not None:
-                await self._transfer_leadership(self._peers)
+                await self.driver.transfer_leadership(self._peers.is_up)
         finally:
             if self._driver is not None:
                 self._driver.stop()

@@ -86,6 +86,12 @@ class ProbeConnection(asyncio.Protocol):
         self.transport.close()
         self.task.cancel()
 
+    def start_draining(self) -> None:
+        """Closes the connection: at once, or after the response that is under way."""
+        self._is_stopping = True
+        if not self._is_responding:
+            self.force_close()
+
     async def stop(self, grace_s: float) -> None:
         """Closes the connection. A response that is under way may take `grace_s` seconds."""
         self._is_stopping = True

@@ -335,9 +335,15 @@ class ServerConnection(Http2Handler):
         return len(self.http2.streams)
 
     def start_draining(self) -> None:
-        """Starts a graceful shutdown: sends GOAWAY and accepts no new calls. Open calls can finish."""
-        self._is_draining = True
-        self.http2.go_away("server stopping")
+        """Starts a graceful shutdown: sends GOAWAY and accepts no new calls. Open calls can finish. Idempotent."""
+        if not self._is_draining:
+            self._is_draining = True
+            self.http2.go_away("graceful_stop")  # the words of grpc-go
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether a graceful shutdown has begun, and the last call has ended."""
+        return self._is_draining and not self.call_count
 
     def expire(self, now_s: float) -> None:
         """Fails the calls whose deadline (grpc-timeout) has passed. `now_s` is the time of any monotonic clock.

@@ -30,7 +30,7 @@ async def test_kubectl_runs_the_scenarios_on_etcd(open_cluster, tmp_path, count)
 
 @pytest.mark.timeout(900)
 async def test_kubectl_does_not_notice_new_leaders(open_cluster, tmp_path):
-    """The leader of the store is stopped twice while the scenarios run."""
+    """The leader of the store is killed twice while the scenarios run."""
     async with open_cluster("three", nodes=3) as cluster:
         store, progress = cluster.store, CommandCounter()
         async with asyncio.TaskGroup() as group:
@@ -38,7 +38,7 @@ async def test_kubectl_does_not_notice_new_leaders(open_cluster, tmp_path):
             for commands in (30, 60):
                 await progress.wait_for(commands)
                 leader = await store.wait_leader()
-                await store.stop_member(leader)
+                await store.kill(leader)
                 await store.wait_leader(other_than=leader)
                 await store.restart_member(leader)
     assert ONLY or playing.result() >= 120, "scenarios are missing"

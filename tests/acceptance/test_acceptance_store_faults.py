@@ -171,7 +171,7 @@ async def test_a_watch_misses_nothing_when_the_leader_stops(where: str):
                 for number in range(10):
                     await writer.create(f"r{round}-before-{number}")
                 leader = await store.wait_leader()
-                await store.stop_member(leader)
+                await store.kill(leader)
                 for number in range(10):
                     await writer.create(f"r{round}-after-{number}")
                 await store.restart_member(leader)

@@ -39,7 +39,7 @@ from kvcluster.cluster.in_process.handles import AsyncRequests
 from kvcluster.cluster.in_process.members import LocalMember, LocalMembers
 from kvcluster.cluster.in_process.request_faults import RequestFaults
 from kvcluster.cluster.in_process.request_matching import FaultMatch, WatchMatch
-from kvcluster.cluster.in_process.settings import DEFAULTS, build_member_fields, check_server
+from kvcluster.cluster.in_process.settings import DEFAULTS, build_member_fields, check_server, find_drain_s
 from kvcluster.cluster.in_process.snapshots import Snapshots
 from kvcluster.cluster.methods import ClusterMethods
 from kvcluster.cluster.replacement import promote
@@ -60,6 +60,7 @@ from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.process.callers import AsyncCaller, DirectCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.timers import LoopClock
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
@@ -154,6 +155,9 @@ class AsyncCluster(ClusterMethods[int]):
         clock = self._clock = find_clock(time)
         self._port = port
         self._server = server
+        self._fast_elections = fast_elections
+        self._removals = Tasks()
+        """The stops of the members that a client has removed."""
         self._members = LocalMembers(rng, clock, server, self._tick)
         self._request_faults: RequestFaults | None = None
         if intercept_requests:
@@ -167,7 +171,7 @@ class AsyncCluster(ClusterMethods[int]):
         self._clients: weakref.WeakSet[EmbeddedClient] = weakref.WeakSet()
         self._ticked: asyncio.Future[None] | None = None
         self._gc_tuner = GcTuner(max_young=MAX_YOUNG_EMBEDDED) if tune_gc else None
-        self._faults = LocalFaults(self, self._members)
+        self._faults = LocalFaults(self, self._halt, self._members)
         self._shortcuts = Shortcuts(self._faults.open_client)
         self._snapshots = Snapshots(self, self._members, self._clients, self._gc_tuner, self._restoring)
         self._caller = DirectCaller()
@@ -275,6 +279,7 @@ class AsyncCluster(ClusterMethods[int]):
         self._members.is_stopped = True
         if self._request_faults is not None:
             self._request_faults.reject_all()
+        await cancel_tasks(self._removals)
         # All members stop at the same time. So a member whose clients are slow to leave keeps no other port open.
         await asyncio.gather(*(self._stop(member) for member in self._members.all if member.driver is not None))
 
@@ -300,12 +305,29 @@ class AsyncCluster(ClusterMethods[int]):
 
     @in_cluster_loop
     async def stop_member(self, member: MemberRef) -> None:
-        """Stops one member and keeps its storage. Its pending calls fail with "server stopped". See `Cluster.stop_member`."""
+        """Stops one member and keeps its storage. It first waits for its open calls. See `Cluster.stop_member`."""
         self._members.check_loop()
         local_member = self._members[member]
-        local_member.running.member.finish_applying()
-        local_member.running.member.log.snapshot_now()
-        await self._stop(local_member)
+        driver = local_member.running
+        try:
+            if not driver.is_paused:
+                await self._members.drain(local_member, find_drain_s(local_member.config, self._fast_elections))
+        finally:
+            if local_member.driver is driver:  # otherwise a kill, a restore or the cluster's stop has come first
+                await self._halt(local_member)
+
+    async def _halt(self, member: LocalMember) -> None:
+        """Stops a member at once, and saves its state for a restart."""
+        self._members.check_loop()
+        member.running.member.finish_applying()
+        member.running.member.log.snapshot_now()
+        await self._stop(member)
+
+    async def _stop_removed(self, member: LocalMember, driver: Driver) -> None:
+        """Stops a member that a client has removed. etcd exits then, without a response to its open calls."""
+        if member.driver is driver and not member.is_removed:
+            member.ports.abort_connections()
+            await self._halt(member)
 
     async def _stop(self, member: LocalMember) -> None:
         self._move_watches(await self._members.stop(member))
@@ -344,6 +366,8 @@ class AsyncCluster(ClusterMethods[int]):
         its watchers move at the leader's.
         """
         self._wake_waiters()
+        if member.driver is not None and self._members.knows_of_removal(member):
+            self._removals.start(self._stop_removed(member, member.driver))
         driver = member.driver
         if driver is not None and driver.member.is_leader:
             for other in self._members:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Protocol
 
 from kvcluster.client import UnaryCalls
 from kvcluster.cluster.faults import ClusterFaults, HasLeader
-from kvcluster.cluster.in_process.members import LocalMembers
+from kvcluster.cluster.in_process.members import LocalMember, LocalMembers
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.links import Links
 
@@ -16,22 +16,24 @@ from kvcluster.links import Links
 class HasMembers(HasLeader[int], Protocol):
     """The subset of an AsyncCluster's interface that fault injection needs."""
 
-    async def stop_member(self, member: MemberRef) -> None: ...
-
-    def client(self) -> UnaryCalls: ...
+    def client(self, member: MemberRef | None = None) -> UnaryCalls: ...
 
 
 class LocalFaults(ClusterFaults[int]):
     _cluster: HasMembers
 
-    def __init__(self, cluster: HasMembers, members: LocalMembers) -> None:
+    def __init__(
+        self, cluster: HasMembers, halt: Callable[[LocalMember], Awaitable[None]], members: LocalMembers
+    ) -> None:
+        """`halt` stops a member at once, and keeps its storage."""
         super().__init__(cluster)
+        self._halt = halt
         self._members = members
 
     async def kill(self, member: MemberRef) -> None:
         local_member = self._members[member]
         local_member.ports.abort_connections()  # first, because a dead process cannot respond with "server stopped"
-        await self._cluster.stop_member(local_member.name)
+        await self._halt(local_member)
 
     async def pause(self, member: MemberRef) -> None:
         self._members[member].running.pause()

@@ -76,9 +76,21 @@ class ClientPorts:
         self._listeners.append(listener)
         return url
 
+    async def drain(self, timeout_s: float) -> None:
+        """Refuses new connections, and serves the open calls for at most `timeout_s`. `close` must follow."""
+        listeners = list(self._listeners)
+        for listener in listeners:
+            await listener.stop_accepting()
+        self._reserve()
+        await asyncio.gather(*(listener.drain(timeout_s) for listener in listeners))
+
     async def close(self) -> None:
         """Closes the ports, and reserves them until `reopen` or `release`. Meanwhile they refuse connections."""
         await self.stop_listeners()
+        self._reserve()
+
+    def _reserve(self) -> None:
+        self.release()
         for url, _ in self.opened:
             address = urlsplit(url)
             if address.hostname:  # not a unix socket
@@ -282,6 +294,16 @@ class LocalMembers:
             return False
         return driver.member.leader == leader.config.id
 
+    def knows_of_removal(self, member: LocalMember) -> bool:
+        """Returns whether a member has applied its own removal, or reaches a peer that has, and that would reject it."""
+        for peer in self.all:
+            driver = peer.driver
+            if driver is None or driver.is_paused or member.config.id not in driver.member.membership.removed:
+                continue
+            if not self.network.links.is_cut(member.name, peer.name):
+                return True
+        return False
+
     @contextmanager
     def explaining_timeouts(self) -> Iterator[None]:
         """Adds the state of the members to the error of a request that has failed for lack of a leader."""
@@ -369,6 +391,12 @@ class LocalMembers:
         assert compactor is not None
         driver = member.running
         member.tasks.start(run_compactor(compactor, driver.member, EmbeddedClient(lambda: driver), self._clock))
+
+    async def drain(self, member: LocalMember, timeout_s: float) -> None:
+        """Does what etcd does between SIGTERM and its stop: it waits for the open calls, and then transfers leadership."""
+        driver = member.running
+        await member.ports.drain(timeout_s)
+        await driver.transfer_leadership(lambda peer_id: self._up_s(member, peer_id) > 0)
 
     async def stop(self, member: LocalMember) -> Member:
         """Stops a running member and closes its ports. Returns the stopped Member."""

@@ -6,21 +6,24 @@ import math
 from dataclasses import fields
 from typing import Any
 
-from kvcluster.config import ServerConfig
+from kvcluster.config import ServerConfig, request_timeout_ms
 from kvcluster.errors import ConfigError
-from kvcluster.server.assembly import common_fields, request_timeout_ms
+from kvcluster.member import MemberConfig
+from kvcluster.server.assembly import common_fields
 from kvcluster.support.configuration.argument_types import check_fields
 
 DEFAULTS = ServerConfig()
 FAST_HEARTBEAT_MS = 20
 """A fifth of etcd's. It elects a leader within half a second, even on a slow host, because all members slow down together."""
+FAST_DRAIN_S = 0.8
+"""How long a stopping member waits for its open calls if elections are fast. The whole stop then stays below a second."""
 
 HONOURED = (
     "auth_token", "auth_token_ttl_s", "auto_compaction_mode", "auto_compaction_retention", "bcrypt_cost", "client_tls",
     "cors", "election_timeout", "enable_grpc_gateway", "grpc_keepalive_interval_s", "grpc_keepalive_min_time_s",
     "grpc_keepalive_timeout_s", "heartbeat_interval", "host_whitelist", "max_concurrent_streams", "max_learners",
-    "max_request_bytes", "max_txn_ops", "quota_backend_bytes", "snapshot_count", "strict_reconfig_check",
-    "watch_progress_notify_interval_s",
+    "max_request_bytes", "max_txn_ops", "quota_backend_bytes", "snapshot_catchup_entries", "snapshot_count",
+    "strict_reconfig_check", "watch_progress_notify_interval_s",
 )  # fmt: skip
 """All other fields must have their defaults, so that a new field is never ignored silently."""
 
@@ -55,3 +58,11 @@ def build_member_fields(server: ServerConfig, fast_elections: bool, request_time
         raise ConfigError(f"request_timeout_s must be positive and finite, not {request_timeout_s}")
     shared["request_timeout_ticks"] = math.ceil(request_timeout_s * 1000 / shared["tick_ms"])
     return shared
+
+
+def find_drain_s(member: MemberConfig, fast_elections: bool) -> float:
+    """Returns how long a member that is stopped waits for its open calls. etcd waits for its request timeout."""
+    request_timeout_s = member.request_timeout_ticks * member.tick_ms / 1000
+    if fast_elections:
+        return min(request_timeout_s, FAST_DRAIN_S)
+    return request_timeout_s

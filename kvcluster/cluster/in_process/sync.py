@@ -176,7 +176,11 @@ class Cluster:
 
     @checked
     def stop_member(self, member: MemberRef) -> None:
-        """Stops one member and keeps its storage. Its pending calls fail with "server stopped".
+        """Stops one member as SIGTERM stops etcd, and keeps its storage.
+
+        The member refuses new connections, and serves the open calls on its ports until they end. It waits less than 1 s,
+        or with `fast_elections=False` as long as etcd: the request timeout. Then the connections break, and a leader
+        transfers leadership. Pending calls of embedded clients fail with "server stopped". A paused member stops at once.
 
         Args:
             member: The member's number or name.

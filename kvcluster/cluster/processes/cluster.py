@@ -2,7 +2,7 @@
 
     start: check ports --> lock the state directory --> start members --> wait until they have a leader and all respond
            any failure --> terminate the members, release the directory, report the tail of the failed member's log
-    stop:  SIGTERM --> GRACE_S --> SIGKILL --> empty the directory
+    stop:  SIGINT --> GRACE_S --> SIGKILL --> empty the directory
 
 The state directory (state.py) belongs to one cluster at a time: while any of its processes runs, another `start` is
 rejected. It lists the members, so several processes can manage one cluster through `ProcessCluster.attach`. A method that
@@ -17,6 +17,7 @@ Upstream: etcd's tests/framework/e2e.
 from __future__ import annotations
 
 import asyncio
+import signal
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
@@ -52,11 +53,13 @@ from kvcluster.cluster.replacement import add_learner, find_member, promote, rem
 from kvcluster.cluster.roles import MemberRef, find_roles, name_of, resolve_roles
 from kvcluster.cluster.shortcuts import Shortcuts
 from kvcluster.cluster.status.members import MemberStatus, cluster_status, etcdctl_environment
+from kvcluster.config import ServerConfig, request_timeout_ms
 from kvcluster.errors import ConfigError
 from kvcluster.links import Links
 from kvcluster.support.configuration.argument_types import checked, checked_except
+from kvcluster.support.configuration.go_flags import parse_int
 from kvcluster.support.process.callers import DirectCaller
-from kvcluster.support.process.daemon import POLL_S, is_running, terminate_processes
+from kvcluster.support.process.daemon import GRACE_S, POLL_S, is_running, terminate_processes
 from kvcluster.support.process.lifecycle import Lifecycle, finish
 from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.reprs import format_repr
@@ -405,13 +408,20 @@ class ProcessCluster(ClusterMethods[str]):
     # -- one member ---------------------------------------------------------------------------------------------------
 
     async def stop_member(self, member: MemberRef) -> None:
-        """Stops a member gracefully with SIGTERM. A leader first transfers leadership.
+        """Stops a member gracefully with SIGTERM, and returns when it has exited.
+
+        As in etcd, the member refuses new connections, and serves its open calls for up to the request timeout, 7 s by
+        default. A leader then transfers leadership.
 
         Args:
             member: The member's name or number.
         """
         (name,) = await self.resolve(member)
-        await terminate_processes([check_running(self.member(name))])
+        process = check_running(self.member(name))
+        config = ServerConfig()
+        if "election-timeout" in process.flags:
+            config = ServerConfig(election_timeout=parse_int("--election-timeout", process.flags["election-timeout"]))
+        await terminate_processes([process], request_timeout_ms(config) / 1000 + GRACE_S, signal.SIGTERM)
 
     async def start_member(self, member: MemberRef) -> bool:
         """Starts a member that has exited.

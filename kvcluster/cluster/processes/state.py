@@ -513,7 +513,7 @@ async def terminate_cluster(directory: StateDir, grace_s: float = GRACE_S, *, ke
     It first waits for a command that is starting or changing the cluster.
 
     Args:
-        grace_s: The seconds between SIGTERM and SIGKILL.
+        grace_s: The seconds between SIGINT and SIGKILL.
         keep_logs: The logs stay in the directory until another cluster starts there.
 
     Returns:

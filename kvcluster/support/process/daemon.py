@@ -29,7 +29,7 @@ from kvcluster.support.process.own_dir import open_without_link
 from kvcluster.support.timing import unpatched
 
 GRACE_S = 3.0
-"""A member exits within two seconds of SIGTERM (server/member_server.py). After this time it gets SIGKILL."""
+"""A member exits within two seconds of SIGINT (cli/running.py). After this time it gets SIGKILL."""
 SIGNAL_TIMEOUT_S = 3.0
 """SIGKILL and SIGSTOP are only delayed this long by a system call that cannot be interrupted, such as an fsync."""
 EXIT_TIMEOUT_S = guard.GRACE_S + SIGNAL_TIMEOUT_S
@@ -180,8 +180,12 @@ def _build_unknown_error(daemons: Sequence[Daemon]) -> ClusterError:
     )
 
 
-async def terminate_processes(daemons: Sequence[Daemon], grace_s: float = GRACE_S) -> None:
-    """Sends SIGTERM, even to paused processes, and SIGKILL after `grace_s` seconds.
+async def terminate_processes(
+    daemons: Sequence[Daemon], grace_s: float = GRACE_S, number: signal.Signals = signal.SIGINT
+) -> None:
+    """Sends the signal `number`, even to paused processes, and SIGKILL after `grace_s` seconds.
+
+    The default is SIGINT, because after SIGTERM a member waits for its clients.
 
     Raises:
         ClusterError: A process survives. Or the identity of one is unknown; none has got a signal then.
@@ -189,7 +193,7 @@ async def terminate_processes(daemons: Sequence[Daemon], grace_s: float = GRACE_
     if unknown := [daemon for daemon in daemons if _is_unknown(daemon)]:
         raise _build_unknown_error(unknown)
     for daemon in daemons:
-        send_signal(daemon, signal.SIGTERM)
+        send_signal(daemon, number)
         send_signal(daemon, signal.SIGCONT)
     if not await wait_exited(daemons, grace_s):
         await kill_processes(daemons)

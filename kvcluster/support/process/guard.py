@@ -50,6 +50,9 @@ DETACH = b"\0detach\0"
 PARENT_POLL_S = 1.0
 """A process that watches the ID of its parent outlives the parent by at most this time."""
 
+is_orphaned = threading.Event()
+"""Set before this process sends SIGTERM to itself, so that the handler knows that nobody waits for a graceful stop."""
+
 
 def exit_with_stdin(grace_s: float | None = GRACE_S) -> None:
     """Sends SIGTERM to this process once its stdin is closed, as it is when the other end of the pipe exits.
@@ -67,7 +70,7 @@ def exit_with_stdin(grace_s: float | None = GRACE_S) -> None:
         while message := os.read(0, 4096):
             if message == DETACH:
                 return
-        os.kill(os.getpid(), signal.SIGTERM)
+        _terminate_orphan()
         if grace_s is not None:
             time.sleep(grace_s)
             os._exit(1)
@@ -81,9 +84,14 @@ def exit_with_parent_id() -> None:
     def wait(parent: int) -> None:
         while os.getppid() == parent:
             time.sleep(PARENT_POLL_S)
-        os.kill(os.getpid(), signal.SIGTERM)
+        _terminate_orphan()
 
     threading.Thread(target=wait, args=(os.getppid(),), daemon=True).start()
+
+
+def _terminate_orphan() -> None:
+    is_orphaned.set()
+    os.kill(os.getpid(), signal.SIGTERM)
 
 
 def run_module() -> None:
@@ -220,4 +228,7 @@ def _find_children() -> list[int]:
 
 
 if __name__ == "__main__":
-    run_module()
+    # `__main__` is a second copy of this module, whose `is_orphaned` no other module could see.
+    from kvcluster.support.process import guard
+
+    guard.run_module()

@@ -56,5 +56,12 @@ class Kind:
         objects = json.loads(self.kubectl(f"get {arguments} --output=json"))["items"]
         return {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in objects}
 
+    def find_store_url(self) -> str:
+        """Returns the URL of the store of the only cluster. Its socket is in one of the cluster's temporary directories."""
+        (record,) = self._state_dir.glob("*/private-dirs")
+        directories = record.read_text().split("\0")[:-1]
+        (path,) = [path for directory in directories for path in Path(directory).rglob("store.sock")]
+        return f"unix://{path}"
+
     def list_state(self) -> list[Path]:
         return list(self._state_dir.glob("*"))

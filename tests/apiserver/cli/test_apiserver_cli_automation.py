@@ -24,6 +24,7 @@ from apiserver.client import Client, HttpTransport, load_kubeconfig
 from apiserver.objects.kinds.core.pod_row import pod_status
 from kvcluster.client import TlsConfig
 from tests.apiserver.cli.processes import ROOT, build_environment, invoke, run, spawn, start
+from tests.open_watch import End, OpenWatch
 from tests.waiting import WAIT_S
 
 TAKE_THE_READY_FILE = """
@@ -78,11 +79,22 @@ def test_up_prints_json_when_the_nodes_are_ready(tmp_path: Path):
         assert "a cluster that is running uses it" in second.stderr
         assert json.loads(ready_file.read_text()) == found
         assert ready_nodes(found["kubeconfig"]) == ["node-0", "node-1"]
+        watch = OpenWatch(found["store_urls"][0])
         process.send_signal(signal.SIGTERM)
+        assert watch.read_end() is End.AT_ONCE
         out, err = process.stdout.read(), process.stderr.read()  # `communicate` would skip what is buffered
         assert (process.wait(), out, err) == (0, "", "")
     assert not has_files(found)
     assert not ready_file.exists()
+
+
+@pytest.mark.integration
+def test_the_stop_of_member_processes_does_not_wait_for_a_watch(tmp_path: Path):
+    with up(tmp_path, "--nodes", "0", "--processes", "--members", "3") as (process, found):
+        watch = OpenWatch(found["store_urls"][0])
+        process.terminate()
+        assert watch.read_end() is End.AT_ONCE
+        assert process.wait() == 0
 
 
 @pytest.mark.integration

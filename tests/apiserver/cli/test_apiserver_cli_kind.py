@@ -20,6 +20,7 @@ from apiserver.cli.kind.launcher import Launcher
 from apiserver.cluster.kubeconfig import build_kubeconfig
 from tests import builders
 from tests.apiserver.cli.stand_in import Kind
+from tests.open_watch import End, OpenWatch
 from tests.processes import kill_and_wait
 from tests.waiting import WAIT_S
 
@@ -152,7 +153,9 @@ def test_a_cluster_looks_like_one_of_kind(kind: Kind) -> None:
     assert [name for name, node in nodes.items() if "example.com/tool:1" in str(node)] == ["Node/shop-worker"]
     assert "is not an image archive" in kind.invoke("load image-archive manifest.json --name shop").stderr
 
+    watch = OpenWatch(kind.find_store_url())
     assert kind("delete cluster --name shop").returncode == 0
+    assert watch.read_end() is End.AT_ONCE
     assert list_contexts(kind.kubeconfig) == []
     assert not kind.list_state()
 

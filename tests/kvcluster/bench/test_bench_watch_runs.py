@@ -101,7 +101,7 @@ async def test_result_of_a_run_whose_server_stops_is_kept():
 
         def on_progress(progress: BenchProgress) -> None:
             if progress.operations and not stopping:
-                stopping.append(asyncio.ensure_future(cluster.stop_member(0)))
+                stopping.append(asyncio.ensure_future(cluster.kill(0)))
 
         result = await run_plan(plan, on_progress)
         await stopping[0]
@@ -134,7 +134,7 @@ async def run_and_stop_members(cluster: AsyncCluster, members: list[int], stoppe
         async for _ in await client.watch(b"bench/", prefix_end(b"bench/"), start_revision=1):
             break
     for member in members[:stopped]:
-        await cluster.stop_member(member)
+        await cluster.kill(member)
     return await running
 
 

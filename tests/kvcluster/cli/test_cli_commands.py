@@ -17,12 +17,16 @@ from pathlib import Path
 import pytest
 
 from kvcluster import cli
+from kvcluster.support.process.child import child_command
 from kvcluster.support.process.inspection import is_alive
 from tests.kvcluster.cli.conftest import Output, RunInvalid
+from tests.open_watch import End, OpenWatch
 from tests.processes import kill_and_wait, run_process
 from tests.waiting import WAIT_S
 
 Command = Callable[..., Output]
+
+ANY_PORTS = ("--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", "http://127.0.0.1:0")
 
 
 @pytest.fixture
@@ -53,8 +57,7 @@ def kvcluster(environment: dict[str, str]) -> Command:
 @contextmanager
 def serving(environment: dict[str, str], *arguments: str) -> Iterator[tuple[subprocess.Popen[str], str]]:
     """Runs `kvcluster serve` on a free port. Returns the process and its URL; kills it at the end."""
-    urls = ["--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", "http://127.0.0.1:0"]
-    command = [sys.executable, "-m", "kvcluster", "serve", *urls, *arguments]
+    command = [sys.executable, "-m", "kvcluster", "serve", *ANY_PORTS, *arguments]
     with run_process(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         line = process.stdout.readline()
         assert line.startswith("serving on http://127.0.0.1:"), process.communicate()[1]
@@ -105,8 +108,10 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
         assert again.code == 0, again.err
         assert again.out.startswith("started m0\nm0 had no data: removed from the cluster, added as")
         assert [member["alive"] for member in json.loads(kvcluster("status", "--json").out)] == [True] * 3
+        watch = OpenWatch(urls[1])
     finally:
         down = kvcluster("down")
+    assert watch.read_end() is End.AT_ONCE
     assert (down.code, down.out) == (0, "stopped 3 members\n")
     assert not any(is_alive(member["pid"], "") for member in members), "a process is left"
     assert sorted(os.listdir(tmp_path / "state/kvcluster")) == ["m0.log", "m1.log", "m2.log"]
@@ -283,25 +288,32 @@ def test_serve_may_open_as_many_files_as_the_system_allows(environment: dict[str
     assert limit is not None and float(limit[1]) == most
 
 
-def test_signals_stop_serve_while_clients_are_connected(environment: dict[str, str]):
-    script = """
-import asyncio, sys
-from kvcluster import connect, errors
-async def main():
-    async with await connect(sys.argv[1]) as client:
-        watcher = await client.watch(b"a")
-        print("watching", flush=True)
-        await anext(watcher)
-asyncio.run(main())
-"""
-    with (
-        serving(environment) as (process, url),
-        run_process([sys.executable, "-c", script, url], stdout=subprocess.PIPE, text=True) as client,
-    ):
-        assert client.stdout.readline() == "watching\n"
-        process.terminate()
+def test_ctrl_c_does_not_wait_for_an_open_watch(environment: dict[str, str]):
+    with serving(environment) as (process, url):
+        watch = OpenWatch(url)
+        process.send_signal(signal.SIGINT)
+        assert watch.read_end() is End.AT_ONCE
         _, err = process.communicate(timeout=WAIT_S)
         assert process.returncode == 0 and "Traceback" not in err
+
+
+def test_sigterm_waits_for_an_open_watch_until_a_second_signal(environment: dict[str, str]):
+    with serving(environment, "--election-timeout=50000") as (process, url):
+        watch = OpenWatch(url)
+        process.terminate()
+        assert any("open calls have 105 s to end" in line for line in process.stderr)
+        process.terminate()
+        assert watch.read_end() is End.AT_ONCE
+        _, err = process.communicate(timeout=WAIT_S)
+        assert process.returncode == 0 and "Traceback" not in err
+
+
+def test_a_member_whose_parent_is_gone_does_not_wait_for_an_open_watch(environment: dict[str, str]):
+    command = child_command("kvcluster", "serve", *ANY_PORTS)
+    with run_process(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        watch = OpenWatch(process.stdout.readline().split()[-1])
+        process.stdin.close()
+        assert watch.read_end() is End.AT_ONCE
 
 
 def test_flags_without_a_meaning_here_are_ignored_with_a_log_line(environment: dict[str, str]):

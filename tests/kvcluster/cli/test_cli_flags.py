@@ -283,7 +283,8 @@ grpc-additional-server-options: []
     )
     flags, ignored = read_config_file(str(tmp_path / "etcd.yaml"))
     assert build_config(flags).socket_reuse_port
-    assert ignored == ["grpc-additional-server-options", "snapshot-catchup-entries"]
+    assert build_config(flags).snapshot_catchup_entries == 100
+    assert ignored == ["grpc-additional-server-options"]
 
 
 def test_etcds_sample_file_is_accepted(tmp_path: Path) -> None:

@@ -139,7 +139,7 @@ async def test_a_remote_client_and_its_watch_fail_over():
         async with await connect([urls[leader], *urls]) as client:
             watcher = await client.watch(b"a")
             first = await client.put(b"a", b"1")
-            await cluster.stop_member(leader)
+            await cluster.kill(leader)
             found = await client.get(b"a")
             assert found.kv is not None and found.kv.value == b"1"
             second = await client.put(b"a", b"2")

@@ -29,6 +29,7 @@ from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.links import Links
 from kvcluster.peer.handshake import fetch_membership
 from kvcluster.peer.secret import read_secret
+from kvcluster.support.process.child import read_log
 from kvcluster.support.process.inspection import is_alive, is_paused
 from kvcluster.support.process.private_dir import TEMP_SUFFIX
 from tests.ports import free_ports
@@ -216,6 +217,7 @@ async def test_a_leader_transfers_leadership_before_it_stops(tmp_path: Path):
             await cluster.wait_leader(other_than=True)
         await cluster.stop_member(0)
         assert await cluster.wait_exited(leader) == 0
+        assert any("open calls have 7 s to end" in line for line in read_log(cluster.member(leader).log))
         running = [row for row in await cluster.status() if row.alive]
         assert {row.leader for row in running} <= {row.id for row in running}, (
             "a member still follows the stopped leader"

@@ -227,3 +227,20 @@ def test_auto_compaction_follows_the_clock(etcd: Cluster):
         etcd.advance(minutes=10)
         with pytest.raises(errors.CompactedError):
             client.get(b"a", revision=first)
+
+
+@pytest.mark.parametrize(("entries", "needs_snapshot"), [(5, True), (100, False), (0, False)])
+async def test_a_follower_that_lags_by_more_than_the_catchup_entries_gets_a_snapshot(
+    entries: int, needs_snapshot: bool, caplog: pytest.LogCaptureFixture
+):
+    """As in etcd, 0 means the default."""
+    caplog.set_level("DEBUG", "kvcluster")
+    async with AsyncCluster(members=3, server=ServerConfig(snapshot_catchup_entries=entries)) as cluster:
+        follower = (await cluster.wait_leader() + 1) % 3
+        await cluster.kill(follower)
+        for number in range(30):
+            await cluster.put("a", str(number))
+        await cluster.start_member(follower)
+        found = await cluster.client(follower).get(b"a")
+        assert found.kv is not None and found.kv.value == b"29"
+    assert ("received a snapshot" in caplog.text) == needs_snapshot

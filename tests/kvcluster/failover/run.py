@@ -20,7 +20,6 @@ from random import Random
 from tests.kvcluster.failover.player import DisturbedError, play
 from tests.kvcluster.failover.processes import OUR_COMMAND, run_cluster
 from tests.kvcluster.failover.table import (
-    KNOWN_DIFFERENCES,
     SCENARIOS,
     Recorded,
     Recording,
@@ -92,8 +91,7 @@ def compare(recording: Recording, observations: Observations, *, is_etcd: bool) 
         recorded = recording.rows[name]
         if not differs(recorded, results):
             continue
-        is_known = observations.version in recorded.differs_in if is_etcd else name in KNOWN_DIFFERENCES
-        if is_known:
+        if is_etcd and observations.version in recorded.differs_in:
             known += 1
             continue
         differing += 1

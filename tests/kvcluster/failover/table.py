@@ -228,13 +228,6 @@ def _moments(scenario: Scenario, member: Role) -> list[Moment]:
     return [Moment.BEFORE, Moment.EARLY, Moment.LATE]
 
 
-KNOWN_DIFFERENCES = frozenset(
-    f"{member}/{call}"
-    for member in ("leader-stopped/leader", "follower-stopped/other-follower")
-    for call in ("before/watch", "before/watch-require-leader", "early/keep-alive", "early/keep-alive-require-leader")
-)
-"""The rows that docs/limits.md names: after SIGTERM, etcd serves its open streams for 7 s, and we close them at once."""
-
 CONNECTION_LOST = "(connection lost)"
 """With UNAVAILABLE, it stands for the messages of the client's library about a refused or closed connection."""
 

@@ -12,7 +12,6 @@ from tests.kvcluster.failover import processes, virtual
 from tests.kvcluster.failover.player import Caller, DisturbedError, play
 from tests.kvcluster.failover.run import ATTEMPTS
 from tests.kvcluster.failover.table import (
-    KNOWN_DIFFERENCES,
     SCENARIOS,
     Call,
     Moment,
@@ -52,7 +51,7 @@ def test_the_recording_has_exactly_the_rows_of_the_table(recording: Recording) -
 def test_status_message_duration_and_effect_are_those_of_etcd(recording: Recording, name: str, seed: int) -> None:
     for row, result in replay(BY_NAME[name], seed).items():
         recorded = recording.rows[row]
-        assert recorded.agrees(result) == (row not in KNOWN_DIFFERENCES), f"{row}: {result}; etcd: {recorded}"
+        assert recorded.agrees(result), f"{row}: {result}; etcd: {recorded}"
 
 
 @pytest.mark.parametrize("name", [name for name in BY_NAME if not name.endswith("-briefly")])
@@ -60,9 +59,8 @@ def test_the_fast_elections_of_the_fixture_change_only_durations(recording: Reco
     """The brief faults are left out, because they last many of the fixture's election timeouts."""
     scenario = replace(BY_NAME[name], early_s=0.04)
     for row, result in replay(scenario, seed=0, fast_elections=True).items():
-        if row not in KNOWN_DIFFERENCES:
-            recorded = recording.rows[row]
-            assert any(outcome.matches(result) for outcome in recorded.outcomes), f"{row}: {result}; etcd: {recorded}"
+        recorded = recording.rows[row]
+        assert any(outcome.matches(result) for outcome in recorded.outcomes), f"{row}: {result}; etcd: {recorded}"
 
 
 def test_when_the_quorum_returns_most_runs_lose_the_pending_writes_of_the_leader(recording: Recording) -> None:

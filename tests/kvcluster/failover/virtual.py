@@ -108,6 +108,7 @@ class Cluster:
     def __init__(self, etcd: AsyncCluster, leader: int) -> None:
         self.etcd = etcd
         self.numbers = {role: (leader + offset) % 3 for offset, role in enumerate(Role)}
+        self._stops: list[asyncio.Task[None]] = []
 
     @contextlib.asynccontextmanager
     async def connect(self, role: Role) -> AsyncIterator[WireConnection]:
@@ -128,11 +129,11 @@ class Cluster:
                 case Fault.PARTITION:
                     await self.etcd.partition(member)
                 case Fault.STOP:
-                    if role is Role.LEADER:
-                        await self.etcd.move_leader()
-                    await self.etcd.stop_member(member)
+                    # Like a signal, it returns before the member has stopped.
+                    self._stops.append(asyncio.create_task(self.etcd.stop_member(member)))
 
     async def heal(self, scenario: Scenario) -> None:
+        await asyncio.gather(*self._stops)
         for role in scenario.victims:
             member = self.numbers[role]
             match scenario.fault:

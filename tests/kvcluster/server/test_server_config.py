@@ -68,6 +68,7 @@ def test_members_derive_the_same_ids_from_the_initial_cluster():
         ({"heartbeat_interval": 0}, "--heartbeat-interval: 0 is not between"),
         ({"heartbeat_interval": 300}, "--election-timeout: 1000 ms must be at least 5 times --heartbeat-interval"),
         ({"election_timeout": 60_000}, "--election-timeout: 60000 ms is more than 50000"),
+        ({"snapshot_catchup_entries": -1}, "--snapshot-catchup-entries: -1 must not be negative"),
         ({"snapshot_count": 0}, "--snapshot-count: 0 must be at least 1"),
         ({"max_request_bytes": -1}, "--max-request-bytes: -1 must be at least 1"),
         ({"max_txn_ops": 0}, "--max-txn-ops: 0 must be at least 1"),

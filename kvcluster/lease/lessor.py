@@ -12,7 +12,8 @@ There are two kinds of state:
              <--------demote()---------                 on a follower no lease expires
 
 So renewals need no log entry, and after a change of leader leases last longer, never shorter (as in etcd). The member calls
-`tick()` once per tick of 1 / ticks_per_second seconds.
+`tick()` once per tick of 1 / ticks_per_second seconds. Deadlines are exact, as in etcd, because the member's driver also
+supplies the time since the last tick (`since_tick_us`).
 
 The expiry queue is a heap with one entry for each lease. A renewal changes only the lease's expiry; an entry that is due too
 early is pushed back. Entries of revoked leases are dropped when they are due, or when they are more than half of the heap. So
@@ -27,7 +28,6 @@ from __future__ import annotations
 from bisect import insort
 from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush, heapreplace
-from math import ceil
 from typing import Final
 
 from sortedcontainers import SortedList
@@ -42,6 +42,8 @@ MAX_TTL_S: Final = 9_000_000_000
 # The interval after which an expired lease that still exists is listed again (etcd: leaseRevokeRetry).
 RETRY_S: Final = 3
 
+_SECOND_US: Final = 1_000_000
+
 # The minimum number of stale entries before the heap is cleaned up. Fewer take little memory, and a small heap would be
 # rebuilt after almost every revocation.
 _DEAD_ENTRIES_MIN: Final = 64
@@ -51,14 +53,14 @@ _MAX_LISTED_KEYS: Final = 32
 
 
 class Lease:
-    """One lease, read-only for callers. `expiry_tick` is None on a follower, where leases do not expire."""
+    """One lease, read-only for callers. `expiry_us` is in the lessor's time, and None on a follower."""
 
-    __slots__ = ("id", "ttl_s", "expiry_tick", "keys", "_order")
+    __slots__ = ("id", "ttl_s", "expiry_us", "keys", "_order")
 
     def __init__(self, id: int, ttl_s: int, order: int) -> None:
         self.id = id
         self.ttl_s = ttl_s
-        self.expiry_tick: int | None = None
+        self.expiry_us: int | None = None
         self.keys: list[bytes] | SortedList = []
         """The attached keys. They are kept in order, because sorting a million keys would stop the member."""
         self._order = order
@@ -68,7 +70,16 @@ class Lease:
 
 
 def _expiry_order(lease: Lease) -> int:
-    return lease.expiry_tick or 0
+    return lease.expiry_us or 0
+
+
+def _expiry_of(lease: Lease, now_us: int) -> int:
+    """Returns the time at which the lease expires if its TTL starts now."""
+    return now_us + lease.ttl_s * _SECOND_US
+
+
+def _is_expired(lease: Lease, now_us: int) -> bool:
+    return lease.expiry_us is not None and lease.expiry_us <= now_us
 
 
 class Lessor:
@@ -77,33 +88,32 @@ class Lessor:
     Args:
         ticks_per_second: The unit of logical time.
         min_ttl_s: Shorter TTLs are raised to this minimum (etcd: 1.5 election timeouts, rounded up; 2 s by default).
-        slack_ticks: How much longer than its TTL a lease lasts, so that it does not expire early if it began within a
-            tick.
     """
 
     __slots__ = (
         "now_ticks",
         "is_primary",
-        "_ticks_per_second",
+        "since_tick_us",
+        "_tick_us",
         "_min_ttl_s",
-        "_slack_ticks",
         "_leases",
         "_lease_of",
         "_heap",
         "_granted",
     )
 
-    def __init__(self, *, ticks_per_second: float = 10, min_ttl_s: int = 2, slack_ticks: int = 0) -> None:
+    def __init__(self, *, ticks_per_second: float = 10, min_ttl_s: int = 2) -> None:
         if ticks_per_second < 1 or not 1 <= min_ttl_s <= MAX_TTL_S:
             raise ValueError(f"ticks_per_second {ticks_per_second} and min_ttl_s {min_ttl_s} must be at least 1")
         self.now_ticks = 0
         self.is_primary = False
-        self._ticks_per_second = ticks_per_second
+        self.since_tick_us: Callable[[], int] = lambda: 0
+        """Set by the driver. Returns the microseconds that have passed but are not in `now_ticks` yet."""
+        self._tick_us = round(_SECOND_US / ticks_per_second)
         self._min_ttl_s = min_ttl_s
-        self._slack_ticks = slack_ticks
         self._leases: dict[int, Lease] = {}
         self._lease_of: dict[bytes, Lease] = {}
-        self._heap: list[tuple[int, int, Lease]] = []  # (due tick, at or before the expiry; grant order; lease)
+        self._heap: list[tuple[int, int, Lease]] = []  # (due time, at or before the expiry; grant order; lease)
         self._granted = 0
 
     # -- replicated state: changed when entries are applied ---------------------------------------------------------
@@ -124,8 +134,8 @@ class Lessor:
         lease = Lease(id, max(ttl_s, self._min_ttl_s), self._granted)
         self._leases[id] = lease
         if self.is_primary:
-            lease.expiry_tick = self._expiry_of(lease)
-            heappush(self._heap, (lease.expiry_tick, lease._order, lease))
+            lease.expiry_us = _expiry_of(lease, self._now_us())
+            heappush(self._heap, (lease.expiry_us, lease._order, lease))
         return lease.ttl_s
 
     def revoke(self, id: int) -> list[bytes]:
@@ -170,9 +180,10 @@ class Lessor:
         """Starts expiry on a new leader: every lease gets its full TTL plus `extend_ticks` (an election timeout)."""
         self.is_primary = True
         self._heap = []
+        now_us = self._now_us()
         for lease in self._leases.values():
-            at = self._expiry_of(lease)
-            lease.expiry_tick = at + extend_ticks
+            at = _expiry_of(lease, now_us)
+            lease.expiry_us = at + extend_ticks * self._tick_us
             self._heap.append((at, lease._order, lease))  # without the extension, which a renewal would remove
         heapify(self._heap)
 
@@ -181,15 +192,15 @@ class Lessor:
         self.is_primary = False
         self._heap = []
         for lease in self._leases.values():
-            lease.expiry_tick = None
+            lease.expiry_us = None
 
     def tick(self, ticks: int = 1) -> None:
         """Advances the logical clock."""
         self.now_ticks += ticks
 
-    def next_due_ticks(self) -> int | None:
-        """Returns the ticks until the earliest possible expiry, or None if no lease can expire, as on a follower."""
-        return self._heap[0][0] - self.now_ticks if self._heap else None
+    def next_due_us(self) -> int | None:
+        """Returns the microseconds until the earliest possible expiry, or None if no lease can expire, as on a follower."""
+        return self._heap[0][0] - self._now_us() if self._heap else None
 
     def renew(self, id: int) -> int:
         """Renews a lease, and returns its TTL in seconds.
@@ -200,9 +211,10 @@ class Lessor:
         if not self.is_primary:
             raise NotLeaderError
         lease = self.get(id)
-        if self._is_expired(lease):
+        now_us = self._now_us()
+        if _is_expired(lease, now_us):
             raise LeaseNotFoundError
-        lease.expiry_tick = self._expiry_of(lease)
+        lease.expiry_us = _expiry_of(lease, now_us)
         return lease.ttl_s
 
     def expired(self, limit: int = 500) -> list[int]:
@@ -213,17 +225,18 @@ class Lessor:
         """
         listed: list[int] = []
         heap = self._heap
-        while heap and heap[0][0] <= self.now_ticks and len(listed) < limit:
+        now_us = self._now_us()
+        while heap and heap[0][0] <= now_us and len(listed) < limit:
             _, order, lease = heap[0]
             if self._leases.get(lease.id) is not lease:
                 heappop(heap)
-            elif lease.expiry_tick is not None and lease.expiry_tick > self.now_ticks:
+            elif lease.expiry_us is not None and lease.expiry_us > now_us:
                 # A renewal may shorten an expiry that was extended, but never to less than one TTL from now.
-                at = min(lease.expiry_tick, self._expiry_of(lease))
+                at = min(lease.expiry_us, _expiry_of(lease, now_us))
                 heapreplace(heap, (at, order, lease))
             else:
                 listed.append(lease.id)
-                heapreplace(heap, (self.now_ticks + ceil(RETRY_S * self._ticks_per_second), order, lease))
+                heapreplace(heap, (now_us + RETRY_S * _SECOND_US, order, lease))
         return listed
 
     # -- reads ------------------------------------------------------------------------------------------------------
@@ -247,15 +260,15 @@ class Lessor:
     def remaining_s(self, id: int) -> int:
         """Returns the remaining TTL in whole seconds, or the full TTL on a follower. Raises LeaseNotFoundError."""
         lease = self.get(id)
-        if lease.expiry_tick is None:
+        if lease.expiry_us is None:
             return lease.ttl_s
-        begun_ticks = min(self._slack_ticks, 1)  # as in etcd, less than the TTL is left right after the grant
-        remaining_ticks = lease.expiry_tick - self._slack_ticks - self.now_ticks - begun_ticks
-        return max(0, int(remaining_ticks // self._ticks_per_second))
+        # Even if a test's clock stands still, less than the TTL is left right after the grant, as in etcd.
+        remaining_us = lease.expiry_us - self._now_us() - 1
+        return max(0, remaining_us // _SECOND_US)
 
     def is_expired(self, id: int) -> bool:
         """Whether the lease has expired and is not revoked yet. Raises LeaseNotFoundError."""
-        return self._is_expired(self.get(id))
+        return _is_expired(self.get(id), self._now_us())
 
     def leases(self) -> list[Lease]:
         """Returns all leases, the next to expire first.
@@ -315,12 +328,8 @@ class Lessor:
 
     # -- helpers ----------------------------------------------------------------------------------------------------
 
-    def _expiry_of(self, lease: Lease) -> int:
-        """Returns the tick at which the lease expires if its TTL starts now."""
-        return self.now_ticks + ceil(lease.ttl_s * self._ticks_per_second) + self._slack_ticks
-
-    def _is_expired(self, lease: Lease) -> bool:
-        return lease.expiry_tick is not None and lease.expiry_tick <= self.now_ticks
+    def _now_us(self) -> int:
+        return self.now_ticks * self._tick_us + self.since_tick_us()
 
     def _drop_dead_entries(self) -> None:
         dead = len(self._heap) - len(self._leases)
@@ -337,5 +346,5 @@ class Lessor:
         assert len(entries) == (len(self._leases) if self.is_primary else 0)
         assert len(self._heap) <= 2 * len(self._leases) + 2 * _DEAD_ENTRIES_MIN
         for at, _, lease in entries:
-            assert lease.expiry_tick is not None
-            assert at <= lease.expiry_tick or self._is_expired(lease)
+            assert lease.expiry_us is not None
+            assert at <= lease.expiry_us or _is_expired(lease, self._now_us())

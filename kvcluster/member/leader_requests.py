@@ -20,7 +20,7 @@ no response is older than what the requesting member or its client has seen, the
 - For a renewal by one of its own clients, it does not wait (etcd: FastLeaseKeepAlive).
 - Otherwise it waits until it has applied all entries that were committed when the request arrived.
 
-The renewal of a lease that has expired but is not revoked yet gets no response: it is retried until the revocation has
+The renewal of a lease that has expired but is not revoked yet waits on the leader until the revocation has
 been applied. So a client never learns that a lease has expired before its keys are deleted.
 
 Upstream: LeaseRenew and LeaseTimeToLive in server/etcdserver/v3_server.go, and server/lease/leasehttp.
@@ -31,7 +31,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container
 from functools import partial
 
-from kvcluster.errors import EtcdError, NoLeaderError, RequestTimeoutError, TooManyRequestsError
+from kvcluster.errors import EtcdError, LeaseNotFoundError, NoLeaderError, RequestTimeoutError, TooManyRequestsError
 from kvcluster.lease import Lessor
 from kvcluster.member.apply_loop import PendingRevocations
 from kvcluster.member.config import MemberConfig
@@ -85,7 +85,7 @@ class LeaderRequests:
 
     __slots__ = ("outbox", "_config", "_member", "_lessor", "_in_sync", "_respond", "_when_applied", "_read_barrier", "_number",
                  "_pending", "_now_tick", "_leader", "_timeout_tick", "_stopped", "_unreachable", "pending_revocations",
-                 "is_stalled")  # fmt: skip
+                 "is_stalled", "_late_renewals")  # fmt: skip
 
     def __init__(
         self,
@@ -127,6 +127,8 @@ class LeaderRequests:
         # incarnation match no request.
         self._number = (config.incarnation & 0xFFFF_FFFF) << 32
         self._pending: dict[int, _Pending] = {}
+        self._late_renewals: dict[tuple[int, int], LeaseRequest] = {}
+        """On the leader: the renewals that wait for the revocation of their lease, by their sender and number."""
 
     def __len__(self) -> int:
         """Returns the number of requests without a response."""
@@ -216,6 +218,7 @@ class LeaderRequests:
             return
         response = self._build_response(request)
         if response is None:
+            self._late_renewals[request.sender, request.number] = request
             return
         if request.sender == self._member:
             self.on_response(response)
@@ -237,6 +240,9 @@ class LeaderRequests:
         """Fails the requests that have timed out by the member's clock for timeouts, and sends those that are due."""
         self._now_tick = now_tick
         self._timeout_tick = timeout_tick
+        late_renewals, self._late_renewals = self._late_renewals, {}
+        for request in late_renewals.values():
+            self.on_request(request)
         for pending in list(self._pending.values()):
             if pending.deadline_tick <= timeout_tick:
                 del self._pending[pending.number]
@@ -252,7 +258,7 @@ class LeaderRequests:
             self._respond(pending.done, error)
 
     def _build_response(self, request: LeaseRequest) -> LeaseResponse | None:
-        """Builds the response, or returns None if the request must be retried.
+        """Builds the response, or returns None for the renewal of a lease that has expired and is not revoked yet.
 
         A lease is reported as missing only after its keys have been deleted (etcd: Lessor.Renew).
         """
@@ -266,9 +272,12 @@ class LeaderRequests:
             return build(int(self._in_sync(lease % (1 << 64))), 0)
         stored_lease = lessor.find(lease)
         if kind == RENEW:
-            if stored_lease is not None and lessor.is_expired(lease):
+            if stored_lease is None:
+                return build(0, 0)
+            try:
+                ttl_s = lessor.renew(lease)
+            except LeaseNotFoundError:
                 return None
-            ttl_s = lessor.renew(lease) if stored_lease is not None else 0
             return build(ttl_s, ttl_s)
         if stored_lease is None:
             return build(-1, 0)

@@ -99,13 +99,6 @@ from kvcluster.raft import (
 )
 from kvcluster.watch import MAX_HOLD_S, CatchUpLimits, WatchHub
 
-LEASE_SLACK_TICKS: Final = 2
-"""Leases last this much longer than their TTL, so that they never expire early.
-
-One tick is needed because a lease may begin in the middle of a tick, and one because a busy process may count a tick
-late.
-"""
-
 MAX_FORWARDED: Final = 1_000
 """Limit on cached decoded forwarded requests. Beyond it the cache is cleared; requests are then decoded when applied.
 
@@ -148,9 +141,7 @@ class Member:
         self.cluster_id = config.cluster_id
         self.name = config.record.name
         self.store = Store(config.tier_limits, config.step_records)
-        self.lessor = Lessor(
-            ticks_per_second=1000 / config.tick_ms, min_ttl_s=config.min_lease_ttl_s, slack_ticks=LEASE_SLACK_TICKS
-        )
+        self.lessor = Lessor(ticks_per_second=1000 / config.tick_ms, min_ttl_s=config.min_lease_ttl_s)
         hold_ticks = max(MAX_HOLD_S * 1000 // config.tick_ms, 1)
         watch_limits = CatchUpLimits(max_round_events=8 * config.step_records, hold_ticks=hold_ticks)
         self.hub = WatchHub(self.store, limits=watch_limits)
@@ -477,7 +468,9 @@ class Member:
     # ---- called by the driver ----
 
     def tick(self, lease_ticks: int = 1) -> None:
-        """Advances the time by one tick, and the lease clock, which a test may control, by `lease_ticks`."""
+        """Advances the time by one tick, and the lease clock, which skips no missed ticks, by `lease_ticks`."""
+        # First, because the driver has already taken these ticks out of the lessor's `since_tick_us`.
+        self.lessor.tick(lease_ticks)
         # `ready` usually begins the batch. But there is no Ready while the disk hangs, and reads must still time out.
         self._reads.begin_batch(self._timeout_tick + self.config.request_timeout_ticks)
         self.now_tick += 1
@@ -487,7 +480,6 @@ class Member:
         self.leader_requests.tick(self.now_tick, self._timeout_tick)
         self._node.tick()
         self._mirror_raft()
-        self.lessor.tick(lease_ticks)
         self.hub.tick()
         self._expire_requests()
         self._snapshot_receiver.tick(self.applied_index)

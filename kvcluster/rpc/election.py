@@ -11,7 +11,7 @@ from kvcluster import pb
 from kvcluster.member import Member, ops
 from kvcluster.rpc.decoding import decode
 from kvcluster.rpc.lock import create_if_missing, first_key_request, own_key, queue_range
-from kvcluster.rpc.recipe import RecipeError, Recipes, RecipeSession
+from kvcluster.rpc.recipe import CallCancelled, RecipeError, Recipes, RecipeSession
 from kvcluster.wire import ServiceCall
 
 NO_LEADER: Final = "election: no leader"
@@ -40,12 +40,16 @@ class ElectionService:
     # ---- candidates ----
 
     async def campaign(self, session: RecipeSession, request: pb.CampaignRequest) -> None:
-        """Enqueues the candidate, and replies when it has become the leader."""
-        await session.use_lease(request.lease)
-        key = own_key(request.name, session.lease)
-        response = await session.create_key_txn(key, create_if_missing(key, request.value, session.lease))
+        """Enqueues the candidate, and replies when no older candidate is left.
+
+        As in etcd, the call succeeds even if the candidate's lease has ended meanwhile, so that it does not lead.
+        And only a cancellation removes its key: after an error, the candidate stays in the queue.
+        """
+        lease = await session.ensure_lease(request.lease)
+        key = own_key(request.name, lease)
+        response = await session.txn(create_if_missing(key, request.value, lease))
         revision = response.header.revision
-        leader = pb.LeaderKey(name=request.name, key=key, rev=revision, lease=session.lease)
+        leader = pb.LeaderKey(name=request.name, key=key, rev=revision, lease=lease)
         if not response.succeeded:
             (existing,) = response.responses[0].response_range.kvs
             leader.rev = existing.create_revision
@@ -53,14 +57,14 @@ class ElectionService:
                 await self._put(session, leader, request.value)
         try:
             await session.wait_deleted(*queue_range(request.name), leader.rev - 1)
-        except BaseException:
+        except CallCancelled:
             delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
-            session.propose_detached(ops.TXN, _if_still_candidate(leader, delete))
+            session.leave_queue(ops.TXN, _if_still_candidate(leader, delete))
             raise
         session.call.respond(self._member.header(revision), pb.CampaignResponse(leader=leader).SerializeToString())
 
     async def _put(self, session: RecipeSession, leader: pb.LeaderKey, value: bytes) -> int:
-        put = pb.RequestOp(request_put=pb.PutRequest(key=leader.key, value=value, lease=session.lease))
+        put = pb.RequestOp(request_put=pb.PutRequest(key=leader.key, value=value, lease=leader.lease))
         response = await session.txn(_if_still_candidate(leader, put))
         if not response.succeeded:
             raise RecipeError(NOT_LEADER)
@@ -69,13 +73,14 @@ class ElectionService:
     async def proclaim(self, session: RecipeSession, request: pb.ProclaimRequest) -> None:
         """Replaces the leader's value."""
         _check_leader_key(request)
-        await session.use_lease(request.leader.lease)
+        request.leader.lease = await session.ensure_lease(request.leader.lease)
         revision = await self._put(session, request.leader, request.value)
         session.call.respond(self._member.header(revision))
 
     async def resign(self, session: RecipeSession, request: pb.ResignRequest) -> None:
         """Gives up the leadership or the candidacy. Succeeds even if the candidate has lost it already."""
         _check_leader_key(request)
+        await session.ensure_lease(request.leader.lease)  # etcd grants a lease here too, although nothing uses it
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=request.leader.key))
         response = await session.txn(_if_still_candidate(request.leader, delete))
         session.call.respond(self._member.header(response.header.revision))

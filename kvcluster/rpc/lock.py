@@ -50,13 +50,13 @@ class LockService:
 
     async def lock(self, session: RecipeSession, request: pb.LockRequest) -> None:
         """Replies when the client holds the lock. The returned key proves ownership, and exists as long as its lease."""
-        await session.use_lease(request.lease)
-        key = own_key(request.name, session.lease)
+        lease = await session.ensure_lease(request.lease)
+        key = own_key(request.name, lease)
         prefix, end = queue_range(request.name)
-        attempt = create_if_missing(key, b"", session.lease)
+        attempt = create_if_missing(key, b"", lease)
         for branch in (attempt.success, attempt.failure):
             branch.append(pb.RequestOp(request_range=first_key_request(prefix, end)))
-        response = await session.create_key_txn(key, attempt)
+        response = await session.txn(attempt)
         if response.succeeded:
             own_revision = response.header.revision
         else:
@@ -68,12 +68,15 @@ class LockService:
         session.call.respond(self._member.header(revision), pb.LockResponse(key=key).SerializeToString())
 
     async def _wait(self, session: RecipeSession, key: bytes, prefix: bytes, end: bytes, own_revision: int) -> int:
-        """Waits for the lock and returns the revision at which it is held. If it fails, the key is removed from the queue."""
+        """Waits for the lock and returns the revision at which it is held. If it fails, it leaves the queue.
+
+        As in etcd, a waiter whose lease has ended learns that only when its turn has come.
+        """
         try:
             await session.wait_deleted(prefix, end, own_revision - 1)
             response = await session.range(pb.RangeRequest(key=key))
         except BaseException:
-            session.propose_detached(ops.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
+            session.leave_queue(ops.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
             raise
         if not response.kvs:
             raise RecipeError(SESSION_EXPIRED)

@@ -67,7 +67,7 @@ class RecipeStep:
 
 
 class EventQueue:
-    """Queues the hub's events for one key or prefix: `await queue.next()` returns the events of the next delivery.
+    """Queues the hub's events for one key or prefix: `await queue.next()` returns the next ones.
 
     An EventReceiver must not call the hub, but a resumed recipe may: it could remove a watcher from the list that the hub is
     iterating over, and the next watcher would miss its event. So the recipe is resumed later in the turn (Member.deferred_calls).
@@ -101,7 +101,7 @@ class EventQueue:
     def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
         if not self.has_room(subscription):
             return False
-        self._buffered.append(events if isinstance(events, bytes) else b"".join(events))
+        self._buffered.extend([events] if isinstance(events, bytes) else events)  # a catch-up is parsed chunk by chunk
         self._schedule()
         return True
 
@@ -138,18 +138,15 @@ class EventQueue:
 
 
 class RecipeSession:
-    """One running recipe: its call and user, the lease that it keeps alive, and its steps."""
+    """One running recipe: its call, its user and its steps."""
 
     def __init__(self, recipes: Recipes, call: ServiceCall, auth_info: AuthInfo) -> None:
         self.call = call
         self.member: Member = recipes.member
-        self.lease = 0
         self._recipes = recipes
         self._user = auth_info
         self._was_current = bool(auth_info.user) and auth_info.revision >= self.member.auth.revision
         self._coroutine: Coroutine[RecipeStep, Any, None] | None = None
-        self._renew_tick = 0
-        self._is_renewing = False
         self._outcomes: list[tuple[Any, BaseException | None]] = []
         self._is_stepping = False
         self._writable_waiter: Outcome | None = None
@@ -207,16 +204,6 @@ class RecipeSession:
         if waiting is not None and self.call.buffered_bytes <= HIGH_WATER_BYTES:
             self._writable_waiter = None
             waiting(None, None)
-        if self.lease and not self._is_renewing and self.member.now_tick >= self._renew_tick:
-            lease = self.member.lessor.find(self.lease)
-            if lease is not None:
-                ticks_per_second = max(1000 // self.member.config.tick_ms, 1)
-                self._renew_tick = self.member.now_tick + max(lease.ttl_s * ticks_per_second // 3, 1)
-                self._is_renewing = True
-                self.member.leader_requests.renew(self.lease, self._on_renewed)
-
-    def _on_renewed(self, result: object) -> None:
-        self._is_renewing = False
 
     def _auth_info(self) -> AuthInfo | None:
         """Returns the user for the next step, or None without authentication.
@@ -231,20 +218,13 @@ class RecipeSession:
     # ---- steps ----
 
     def txn(self, request: pb.TxnRequest) -> RecipeStep:
-        """Runs a transaction. The step yields a pb.TxnResponse whose header has the revision. Raises EmptyKeyError."""
+        """Runs a transaction. The step yields a pb.TxnResponse whose header has the revision. Raises EmptyKeyError.
+
+        As in etcd, a transaction that was proposed is applied even if the call is cancelled, and nobody removes its key.
+        """
         if not all(compare.key for compare in request.compare):
             raise EmptyKeyError
         return self._propose(ops.TXN, request, pb.TxnResponse)
-
-    async def create_key_txn(self, key: bytes, request: pb.TxnRequest) -> pb.TxnResponse:
-        """Runs a transaction that succeeds if it creates `key`. If the call is cancelled meanwhile, deletes the key."""
-        try:
-            return await self.txn(request)
-        except CallCancelled:
-            response = await RecipeStep(lambda outcome: None)  # the response of the transaction resumes the recipe
-            if response.succeeded:
-                self.propose_detached(ops.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
-            raise
 
     def delete(self, key: bytes) -> RecipeStep:
         """Deletes a key. The step yields a pb.DeleteRangeResponse. Raises EmptyKeyError."""
@@ -267,9 +247,13 @@ class RecipeSession:
 
         return RecipeStep(start)
 
-    def propose_detached(self, op: int, request: Any) -> None:
-        """Proposes a request without waiting for it, to clean up after a cancelled call."""
-        self.member.propose(op, request.SerializeToString(), lambda applied: None, None, self._auth_info())
+    def leave_queue(self, op: int, request: Any) -> None:
+        """Proposes the deletion of a waiter's key after its call has ended, and does not wait for the result.
+
+        With authentication, the key stays until its lease ends: etcd sends this request without the user, and rejects it.
+        """
+        if not self.member.auth.is_enabled:
+            self.member.propose(op, request.SerializeToString(), lambda applied: None)
 
     def range(self, request: pb.RangeRequest) -> RecipeStep:
         """Runs a linearizable read. The step yields a pb.RangeResponse."""
@@ -316,13 +300,16 @@ class RecipeSession:
 
         return RecipeStep(start)
 
-    async def use_lease(self, lease: int) -> None:
-        """Keeps the lease alive until the call completes. If `lease` is 0, grants a new lease with SESSION_TTL_S."""
+    async def ensure_lease(self, lease: int) -> int:
+        """Returns `lease`, or for 0 the ID of a new lease with SESSION_TTL_S.
+
+        As in etcd, the member neither renews nor revokes the lease, even if the call waits for longer than the TTL, or fails.
+        """
         if not lease:
             lease = self.member.new_lease_id()
             request = pb.LeaseGrantRequest(ID=lease, TTL=SESSION_TTL_S)
             await self._propose(ops.LEASE_GRANT, request, pb.LeaseGrantResponse)
-        self.lease = lease
+        return lease
 
     async def wait_deleted(self, prefix: bytes, prefix_end: bytes, max_create_revision: int) -> None:
         """Waits until no key with the prefix has a create revision up to `max_create_revision`.

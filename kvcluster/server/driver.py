@@ -37,6 +37,7 @@ from kvcluster.member import Member, PeerMessage
 from kvcluster.peer import PeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage, Message, MessageType, Ready, payload_size
 from kvcluster.server.event_log import EventLog
+from kvcluster.server.lease_clock import LeaseClock
 from kvcluster.support.process.free_memory import MemoryTrimmer
 from kvcluster.support.timing.unpatched import monotonic
 
@@ -89,8 +90,6 @@ class Driver:
         member.on_bug = log_bug
         member.leader_requests.is_stalled = self._is_stalled
         self.on_tick: list[Callable[[], object]] = []
-        self.lease_ticks: Callable[[], int] | None = None
-        """Callback that returns the lease ticks since its last call. With None, leases follow Raft's ticks."""
         self.storage = storage
         self.peers = peers
         self.unauthenticated_services: RpcServices | None = None
@@ -105,6 +104,9 @@ class Driver:
         """The number of successful and failed /health checks."""
         self.tick_s = tick_s
         self.loop = asyncio.get_running_loop()
+        self.lease_clock = LeaseClock(self.loop.time, member.config.tick_ms)
+        """The time of leases. A test cluster replaces it before `start`."""
+        member.lessor.since_tick_us = lambda: self.lease_clock.since_tick_us()  # noqa: PLW0108 - it may be replaced
         self.failed: asyncio.Future[None] = self.loop.create_future()
         """Future with the error that stopped the member. A `stop` without an error cancels it."""
         self.disk: DiskWriter | None = None
@@ -296,7 +298,7 @@ class Driver:
         now = self.loop.time()
         self._next_tick = max(self._next_tick + self.tick_s, now)  # ticks that the event loop has missed are skipped
         self._timer = self.loop.call_at(self._next_tick, self._tick)
-        self.member.tick(1 if self.lease_ticks is None else self.lease_ticks())
+        self.member.tick(self.lease_clock.take_ticks())
         self.events.on_tick()
         for on_tick in self.on_tick:
             on_tick()

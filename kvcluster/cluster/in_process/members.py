@@ -26,6 +26,7 @@ from kvcluster.peer import MemoryNetwork
 from kvcluster.raft import MemoryStorage
 from kvcluster.server import Driver
 from kvcluster.server.assembly import build_listener, build_services
+from kvcluster.server.lease_clock import LeaseClock
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.security.tls import ReloadingTls
@@ -35,9 +36,6 @@ if TYPE_CHECKING:
     from kvcluster.rpc import RpcServices
     from kvcluster.server import ClientListener
     from kvcluster.wire import RpcMethod
-
-ROUNDING_TICKS = 1e-6
-"""The tolerance for float error: a clock that was advanced to a tick may be slightly before it."""
 
 
 class ClientPorts:
@@ -124,34 +122,22 @@ class LeaseTicker:
 
     def __init__(self, clock: VirtualClock, member: LocalMember) -> None:
         driver = member.running
-        self._clock = clock
         self._member = member
         self._driver = driver
-        self._tick_s = driver.tick_s
-        self._began_s = clock.monotonic_s()
-        self._passed_ticks = 0
-        driver.lease_ticks = self._take_ticks
-
-    def _now_ticks(self) -> int:
-        return int((self._clock.monotonic_s() - self._began_s) / self._tick_s + ROUNDING_TICKS)
-
-    def _take_ticks(self) -> int:
-        """Returns the number of ticks since the last call."""
-        before, self._passed_ticks = self._passed_ticks, self._now_ticks()
-        return self._passed_ticks - before
+        driver.lease_clock = LeaseClock(clock.monotonic_s, member.config.tick_ms)
 
     def next_due_s(self) -> float | None:
-        due_ticks = [self._driver.member.lessor.next_due_ticks()]
-        if self._member.services is not None:
-            due_ticks.append(self._member.services.watch.next_due_ticks())
-        ticks = min((ticks for ticks in due_ticks if ticks is not None), default=None)
-        if ticks is None or not self._driver.is_running:
+        if not self._driver.is_running:
             return None
-        return self._began_s + (self._passed_ticks + ticks) * self._tick_s - self._clock.monotonic_s()
+        due_us = [self._driver.member.lessor.next_due_us()]
+        services = self._member.services
+        if services is not None and (ticks := services.watch.next_due_ticks()) is not None:
+            due_us.append(ticks * self._member.config.tick_ms * 1000 - self._driver.lease_clock.since_tick_us())
+        return min((each_us / 1_000_000 for each_us in due_us if each_us is not None), default=None)
 
     def catch_up(self) -> None:
         if self._driver.is_running:
-            self._driver.member.advance_lease_clock(self._take_ticks())
+            self._driver.member.advance_lease_clock(self._driver.lease_clock.take_ticks())
             if self._member.services is not None:
                 self._member.services.follow_lease_clock()
             self._driver.wake()

@@ -17,7 +17,7 @@ import grpc
 from kvcluster import AsyncCluster
 from kvcluster.client.channel import Channel, open_channel
 from kvcluster.client.endpoints import parse_endpoints
-from kvcluster.wire import ClientConnection, ClientStream, Outcome
+from kvcluster.wire import ClientConnection, ClientStream, Outcome, parse_timeout
 from tests.kvcluster.failover.player import StatusError
 from tests.kvcluster.failover.table import CONNECTION_LOST, Fault, Role, Scenario
 
@@ -63,8 +63,13 @@ class WireStream:
     def __init__(self, connection: ClientConnection, path: str, metadata: Mapping[str, str]) -> None:
         self._connection = connection
         self._received: asyncio.Queue[bytes | StatusError] = asyncio.Queue()
+        metadata = dict(metadata)
+        timeout = metadata.pop("grpc-timeout", None)  # our client rejects this name, and has an argument instead
+        timeout_s = None if timeout is None else parse_timeout(timeout.encode())
         try:
-            self.wire: ClientStream = connection.open_stream(path, self._received.put_nowait, self._on_end, metadata)
+            self.wire: ClientStream = connection.open_stream(
+                path, self._received.put_nowait, self._on_end, metadata, timeout_s=timeout_s
+            )
         except ConnectionError:
             raise StatusError("UNAVAILABLE", CONNECTION_LOST) from None
 

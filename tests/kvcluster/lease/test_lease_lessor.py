@@ -38,7 +38,7 @@ def _advance(lessor: Lessor, ticks: int) -> None:
 def test_short_ttls_are_raised_to_the_minimum(requested: int, granted: int):
     lessor = _new_primary()
     assert lessor.grant(7, requested) == granted
-    assert lessor.get(7).ttl_s == lessor.remaining_s(7) == granted
+    assert lessor.get(7).ttl_s == granted
 
 
 def test_invalid_grants_are_rejected():
@@ -115,18 +115,22 @@ def test_a_lease_expires_after_its_ttl():
 def test_remaining_seconds_are_rounded_down():
     lessor = _new_primary()
     lessor.grant(7, 5)
-    assert lessor.remaining_s(7) == 5
+    assert lessor.remaining_s(7) == 4, "etcd reports 4 s, because it rounds 4.999 s down"
     lessor.tick()
     assert lessor.remaining_s(7) == 4
     _advance(lessor, 1000)
     assert lessor.remaining_s(7) == 0
 
 
-def test_less_than_the_full_ttl_remains_right_after_a_grant():
-    lessor = Lessor(ticks_per_second=TICKS, slack_ticks=2)
-    lessor.promote()
-    lessor.grant(7, 5)
-    assert lessor.remaining_s(7) == 4, "etcd reports 4 s, because it rounds 4.999 s down"
+def test_a_lease_that_begins_between_two_ticks_ends_between_two_ticks():
+    lessor = _new_primary()
+    lessor.since_tick_us = lambda: 30_000
+    lessor.grant(7, 2)
+    _advance(lessor, 2 * TICKS)
+    lessor.since_tick_us = lambda: 29_999
+    assert not lessor.is_expired(7) and lessor.next_due_us() == 1
+    lessor.since_tick_us = lambda: 30_000
+    assert lessor.is_expired(7) and lessor.expired() == [7]
 
 
 def test_an_expired_lease_is_reported_again_until_it_is_revoked():
@@ -201,7 +205,7 @@ def test_promotion_extends_all_leases():
     lessor.tick()
     assert lessor.expired() == [7]
     lessor.promote(extend_ticks=0)
-    assert lessor.expired() == [] and lessor.remaining_s(7) == 5
+    assert lessor.expired() == [] and lessor.remaining_s(7) == 4
     lessor.demote()
     _advance(lessor, 1000)
     assert lessor.expired() == []
@@ -261,7 +265,7 @@ def test_a_snapshot_contains_leases_and_keys_but_no_times():
     ]
     assert other.lease_of(b"k7") == 7 and not other.is_primary
     lessor.restore(lessor.snapshot())
-    assert lessor.is_primary and lessor.remaining_s(7) == 12
+    assert lessor.is_primary and lessor.remaining_s(7) == 11
     other.check_invariants()
     lessor.check_invariants()
 

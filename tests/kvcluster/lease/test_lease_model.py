@@ -130,7 +130,7 @@ class LessorComparedWithModel(RuleBasedStateMachine):
         by_expiry = sorted(self.model.items(), key=lambda item: item[1].expiry or 0)
         assert listed == [(id, lease.ttl_s, sorted(lease.keys)) for id, lease in by_expiry]
         for id, lease in self.model.items():
-            left = lease.ttl_s if lease.expiry is None else max(0, (lease.expiry - self.now) // TICKS)
+            left = lease.ttl_s if lease.expiry is None else max(0, (lease.expiry - self.now - 1) // TICKS)
             assert self.lessor.remaining_s(id) == left
 
 

@@ -10,6 +10,7 @@ import pytest
 from kvcluster import pb
 from kvcluster.member import LeaseRequest, LeaseResponse, ops
 from kvcluster.raft import MessageType
+from kvcluster.server.lease_clock import LeaseClock
 from tests.kvcluster.member.network import Network, Results, grant, put
 
 
@@ -104,6 +105,23 @@ def test_a_late_renewal_fails_only_after_the_keys_are_deleted(three: Network) ->
     three.drop = lambda message: False
     three.tick(10)
     assert results == [(0, True)] * 2
+
+
+@pytest.mark.parametrize("late_ticks", range(5))
+def test_a_late_renewal_fails_within_a_tick_of_the_revocation(three: Network, late_ticks: int) -> None:
+    """Until then it blocks the renewals of other leases on its stream."""
+    leader, follower = three.settle(), three.follower()
+    grant(leader, 7, 2)
+    three.pump()
+    three.tick(20 + late_ticks)
+    results = Results()
+    for member in (leader, follower):
+        member.leader_requests.renew(7, results)
+    three.pump()
+    while leader.lessor.find(7) is not None:
+        three.tick()
+    three.tick()
+    assert [result.ttl_s for result in results] == [0, 0]
 
 
 def test_followers_forward_lease_requests_to_the_leader(three: Network) -> None:
@@ -289,15 +307,22 @@ def test_a_lease_never_expires_before_its_ttl(tick_ms: int, busy_ms: int, is_ren
     for phase_ms in range(0, tick_ms, 10):
         network = Network(1, tick_ms=tick_ms, lease_check_ticks=1)
         network.pump()
-        member, results = network[1], grant(network[1], 7, 2)
-        network.pump()
+        now_ms = 0
+        member, clock = network[1], LeaseClock(lambda: now_ms / 1000, tick_ms)  # noqa: B023 - it follows the variable
+        member.lessor.since_tick_us = clock.since_tick_us
         if is_renewed:
-            network.tick(3)
-            member.leader_requests.renew(7, results)
+            grant(member, 7, 2)
+            network.pump()
         responded_ms = now_ms = phase_ms + busy_ms
-        due_ms = tick_ms
+        if is_renewed:
+            member.leader_requests.renew(7, Results())
+        else:
+            grant(member, 7, 2)
+        network.pump()
+        due_ms, ttl_ms = tick_ms, member.lessor.get(7).ttl_s * 1000
         while member.lessor.find(7) is not None:
             now_ms = max(due_ms, now_ms)
             due_ms = max(due_ms + tick_ms, now_ms)  # like the ticks of server/driver.py
-            network.tick()
-        assert now_ms - responded_ms >= 2000, f"{phase_ms} ms after a tick"
+            member.tick(clock.take_ticks())
+            network.pump()
+        assert ttl_ms <= now_ms - responded_ms <= ttl_ms + tick_ms, f"{phase_ms} ms after a tick"

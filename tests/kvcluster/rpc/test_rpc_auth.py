@@ -438,7 +438,7 @@ def test_waiting_for_a_lock_continues_after_a_change_of_other_users(bench: Bench
     call(bench, "RoleAdd", pb.AuthRoleAddRequest(name="new"), root)
     leaving.cancel()
     bench.turn()
-    assert call(bench, "KV/Range", pb.RangeRequest(key=b"a/", range_end=b"a0"), alice).count == 2
+    assert call(bench, "KV/Range", pb.RangeRequest(key=b"a/", range_end=b"a0"), alice).count == 3  # as in etcd
     call(bench, "KV/DeleteRange", pb.DeleteRangeRequest(key=pb.LockResponse.FromString(held.sent[0]).key), alice)
     assert waiting.status == (0, "")
 

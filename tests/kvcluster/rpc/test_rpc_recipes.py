@@ -87,16 +87,17 @@ def test_lock_without_a_lease_gets_one_of_60_seconds(bench: Bench) -> None:
     lease = int(key.removeprefix(b"n/"), 16)
     assert bench.member.lessor.get(lease).ttl_s == 60
     bench.tick(700)
-    assert keys(bench) == []  # the server renews the lease only until the client has the lock
+    assert keys(bench) == []
 
 
-def test_lease_of_a_waiter_is_renewed(bench: Bench) -> None:
+def test_lease_of_a_waiter_is_not_renewed(bench: Bench) -> None:
     lock(bench, b"n", 0x1000)
     bench.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=0x3000, TTL=5))
     waiting = lock(bench, b"n", 0x3000)
     bench.tick(400)
+    assert (keys(bench), waiting.status) == ([b"n/1000"], None)
     unlock(bench, b"n/1000")
-    assert key_of(waiting) == b"n/3000"
+    assert waiting.status == (UNKNOWN, "mutex: session is expired")
 
 
 def test_cancelled_waiter_removes_its_key(bench: Bench) -> None:
@@ -115,17 +116,12 @@ def test_cancelled_waiter_removes_its_key(bench: Bench) -> None:
         (b"/v3electionpb.Election/Campaign", pb.CampaignRequest(name=b"n", lease=0x1000)),
     ],
 )
-@pytest.mark.parametrize("has_key", [False, True])
-def test_call_that_is_cancelled_before_it_waits_creates_no_key(
-    bench: Bench, path: bytes, request_: Any, has_key: bool
-) -> None:
-    if has_key:  # of an earlier call with the same lease, which must not be deleted
-        lock(bench, b"n", 0x1000)
+def test_call_that_is_cancelled_before_it_waits_leaves_its_key(bench: Bench, path: bytes, request_: Any) -> None:
     call = FakeCall()
     bench.services.methods[path].handler(call, request_.SerializeToString())
     call.cancel()
     bench.turn()
-    assert keys(bench) == [b"n/1000"] * has_key
+    assert keys(bench) == [b"n/1000"]
 
 
 def test_waiter_whose_key_was_deleted_gets_an_error(bench: Bench) -> None:
@@ -219,6 +215,17 @@ def test_cancelled_candidate_removes_its_key(bench: Bench) -> None:
     waiting.cancel()
     bench.turn()
     assert keys(bench) == [b"e/1000"]
+
+
+def test_candidate_whose_call_fails_keeps_its_key(bench: Bench) -> None:
+    leader = won(campaign(bench, b"e", 0x1000))
+    waiting = campaign(bench, b"e", 0x2000)
+    barrier = bench.member.read_barrier
+    bench.member.read_barrier = lambda done: done(TooManyRequestsError())
+    resign(bench, leader)
+    bench.member.read_barrier = barrier
+    assert waiting.status == (UNKNOWN, "etcdserver: too many requests")
+    assert keys(bench) == [b"e/2000"]
 
 
 def test_observers_see_every_leader_and_value(bench: Bench) -> None:

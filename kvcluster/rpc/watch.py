@@ -6,8 +6,12 @@
 
 An event response consists of header bytes, watch-id bytes, and the event bytes that all watchers share. A stream with more than
 HIGH_WATER_BYTES in its buffer accepts no events: its watchers become unsynced in the hub, and are resumed when the buffer drains.
-So a slow client costs its buffer and one revision per watcher. A client that sends requests without reading the responses loses
-its stream after MAX_UNREAD_RESPONSES.
+So a slow client costs its buffer and one response. A client that sends requests without reading the responses loses its stream
+after MAX_UNREAD_RESPONSES.
+
+As in etcd, the header of a catch-up has the store's revision, although further events up to that revision may follow. For a
+synced watcher it has the revision of the last event. etcd sends such a watcher one response for each revision, and so do we
+through the gateway. On gRPC, the revisions of a turn share a response, which is what makes many watchers cheap.
 
 A progress notification is a response without events: everything up to its revision has been delivered. It goes through the same
 buffer as the events, so it cannot overtake them. A progress request is ignored while a watcher is unsynced, as in etcd. But
@@ -35,9 +39,9 @@ from kvcluster.errors import (
     WatchRangeEmptyError,
 )
 from kvcluster.member import Member
-from kvcluster.rpc.authorizer import RpcAuthorizer
+from kvcluster.rpc.authorizer import GATEWAY_METADATA_KEY, RpcAuthorizer
 from kvcluster.rpc.decoding import decode, is_required_leader_missing, requires_leader
-from kvcluster.rpc.encoding import split_events
+from kvcluster.rpc.encoding import split_fragments, split_revisions
 from kvcluster.rpc.status import status_of
 from kvcluster.support.encoding.varints import encode_varint
 from kvcluster.watch import Subscription, WatchHub
@@ -59,6 +63,12 @@ MAX_RESUMES_PER_TURN: Final = 512
 """The paused watchers of a stream that are resumed in one turn: as many as the hub serves in a round.
 
 The first few may fill the buffer again. Without a limit, all others would be resumed and paused each time that it drains.
+"""
+
+BUSY_BYTES: Final = HIGH_WATER_BYTES + 1024 * 1024
+"""A catch-up that is being collected is given up only above this size of the buffer.
+
+Synced watchers alone rarely fill it that far (`max_batch_bytes`), so they do not keep another watcher from catching up.
 """
 
 _FRAGMENT: Final = b"\x38\x01"
@@ -212,6 +222,9 @@ class ServerWatchStream:
         self._next_id = 0
         self._full: deque[Subscription] = deque()
         """Subscriptions whose events were rejected because the buffer was full."""
+        self._unread_chunks: list[bytes] = []
+        """The chunks of the catch-ups that have filled the buffer. They count in the hub's `unsent` until it drains."""
+        self._is_gateway = GATEWAY_METADATA_KEY in call.metadata
         self._is_resume_scheduled = False
         self._unread_responses = 0
         self._is_closed = False
@@ -322,6 +335,8 @@ class ServerWatchStream:
         has_waited = self in waiting_streams
         waiting_streams.pop(self, None)
         subscriptions = [w.subscription for w in self._watchers.values() if w.subscription is not None]
+        if len(subscriptions) < len(self._watchers):
+            return  # in etcd, a compacted watcher counts as unsynced until the client cancels it
         behind = [subscription for subscription in subscriptions if not self._hub.is_synced(subscription)]
         if behind:
             if all(subscription.hold is not None for subscription in behind):
@@ -356,13 +371,14 @@ class ServerWatchStream:
     def has_room(self, subscription: Subscription) -> bool:
         if self._is_closed:
             return False  # the watcher is never resumed, so it costs nothing more until it is released
-        if self._call.buffered_bytes > HIGH_WATER_BYTES:
+        max_bytes = HIGH_WATER_BYTES if subscription.response is None else BUSY_BYTES
+        if self._call.buffered_bytes > max_bytes:
             self._full.append(subscription)
             return False
         return True
 
     def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
-        # `has_room`, inlined, because this runs for every watcher in every turn. The chunks of a large revision are always
+        # `has_room`, inlined, because this runs for every watcher in every turn. A tuple of chunks is always
         # accepted: there was room when the hub began to encode them, and on a busy stream there may be none when it ends.
         if self._is_closed:
             return False
@@ -374,12 +390,15 @@ class ServerWatchStream:
         watcher.has_received = True
         try:
             if isinstance(events, tuple):
-                if watcher.wants_fragments:
-                    self._send_fragments(watcher, revision, events)
-                else:
-                    call.send(self._member.header(revision), watcher.id_bytes, *events)
-            elif watcher.wants_fragments and count > 1 and len(events) >= self._service.max_response_bytes:
-                self._send_fragments(watcher, revision, (events,))
+                self._send_events(watcher, subscription.catch_up_revision or revision, events)
+                if subscription.catch_up_revision and call.buffered_bytes > HIGH_WATER_BYTES:
+                    self._unread_chunks += events
+                    self._hub.unsent.add(events)
+            elif count > 1 and self._is_gateway:
+                for each_revision, its_events in split_revisions(events):
+                    self._send_events(watcher, each_revision, (its_events,))
+            elif count > 1 and watcher.wants_fragments:
+                self._send_events(watcher, revision, (events,))
             else:
                 call.send(self._member.header(revision), watcher.id_bytes, events)
         except Exception as error:  # a bug: closes this stream, but not while the hub delivers events
@@ -387,25 +406,20 @@ class ServerWatchStream:
             self._member.deferred_calls.append(partial(self.close, InternalError(error)))
         return True
 
-    def _send_fragments(self, watcher: StreamWatcher, revision: int, chunks: tuple[bytes, ...]) -> None:
-        """Sends chunks of events in as many responses as the size limit requires. Chunks below the limit are not copied.
+    def _send_events(self, watcher: StreamWatcher, revision: int, chunks: tuple[bytes, ...]) -> None:
+        """Sends chunks of events as one response, or in fragments if the watcher wants them and the size limit requires them.
 
         Nothing is sent between the fragments, because clients join consecutive fragments.
         """
-        max_bytes = self._service.max_response_bytes
         header = self._member.header(revision)
-        fragment: list[bytes] = []
-        size_bytes = 0
-        for chunk in chunks:
-            pieces = split_events(chunk, max_bytes) if len(chunk) >= max_bytes else [chunk]
-            for piece in pieces:
-                if fragment and size_bytes + len(piece) >= max_bytes:
-                    self._call.send(header, watcher.id_bytes, _FRAGMENT, *fragment)
-                    fragment = []
-                    size_bytes = 0
-                fragment.append(piece)
-                size_bytes += len(piece)
-        self._call.send(header, watcher.id_bytes, *fragment)
+        max_bytes = self._service.max_response_bytes - len(header) - len(watcher.id_bytes)
+        if not watcher.wants_fragments or sum(map(len, chunks)) < max_bytes:
+            self._call.send(header, watcher.id_bytes, *chunks)
+            return
+        *fragments, last = split_fragments(chunks, max_bytes - len(_FRAGMENT))
+        for fragment in fragments:
+            self._call.send(header, watcher.id_bytes, _FRAGMENT, *fragment)
+        self._call.send(header, watcher.id_bytes, *last)
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
         """Cancels a watcher whose revision was compacted. Its ID stays reserved until the client cancels it."""
@@ -423,8 +437,13 @@ class ServerWatchStream:
 
     def on_drain(self) -> None:
         self._unread_responses = 0
+        self._forget_unread_chunks()
         if not self._is_resume_scheduled:
             self._resume_watchers()
+
+    def _forget_unread_chunks(self) -> None:
+        self._hub.unsent.remove(self._unread_chunks)
+        self._unread_chunks.clear()
 
     def _resume_watchers(self) -> None:
         """Resumes the watchers that have waited longest, and further ones in each turn until the buffer is full again."""
@@ -449,3 +468,4 @@ class ServerWatchStream:
         self._service.unregister(self, self._watchers.values())
         self._watchers.clear()
         self._full.clear()
+        self._forget_unread_chunks()

@@ -5,14 +5,17 @@
 gateway_json.py converts the messages. A stream is one JSON document per line, {"result": {…}} or a final {"error": {…}},
 each flushed at once; the requests of a stream follow each other in the body. /v3beta is the same as /v3.
 
+As in etcd, a document is one HTTP chunk, whatever its size: clients such as etcd3gw parse each chunk by itself.
+
 Upstream: api/etcdserverpb/gw.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import partial
 from time import perf_counter
 from typing import Any
 
@@ -21,6 +24,7 @@ from google.protobuf.message import Message
 
 from kvcluster import pb
 from kvcluster.server.driver import Driver
+from kvcluster.server.gateway_body import DocumentWriter, ResponseBody, WebSocketBody
 from kvcluster.server.gateway_json import (
     MAX_STREAM_DOCUMENT_BYTES,
     BadRequest,
@@ -41,6 +45,8 @@ from kvcluster.wire import codes as grpc_codes
 PREFIXES = ("/v3/", "/v3beta/")
 LARGE_BYTES = 64 * 1024
 """Larger responses are converted to JSON in pieces, as fast as the client reads them. Smaller ones take milliseconds."""
+MAX_UNARY_CHUNK_BYTES = 16 * 1024 * 1024
+"""A larger unary response is sent in several chunks, because measuring it first would delay its first byte by seconds."""
 DEADLINE_EXCEEDED = (grpc_codes.DEADLINE_EXCEEDED, "context deadline exceeded")
 MAX_UNREAD_BYTES = 16 * 1024 * 1024
 """Limit on a stream's responses that the client has not read. Further requests then wait.
@@ -134,8 +140,8 @@ def _error(code: int, message: str) -> web.Response:
 
 
 def _stream_error(code: int, message: str) -> str:
-    """Returns the last line of a stream that has failed."""
-    return f'{{"error":{encode_error(code, message)}}}\n'
+    """Returns the last document of a stream that has failed."""
+    return f'{{"error":{encode_error(code, message)}}}'
 
 
 def extract_metadata(request: web.BaseRequest) -> Metadata:
@@ -222,10 +228,8 @@ class Gateway:
         finally:
             self.calls.pop(transport, None)
 
-    async def _write_pieces(
-        self, route: GatewayRoute, call: QueuedCall, chunks: tuple[bytes, ...], write: Callable[[str], Awaitable[None]]
-    ) -> None:
-        """Converts a large response to JSON and writes it, one piece in a turn."""
+    async def _convert(self, route: GatewayRoute, call: QueuedCall, chunks: tuple[bytes, ...]) -> AsyncIterator[str]:
+        """Converts a large response to JSON, one piece in a turn."""
         pieces = encode_pieces(route.response_class.DESCRIPTOR, chunks)
         while True:
             async with self._converting:
@@ -233,8 +237,17 @@ class Gateway:
                 await unpatched.sleep(0)
             if piece is None:
                 return
-            await write(piece)
+            yield piece
             call.written_pieces += 1
+
+    async def _convert_result(
+        self, route: GatewayRoute, call: QueuedCall, chunks: tuple[bytes, ...]
+    ) -> AsyncIterator[str]:
+        """Converts a large response of a stream to its document."""
+        yield '{"result":'
+        async for piece in self._convert(route, call, chunks):
+            yield piece
+        yield "}"
 
     # ---- unary ----
 
@@ -271,8 +284,12 @@ class Gateway:
         backlog.add(size_bytes)
         try:
             with suppress(ConnectionError):  # the client has disconnected
-                await response.prepare(request)
-                await self._write_pieces(route, call, chunks, lambda piece: response.write(piece.encode()))
+                if size_bytes <= MAX_UNARY_CHUNK_BYTES:
+                    await ResponseBody(request, response).write_chunk(partial(self._convert, route, call, chunks))
+                else:
+                    await response.prepare(request)
+                    async for piece in self._convert(route, call, chunks):
+                        await response.write(piece.encode())
         finally:
             backlog.remove(size_bytes)
             self._driver.wake()  # reads may have waited for the room
@@ -334,20 +351,14 @@ class Gateway:
             loop = asyncio.get_running_loop()
             pending.append(loop.call_later(timeout_s, self._fail, call, handler, *DEADLINE_EXCEEDED))
         response = web.StreamResponse(headers={**headers, **RESPONSE_HEADERS})
-
-        async def write(line: str) -> None:
-            if not response.prepared:
-                await response.prepare(request)
-            await response.write(line.encode())
-
         try:
-            await self._write(route, handler, call, write)
+            await self._write(route, handler, call, ResponseBody(request, response))
             if call.status[0] != grpc_codes.OK:
                 if not response.prepared:
                     response = web.StreamResponse(
                         status=_HTTP_STATUS.get(call.status[0], 500), headers={**headers, **JSON_TYPE}
                     )
-                await write(_stream_error(*call.status))
+                await ResponseBody(request, response).write_line(_stream_error(*call.status))
             if not response.prepared:
                 await response.prepare(request)
             await response.write_eof()
@@ -364,18 +375,16 @@ class Gateway:
         route: GatewayRoute,
         handler: ServerStreamHandler,
         call: QueuedCall,
-        write: Callable[[str], Awaitable[None]],
+        body: DocumentWriter,
     ) -> None:
-        """Writes responses, one per line, until the call completes. `write` gets a large line in several pieces."""
+        """Writes responses, one per line, until the call completes."""
         while (chunks := await call.responses.get()) is not None:
             await self._driver.wait_resumed()
             size_bytes = sum(map(len, chunks))
             if size_bytes <= LARGE_BYTES:
-                await write(f'{{"result":{encode_response(route.response_class, chunks)}}}\n')
+                await body.write_line(f'{{"result":{encode_response(route.response_class, chunks)}}}')
             else:
-                await write('{"result":')
-                await self._write_pieces(route, call, chunks, write)
-                await write("}\n")
+                await body.write_large_line(partial(self._convert_result, route, call, chunks))
             call.written_pieces += 1
             if call.record_written(size_bytes) and call.is_active:
                 handler.on_drain()
@@ -449,20 +458,11 @@ class Gateway:
         await socket.prepare(request)
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
         reading = asyncio.ensure_future(self._feed_socket(socket, meter, route, handler, call))
-        pieces: list[str] = []
-
-        async def write(piece: str) -> None:
-            """Collects the pieces of a line, because aiohttp sends only whole messages."""
-            pieces.append(piece)
-            if piece.endswith("\n"):
-                line = "".join(pieces)
-                pieces.clear()
-                await socket.send_str(line)
-
+        body = WebSocketBody(socket)
         try:
-            await self._write(route, handler, call, write)
+            await self._write(route, handler, call, body)
             if call.status[0] != grpc_codes.OK:
-                await socket.send_str(_stream_error(*call.status))
+                await body.write_line(_stream_error(*call.status))
         except ConnectionError:
             pass
         finally:

@@ -24,6 +24,11 @@ others meanwhile. It is not the fault of the synced watchers that they have fall
 caught up, but at most for `hold_ticks`, a compaction neither cancels them nor takes their prev_kv. Their streams stay full
 while the revision is sent, so any watcher that falls behind during those ticks gets a hold for the rest of them.
 
+Events are grouped as in etcd, because clients depend on it. A watcher that starts in the past *catches up*: a delivery has up to
+1,000 revisions, which may take many calls of `catch_up` to collect (responses.py). A synced watcher whose receiver is full would
+stay synced in etcd until the queue of its stream overflows. So its next revisions are *queued*: they are read from the history,
+but are delivered like those of a synced watcher. Only a watcher that is still behind after them catches up.
+
 Guarantees for each subscription: it gets exactly the matching events from its start revision on, in order, without loss or
 duplicates, whole revisions in one delivery, until it is cancelled or compacted. Revisions whose events are all filtered out are
 not delivered. Receivers are called only inside flush and catch_up; subscribe and publish may call flush. Within a group,
@@ -46,20 +51,26 @@ from typing import Any
 
 from kvcluster.errors import CompactedError, WatchRangeEmptyError
 from kvcluster.mvcc import DELETE, FIRST_REVISION, FROM_KEY, Batch, Event, ReadView, Store, Txn
-from kvcluster.steps import RECORD_COST, Steps, batched, finish
-from kvcluster.watch.catchup import collect_batches
-from kvcluster.watch.large_revision import LargeRevision, find_groups, is_heavy
+from kvcluster.steps import RECORD_COST, STEP_BYTES, Steps, batched, finish
+from kvcluster.watch.catchup import EventBatch, collect_batches, find_room
+from kvcluster.watch.large_revision import LargeRevision, find_groups, is_heavy, max_encoded_bytes
 from kvcluster.watch.limits import CatchUpLimits
 from kvcluster.watch.ranges import GroupTable
+from kvcluster.watch.responses import PartialResponse, SharedChunks
 from kvcluster.watch.subscription import EventReceiver, GroupKey, Hold, Subscription, WatcherGroup, WatcherState
 
 
 class WatchHub:
-    """All watchers of one store. `revision` is the last one published; initially that of the store."""
+    """All watchers of one store.
+
+    Attributes:
+        revision: The last revision that was published; initially that of the store.
+        unsent: The chunks of the catch-ups that are being collected. Receivers add those that their clients have not read.
+    """
 
     __slots__ = ("revision", "_store", "_limits", "_groups", "_table", "_all", "_future", "_ready", "_created",
                  "_touched", "_pending_bytes", "_flushed", "_parked", "_parked_steps", "_latecomers",
-                 "_large", "_last_served", "_holds", "_now_tick", "_hold_end_tick")  # fmt: skip
+                 "_large", "_last_served", "_holds", "_now_tick", "_hold_end_tick", "unsent", "_collectors")  # fmt: skip
 
     def __init__(self, store: Store, *, limits: CatchUpLimits | None = None) -> None:
         self.revision = store.revision
@@ -83,6 +94,10 @@ class WatchHub:
         self._holds: dict[Hold, None] = {}  # oldest first
         self._now_tick = 0
         self._hold_end_tick = 0  # `hold_ticks` after the last large revision that had synced watchers
+        self.unsent = SharedChunks()
+        self._collectors: dict[
+            EventReceiver, Subscription
+        ] = {}  # the watcher of a receiver that collects a large response
 
     # -- subscriptions ----------------------------------------------------------------------------------------------
 
@@ -129,6 +144,7 @@ class WatchHub:
         self._remove(subscription)
         self._stop_waiting(subscription)
         self._release_hold(subscription)
+        self._take_response(subscription)
         subscription.state = WatcherState.GONE
         del self._all[subscription]
         group = subscription.group
@@ -180,6 +196,8 @@ class WatchHub:
         if self._all and len(events) > 1 and is_heavy(events):
             self._park_watchers(revision, finish(find_groups([[event.kv for event in events]], self._table)))
             return
+        if self._pending_bytes and self._pending_bytes + max_encoded_bytes(events) >= self._limits.max_batch_bytes:
+            self.flush()
         self.revision = revision
         if not self._all:
             return
@@ -203,8 +221,6 @@ class WatchHub:
             # Flushed first, because a watcher that becomes synced would get the pending events from before its start.
             self.flush()
             self._start_future()
-        elif self._pending_bytes >= self._limits.max_batch_bytes:
-            self.flush()
 
     def prepare_large(self, txn: Txn) -> Steps[list[WatcherGroup]]:
         """Finds the groups that want events of a large transaction that has made all of its changes, for `publish_large`."""
@@ -232,6 +248,7 @@ class WatchHub:
         for subscription in parked:
             subscription.state = WatcherState.UNSYNCED
             subscription.next_revision = revision
+            subscription.queued_revisions = self._limits.max_queued_revisions
             self._parked[subscription] = None
         if parked:
             self._hold_end_tick = self._now_tick + self._limits.hold_ticks
@@ -283,6 +300,7 @@ class WatchHub:
         self.flush()
         if self._ready:
             chosen = self._drop_compacted(list(islice(self._ready, self._limits.max_watchers_per_round)))
+            chosen = self._drop_blocked(chosen)
             if chosen:
                 self._serve(chosen)
         if self._parked and self._parked_steps is None:
@@ -304,6 +322,21 @@ class WatchHub:
                 self.cancel(subscription)
                 subscription.receiver.compacted(subscription, compacted)
         return [subscription for subscription in subscriptions if subscription.state is WatcherState.UNSYNCED]
+
+    def _drop_blocked(self, subscriptions: list[Subscription]) -> list[Subscription]:
+        """Returns those of the ready watchers for which it is worth reading events now."""
+        others: list[Subscription] = []
+        for subscription in subscriptions:
+            if self._collectors.get(subscription.receiver, subscription) is not subscription:
+                # The collector's response will fill the receiver, so a second large one would be read in vain.
+                del self._ready[subscription]
+                self._ready[subscription] = None
+            elif subscription.response is not None and not subscription.receiver.has_room(subscription):
+                del self._ready[subscription]
+                self._pause(subscription)
+            else:
+                others.append(subscription)
+        return others
 
     def _choose_view(self, subscriptions: list[Subscription]) -> tuple[ReadView, list[Subscription]]:
         """Returns a view of the history that the first watcher needs, and the watchers that may read through that view.
@@ -366,22 +399,35 @@ class WatchHub:
             yield RECORD_COST
             if subscription not in self._parked:
                 continue
-            is_accepted = subscription.receiver.has_room(subscription)
-            if is_accepted:
-                events, count = yield from large.build_delivery(view, subscription.group, max_kept_bytes)
-                if subscription not in self._parked:
-                    continue
-                is_accepted = not count or subscription.receiver.deliver(subscription, revision, events, count)
-            del self._parked[subscription]
-            if not is_accepted:
-                subscription.is_full = True
+            if not subscription.receiver.has_room(subscription):
+                del self._parked[subscription]
+                self._pause(subscription)
                 continue
-            self._stop_waiting(subscription)
-            subscription.next_revision = revision + 1
-            if is_next_large:  # a detour through `_ready` would limit the watcher to one large revision in a turn
+            events, count = yield from large.build_delivery(view, subscription.group, max_kept_bytes)
+            if subscription not in self._parked:
+                continue
+            del self._parked[subscription]
+            if not self._take_large(subscription, events, count):
+                self._pause(subscription)
+            elif is_next_large:  # a detour through `_ready` would limit the watcher to one large revision in a turn
                 self._parked[subscription] = None
             else:
                 self._place(subscription)
+
+    def _take_large(self, subscription: Subscription, events: Any, count: int) -> bool:
+        """Moves a watcher past the large revision that has these events. Returns False if its receiver is full."""
+        revision = subscription.next_revision
+        if subscription.queued_revisions or subscription.group.as_records:
+            if count and not subscription.receiver.deliver(subscription, revision, events, count):
+                return False
+            self._advance(subscription, revision + 1, min(count, 1))
+            return True
+        room = find_room(subscription, self._limits)
+        if not room.is_empty and sum(map(len, events)) > room.size_bytes:
+            is_accepted = self._deliver_response(subscription)  # the large revision begins the next response
+            if not is_accepted or not subscription.receiver.has_room(subscription):
+                return False
+        return self._collect(subscription, events, count, min(count, 1), revision + 1, is_last=False)
 
     def _serve(self, chosen: list[Subscription]) -> None:
         """Walks the history once from the position of chosen[0]. The watchers must be unsynced, ready and not compacted."""
@@ -398,19 +444,104 @@ class WatchHub:
         end = first + len(batches)
         chosen = [subscription for subscription in chosen if first <= subscription.next_revision < end]
         portions = collect_batches(chosen, self._table, first, batches, limits, self._store.wire_cache)
-        for subscription in chosen:
+        for subscription, portion in zip(chosen, portions, strict=True):
             # `_place` queues it again at the end, so that a watcher that is far behind cannot starve the others.
             del self._ready[subscription]
-            portion = portions[(subscription.group, subscription.next_revision)]
+            if self._take_small(subscription, portion):
+                self._place(subscription)
+            else:
+                self._pause(subscription)
+
+    def _take_small(self, subscription: Subscription, portion: EventBatch) -> bool:
+        """Moves a watcher past the revisions of `portion`. Returns False if its receiver is full."""
+        receiver = subscription.receiver
+        if portion.count and not receiver.has_room(subscription):
+            return False
+        if subscription.queued_revisions or subscription.group.as_records:
             if portion.count:
-                receiver = subscription.receiver
-                has_room = receiver.has_room(subscription)
-                if not has_room or not receiver.deliver(subscription, portion.end - 1, portion.events(), portion.count):
-                    subscription.is_full = True
-                    continue
+                revision = portion.last_revision if subscription.queued_revisions else portion.end - 1
+                if not receiver.deliver(subscription, revision, portion.events(), portion.count):
+                    return False
+            self._advance(subscription, portion.end, portion.revisions)
+            return True
+        chunks = (portion.events(),) if portion.count else ()
+        return self._collect(
+            subscription, chunks, portion.count, portion.revisions, portion.end, is_last=portion.is_out_of_room
+        )
+
+    def _advance(self, subscription: Subscription, end: int, revisions: int) -> None:
+        """Moves an unsynced watcher to revision `end`. It had keys in its range in `revisions` of those before."""
+        self._stop_waiting(subscription)
+        subscription.next_revision = end
+        if not subscription.queued_revisions:
+            return
+        if revisions + self.revision - end < self._limits.max_queued_revisions:
+            subscription.queued_revisions = self._limits.max_queued_revisions  # etcd's queue would not have overflowed
+        else:
+            subscription.queued_revisions -= revisions
+
+    def _collect(
+        self,
+        subscription: Subscription,
+        chunks: tuple[bytes, ...],
+        count: int,
+        revisions: int,
+        end: int,
+        *,
+        is_last: bool,
+    ) -> bool:
+        """Adds the events before revision `end` to a watcher's response, and delivers the response if it is complete.
+
+        With `is_last`, revision `end` does not fit into the response. Returns False if the receiver is full.
+        """
+        limits = self._limits
+        if subscription.response is None and revisions:
+            subscription.response = PartialResponse(subscription.next_revision, self.revision)
+        self._advance(subscription, end, revisions)
+        response = subscription.response
+        if response is None:
+            return True
+        response.add(chunks, count, revisions)
+        self.unsent.add(chunks)
+
+        is_complete = is_last or end > response.store_revision or response.revisions == limits.max_batch_revisions
+        if is_complete or self.unsent.size_bytes > limits.max_unsent_bytes:
+            return self._deliver_response(subscription)
+        if response.size_bytes >= STEP_BYTES:
+            self._collectors.setdefault(subscription.receiver, subscription)
+        return True
+
+    def _deliver_response(self, subscription: Subscription) -> bool:
+        """Delivers what a watcher has collected. Returns False, and keeps the response, if the receiver is full."""
+        response = subscription.response
+        assert response is not None
+        if response.count:
+            revision = subscription.next_revision - 1
+            subscription.catch_up_revision = max(response.store_revision, revision)
+            is_accepted = subscription.receiver.deliver(subscription, revision, tuple(response.chunks), response.count)
+            subscription.catch_up_revision = 0
+            if not is_accepted:
+                return False
+        self._take_response(subscription)
+        return True
+
+    def _take_response(self, subscription: Subscription) -> PartialResponse | None:
+        """Takes the collected events away from a watcher, and returns them."""
+        response = subscription.response
+        if response is not None:
+            subscription.response = None
+            self.unsent.remove(response.chunks)
+            if self._collectors.get(subscription.receiver) is subscription:
+                del self._collectors[subscription.receiver]
+        return response
+
+    def _pause(self, subscription: Subscription) -> None:
+        """Marks an unsynced watcher as full. It will read the collected events again, so they take no memory meanwhile."""
+        subscription.is_full = True
+        response = self._take_response(subscription)
+        if response is not None:
             self._stop_waiting(subscription)
-            subscription.next_revision = portion.end
-            self._place(subscription)
+            subscription.next_revision = response.start
 
     def replace_store(self, store: Store) -> None:
         """Switches to `store`, which may be the same object, after the member has loaded a snapshot into it.
@@ -458,6 +589,7 @@ class WatchHub:
             self._ready[subscription] = None
         elif subscription.next_revision == self.revision + 1:
             subscription.state = WatcherState.SYNCED
+            subscription.queued_revisions = 0
             subscription.group.add_synced(subscription)
             self._release_hold(subscription)
             if self._latecomers is not None:
@@ -521,6 +653,7 @@ class WatchHub:
         for subscription in full:
             subscription.state = WatcherState.UNSYNCED
             subscription.next_revision = revision
+            subscription.queued_revisions = self._limits.max_queued_revisions
             subscription.is_full = True
         for group in dict.fromkeys(subscription.group for subscription in full):
             group.synced = [subscription for subscription in group.synced if subscription.state is WatcherState.SYNCED]
@@ -544,6 +677,8 @@ class WatchHub:
         held = [s for hold in self._holds for s in hold.subscriptions if s.hold is hold]
         assert sorted(s.order for s in held) == [s.order for s in self._all if s.hold is not None]
         assert all(s.state is WatcherState.UNSYNCED for s in held) and all(hold.subscriptions for hold in self._holds)
+        assert all(s.response is None for s in [*synced, *self._future, *full])
+        assert all(s.response is not None for s in self._collectors.values())
         for large in self._large.values():
             assert all(s.state is WatcherState.UNSYNCED and s.next_revision == large.revision for s in large.waiting)
         for group in self._groups.values():

@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from kvcluster.mvcc import FROM_KEY, Event, KeyValue, ReadView, encode_change
 from kvcluster.steps import RECORD_COST, STEP_BYTES, Steps
+from kvcluster.watch.limits import ENVELOPE_BYTES
 from kvcluster.watch.ranges import GroupTable
 from kvcluster.watch.subscription import Subscription, WatcherGroup
 
@@ -46,6 +47,14 @@ def is_heavy(events: Sequence[Event]) -> bool:
     for event in events:
         size_bytes += _count_bytes(event.kv, event.prev)
     return size_bytes > STEP_BYTES
+
+
+def max_encoded_bytes(events: Sequence[Event]) -> int:
+    """Returns an upper bound for the size of a response with these events, without encoding them."""
+    size_bytes = ENVELOPE_BYTES
+    for event in events:
+        size_bytes += ENVELOPE_BYTES + _count_bytes(event.kv, event.prev)
+    return size_bytes
 
 
 def _count_bytes(kv: KeyValue, prev: KeyValue | None) -> int:

@@ -14,6 +14,7 @@ from operator import attrgetter
 from typing import Any, Protocol
 
 from kvcluster.mvcc import ReadView
+from kvcluster.watch.responses import PartialResponse
 
 GroupKey = tuple[bytes, bytes, bool, bool, bool, bool]
 """The identity of a WatcherGroup: the arguments that it was created with."""
@@ -33,13 +34,14 @@ class EventReceiver(Protocol):
     def deliver(self, subscription: Subscription, revision: int, events: Any, count: int) -> bool:
         """Accepts `count` events of whole revisions. Returns False, and accepts none, to apply backpressure.
 
-        `events` is the bytes for a WatchResponse, or a list of Events with `as_records`. The whole group shares it. The
-        bytes of a large revision come as a tuple of chunks, each of which has whole events. The hub has built them after
-        `has_room`, perhaps over many turns; so a receiver should accept them even if other events have filled it meanwhile.
+        `events` is the bytes for a WatchResponse, or a list of Events with `as_records`. The whole group shares it. Bytes
+        that took several steps, such as those of a large revision, come as a tuple of chunks, each of which has whole events.
+        The hub has built them after `has_room`, perhaps over many turns; so a receiver should accept them even if other events
+        have filled it meanwhile.
 
-        With this call every matching event up to and including `revision` has been delivered. For a synced watcher that is the
-        revision of the events; for the last batch of a catch-up it is the store's revision. After False the subscription pauses
-        until `WatchHub.resume`, and then gets the same events again.
+        With this call every matching event up to and including `revision` has been delivered, so a watch can be resumed after
+        it. For a synced watcher that is the revision of the events; for the last batch of a catch-up it is the store's revision.
+        After False the subscription pauses until `WatchHub.resume`, and then gets the same events again.
         """
 
     def compacted(self, subscription: Subscription, compact_revision: int) -> None:
@@ -79,9 +81,14 @@ class Subscription:
         tag: Any value of the owner, such as its watch id. The hub does not use it.
         start_revision: The requested start. 0 means the revision after its creation.
         hold: Set while the watcher is behind because of a large revision, for a limited time.
+        queued_revisions: How many more revisions an unsynced watcher gets as if it were synced (`max_queued_revisions`).
+        response: The events before `next_revision` that are not delivered yet.
+        catch_up_revision: During the `deliver` of a catch-up, the store's revision, which etcd puts into the header. Events
+            up to it may still follow. It is 0 for a watcher that is served as a synced one.
     """
 
-    __slots__ = ("receiver", "tag", "group", "order", "start_revision", "state", "next_revision", "is_full", "hold")
+    __slots__ = ("receiver", "tag", "group", "order", "start_revision", "state", "next_revision", "is_full", "hold",
+                 "queued_revisions", "response", "catch_up_revision")  # fmt: skip
 
     def __init__(
         self,
@@ -101,6 +108,9 @@ class Subscription:
         self.next_revision = next_revision  # used only while future or unsynced: a synced watcher is always up to date
         self.is_full = False
         self.hold: Hold | None = None
+        self.queued_revisions = 0
+        self.response: PartialResponse | None = None
+        self.catch_up_revision = 0
 
     def __repr__(self) -> str:
         return f"Subscription({self.tag!r}, {self.group!r}, {self.state.value}, next={self.next_revision})"

@@ -81,11 +81,14 @@ async def connect(port: int) -> Connection:
 
 
 @contextlib.asynccontextmanager
-async def serving(kind: str, directory: Path) -> AsyncIterator[int]:
-    """Runs a server and returns its client port. kind: "etcd", or the transport of our server: "native" or "grpcio"."""
-    command, url = etcd_command(directory / "etcd", "--bcrypt-cost", "4")
+async def serving(kind: str, directory: Path, *flags: str, binary: str = "") -> AsyncIterator[int]:
+    """Runs a server and returns its client port. kind: "etcd", or the transport of our server: "native" or "grpcio".
+
+    `binary` is an etcd to run instead of the one that the tests install.
+    """
+    command, url = etcd_command(directory / "etcd", "--bcrypt-cost", "4", *flags)
     if kind == "etcd":
-        command.append("--unsafe-no-fsync")
+        command = [binary or command[0], *command[1:], "--unsafe-no-fsync"]
     else:  # the same flags without --data-dir
         command = [sys.executable, "-m", "kvcluster", "serve", "--transport", kind, *command[3:]]
     process = await asyncio.create_subprocess_exec(*command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)

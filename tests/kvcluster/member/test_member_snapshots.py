@@ -33,7 +33,8 @@ class Watcher:
     def has_room(self, subscription: Subscription) -> bool:
         return True
 
-    def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
+    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
+        events = events if isinstance(events, bytes) else b"".join(events)
         for event in pb.WatchResponse.FromString(events).events:
             self.seen.append((event.kv.mod_revision, event.kv.key))
         return True

@@ -67,11 +67,12 @@ class Watcher:
     def has_room(self, subscription: Subscription) -> bool:
         return self.capacity > 0
 
-    def deliver(self, subscription: Subscription, revision: int, events: bytes, count: int) -> bool:
+    def deliver(self, subscription: Subscription, revision: int, events: bytes | tuple[bytes, ...], count: int) -> bool:
         assert subscription is self.subscription and self.compact_revision is None
         if not self.capacity:
             return False
         self.capacity -= 1
+        events = events if isinstance(events, bytes) else b"".join(events)
         self.raw.append(events)
         parsed = pb.WatchResponse.FromString(events).events
         assert len(parsed) == count > 0
@@ -267,15 +268,26 @@ def test_each_round_of_catching_up_delivers_whole_revisions():
     assert [(revision, len(events)) for revision, events in watcher.deliveries] == [(4, 6), (5, 2)]
 
 
-def test_a_delivery_has_a_size_limit_but_never_splits_a_revision():
+def test_a_catch_up_is_read_in_steps_and_delivered_at_once():
     db = WatchedStore(max_batch_bytes=3000)
     for _ in range(6):
         db.txn((b"a", b"x" * 1000), (b"b", b"y" * 1000))
+    watcher = db.watch(b"a", b"c", start=2)
+    assert db.hub.catch_up() and db.hub.catch_up() and not watcher.deliveries
+    assert not db.hub.catch_up()
+    assert [(revision, len(events)) for revision, events in watcher.deliveries] == [(7, 12)]
+
+
+def test_a_delivery_has_a_size_limit_but_never_splits_a_revision():
+    db = WatchedStore(max_batch_bytes=1000, max_round_bytes=5500)
+    for _ in range(5):
+        db.txn((b"a", b"x" * 1000), (b"b", b"y" * 1000))
+    db.txn((b"a", b"x" * 4000), (b"b", b"y" * 4000))
     watcher, small = db.watch(b"a", b"c", start=2), db.watch(b"a", start=2)
     while db.hub.catch_up():
         db.hub.check_invariants()
-    assert [(revision, len(events)) for revision, events in watcher.deliveries] == [(3, 4), (5, 4), (7, 4)]
-    assert [(revision, len(events)) for revision, events in small.deliveries] == [(4, 3), (7, 3)]
+    assert [(revision, len(events)) for revision, events in watcher.deliveries] == [(3, 4), (5, 4), (6, 2), (7, 2)]
+    assert [(revision, len(events)) for revision, events in small.deliveries] == [(6, 5), (7, 1)]
 
 
 def test_a_round_has_a_size_limit_for_all_watchers_together():
@@ -284,10 +296,25 @@ def test_a_round_has_a_size_limit_for_all_watchers_together():
         db.put(b"a", b"x" * 1000)
     watchers = [db.watch(b"a", start=2), db.watch(b"a", b"b", start=2), db.watch(b"a", b"c", start=6)]
     assert db.hub.catch_up()
-    assert [len(watcher.events) for watcher in watchers] == [3, 3, 0], "the round has exceeded its limit"
+    assert [watcher.subscription.next_revision for watcher in watchers] == [5, 5, 6], "the round has exceeded its limit"
     while db.hub.catch_up():
         db.hub.check_invariants()
     assert [len(watcher.events) for watcher in watchers] == [6, 6, 2]
+
+
+def test_a_watcher_that_becomes_full_frees_what_it_has_collected_and_reads_it_again():
+    db = WatchedStore(max_batch_bytes=1000)
+    for _ in range(4):
+        db.put(b"a", b"x" * 1000)
+    watcher = db.watch(b"a", start=2)
+    assert db.hub.catch_up() and db.hub.unsent.size_bytes > 1000
+    watcher.capacity = 0
+    assert not db.hub.catch_up() and db.hub.unsent.size_bytes == 0
+    watcher.capacity = 1
+    db.hub.resume(watcher.subscription)
+    while db.hub.catch_up():
+        db.hub.check_invariants()
+    assert [(revision, len(events)) for revision, events in watcher.deliveries] == [(5, 4)]
 
 
 def test_watchers_at_different_revisions_take_turns():
@@ -432,11 +459,11 @@ def test_a_watcher_that_was_full_gets_the_whole_delivery_again():
     assert [(revision, len(events)) for revision, events in watcher.deliveries] == [(4, 3)]
 
 
-def test_a_flush_splits_large_deliveries():
-    db = WatchedStore(max_batch_bytes=200)
-    watcher = db.watch(b"k")
-    for _ in range(7):
-        db.commit(b"k", b"x" * 100)
+def test_revisions_share_a_delivery_only_below_the_size_limit():
+    db = WatchedStore(max_batch_bytes=3000)
+    watcher = db.watch(b"k", b"l")
+    for number in range(7):
+        db.commit(b"k%d" % number, b"x" * 1000)
     db.hub.flush()
     assert [len(events) for _, events in watcher.deliveries] == [2, 2, 2, 1]
 

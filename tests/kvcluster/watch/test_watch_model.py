@@ -120,7 +120,7 @@ class ModelReceiver:
 
 
 class HubComparedWithModel(RuleBasedStateMachine):
-    def __init__(self) -> None:
+    def __init__(self, max_batch_bytes: int = 60) -> None:
         super().__init__()
         self.store = Store(step_records=2)
         self.store.max_small_events = 2
@@ -129,8 +129,10 @@ class HubComparedWithModel(RuleBasedStateMachine):
         limits = CatchUpLimits(
             max_batch_revisions=4,
             max_watchers_per_round=3,
-            max_batch_bytes=60,
+            max_batch_bytes=max_batch_bytes,
             max_round_bytes=150,
+            max_unsent_bytes=300,
+            max_queued_revisions=3,
             max_round_events=6,
             max_kept_bytes=400,
             hold_ticks=HOLD_TICKS,
@@ -255,6 +257,7 @@ class HubComparedWithModel(RuleBasedStateMachine):
             assert rounds < 1000
         for receiver in self.receivers:
             assert receiver.subscription.state is not WatcherState.UNSYNCED
+        assert self.hub.unsent.size_bytes == 0
         self.store.finish_compaction()
         assert self.store.freed_revision == self.store.compacted_revision, "the hub still holds back a compaction"
 
@@ -283,7 +286,7 @@ def test_the_hub_behaves_like_a_simple_model(examples: int):
 def test_long_random_histories(seed: int):
     """The same operations in longer runs, with more events than Hypothesis chooses."""
     random = Random(seed)
-    machine = HubComparedWithModel()
+    machine = HubComparedWithModel(max_batch_bytes=[60, 400][seed % 2])  # with 400, revisions share a flush
     keys = [b"a", b"ab", b"b", b"c"]
     ranges = [(b"a", b""), (b"ab", b""), (b"a", b"b"), (b"a", b"c"), (b"b", b"\x00"), (b"\x00", b"\x00")]
     capacities = [0, 1, 2, 5, 1000]

@@ -134,6 +134,9 @@ class MemberHost(Protocol):
     def wake(self) -> None:
         """Schedules an iteration of the driver, to process pending work."""
 
+    async def wait_for_storage(self) -> None:
+        """Waits while the member's storage is stalled by a fault. Raises StoppedError."""
+
 
 class EmbeddedClient(UnaryCalls):
     """Implements interface.Client on an in-process member.
@@ -230,6 +233,8 @@ class EmbeddedClient(UnaryCalls):
 
         if not host.member.is_leader and needs_leader(path, payload, is_read=is_read):
             host = await self._wait_for_election(host)
+        if is_read and host.member.is_storage_stalled and not path.endswith("/MemberList"):
+            await host.wait_for_storage()
         call = _Call()
         if host.unauthenticated_services is None:
             build_default = partial(RpcServices, host.member, trusts_callers=True)
@@ -247,6 +252,8 @@ class EmbeddedClient(UnaryCalls):
     async def keep_alive_once(self, id: int) -> LeaseInfo:
         request = pb.LeaseKeepAliveRequest(ID=id)  # rejects an ID beyond 64 bits, which a follower could not forward
         host = await self._wait_for_election(self._host())
+        if host.member.is_storage_stalled:
+            await asyncio.wait_for(host.wait_for_storage(), self._timeout_s)
         future: asyncio.Future[LeaseResponse | EtcdError] = asyncio.get_running_loop().create_future()
         host.member.leader_requests.renew(request.ID, partial(_settle, future))
         host.wake()
@@ -266,6 +273,8 @@ class EmbeddedClient(UnaryCalls):
             await unpatched.sleep(0)
         host = self._host()
         member = host.member
+        if member.is_storage_stalled:
+            await asyncio.wait_for(host.wait_for_storage(), self._timeout_s)
         if serializable or (member.is_leader and member.is_only_voter and not member.is_write_paused):
             return member
         loop = asyncio.get_running_loop()

@@ -52,6 +52,7 @@ INTERNAL = (
     "kvcluster.cluster.in_process.request_log.LoggedRequest.cells",
     "kvcluster.cluster.in_process.request_log.LoggedRequest.code",
     "kvcluster.cluster.in_process.request_log.LoggedRequest.drop_bodies",
+    "kvcluster.cluster.in_process.request_log.LoggedRequest.identity",
     "kvcluster.cluster.in_process.request_log.LoggedRequest.kept_bytes",
     "kvcluster.cluster.in_process.request_log.LoggedRequest.ranges",
     "kvcluster.cluster.in_process.request_log.LoggedRequest.summary",

@@ -195,6 +195,8 @@ class Member:
         self._apply_loop = ApplyLoop(self.applier, self._proposals, config.turn_cost)
         self.is_write_paused = False
         """Whether a large write is applied in part. `background` continues it. Read only."""
+        self.is_storage_stalled = False
+        """Whether the member is between `stall_storage` and `resume_storage`. Read only."""
         self._reads = Reads(config.incarnation)
         self._header = HeaderCache(self.cluster_id, self.id)
         self.header = self._header.encode
@@ -730,6 +732,17 @@ class Member:
             self._apply_and_respond(self._apply_loop.unapplied)
             self._apply_loop.budget = 0
 
+    def stall_storage(self) -> None:
+        """Stops applying entries and all background work, for fault injection. Raft goes on, and requests time out."""
+        self.finish_applying()  # etcd's defragmentation waits for the open transaction too
+        self.is_storage_stalled = True
+        self._node.report_applied(self.applied_index, is_paused=True)
+
+    def resume_storage(self) -> None:
+        """Ends `stall_storage`. The next Readies have the entries that were committed meanwhile."""
+        self.is_storage_stalled = False
+        self._node.report_applied(self.applied_index, is_paused=False)
+
     def _apply_and_respond(self, entries: list[Entry]) -> None:
         """Applies as many of the entries as the budget allows, and completes the requests that have waited for them."""
         dones, responses = self._apply(entries) if entries else ([], [])
@@ -759,6 +772,8 @@ class Member:
         The work is: a paused write, unsynced watchers, physical compaction, moving cold records, sending and receiving
         snapshots, dropping log entries, and `deferred_calls`.
         """
+        if self.is_storage_stalled:
+            return False
         # Every kind of work gets a step in each call, so that none can starve the others.
         # The write comes first, so that the work which waits for its end can begin before the next large write does.
         self._apply_loop.budget = self.config.turn_cost

@@ -72,6 +72,11 @@ class RpcAuthorizer:
             return AuthInfo(call.common_name, self.auth.revision)
         return self._anonymous
 
+    def peek_user(self, call: ServiceCall) -> str:
+        """Returns the name of a call's user, or "". It keeps no token alive, so a request log can use it."""
+        token = extract_token(call)
+        return self.get_auth_info(call).user if token is None else self._tokens.peek_user(token)
+
     def resolve(self, call: ServiceCall, then: Callable[[AuthInfo], object]) -> None:
         """Calls then(user), at once or when this member has the token; if the token is invalid, the call fails.
 

@@ -109,6 +109,7 @@ class RpcServices:
         authorizer = RpcAuthorizer(
             member, self._tokens, use_common_name=auth.use_common_name, trusts_callers=trusts_callers
         )
+        self.peek_user = authorizer.peek_user
         self._quota = Quota(member, authorizer, quota_bytes)
         fair_queue = FairQueue(member)
         kv = KvService(member, authorizer, max_txn_ops, self._quota, fair_queue)

@@ -42,6 +42,9 @@ Beyond it the cache is cleared, and signatures are checked again.
 class Tokens(Protocol):
     def find(self, token: str) -> AuthInfo | None: ...
 
+    def peek_user(self, token: str) -> str:
+        """Returns the user of a valid token, or "". Unlike `find`, it does not count as a use of the token."""
+
     def must_wait_for(self, token: str) -> bool:
         """Returns whether the token may be valid but not yet known to this member."""
 
@@ -78,6 +81,9 @@ class SimpleTokens:
             return None
         self._used[prefix] = self._member.lessor.now_ticks
         return AuthInfo(user, self._auth.revision)
+
+    def peek_user(self, token: str) -> str:
+        return self._auth.tokens.get(token.partition(".")[0], "")
 
     def must_wait_for(self, token: str) -> bool:
         prefix, _, number = token.partition(".")
@@ -138,6 +144,10 @@ class JwtTokens:
             self._cache.pop(token, None)
             return None
         return identity if self._auth.is_current(identity) else None
+
+    def peek_user(self, token: str) -> str:
+        auth_info = self.find(token)
+        return "" if auth_info is None else auth_info.user
 
     def _verify(self, token: str) -> tuple[AuthInfo, float] | None:
         import jwt

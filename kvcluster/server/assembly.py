@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from kvcluster.rpc import RpcServices
     from kvcluster.server.listener import ClientListener
     from kvcluster.support.security.tls import ReloadingTls
+    from kvcluster.wire import Methods
 
 
 def draw_id() -> int:
@@ -57,9 +58,13 @@ def build_services(config: ServerConfig, driver: Driver, **options: Any) -> RpcS
 
 
 def build_listener(
-    config: ServerConfig, driver: Driver, services: RpcServices, tls: ReloadingTls | None
+    config: ServerConfig,
+    driver: Driver,
+    services: RpcServices,
+    tls: ReloadingTls | None,
+    methods: Methods | None = None,
 ) -> ClientListener:
-    """Builds a listener for clients, which has no socket yet."""
+    """Builds a listener for clients, which has no socket yet. It serves `methods`, by default those of the services."""
     from kvcluster.server.keepalive import build_keepalive_policy
     from kvcluster.server.listener import ClientListener
     from kvcluster.server.origin_check import OriginPolicy, host_names
@@ -68,6 +73,7 @@ def build_listener(
         driver,
         services,
         tls,
+        methods=methods,
         origin_policy=OriginPolicy(config.cors, config.host_whitelist, host_names(config.advertise_client_urls)),
         serves_gateway=config.enable_grpc_gateway,
         max_concurrent_streams=config.max_concurrent_streams,

@@ -225,6 +225,10 @@ class Driver:
             with suppress(StoppedError):
                 await self.until(lambda: not self.is_paused)
 
+    async def wait_for_storage(self) -> None:
+        """Waits while the member's storage is stalled by a fault. Raises StoppedError."""
+        await self.until(lambda: not self.member.is_storage_stalled)
+
     def wake(self) -> None:
         """Schedules a turn, because the member has input."""
         if not self._is_scheduled:

@@ -14,9 +14,10 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 
 from kvcluster import pb
-from kvcluster.errors import EtcdError, NoLeaderError, RequestTimeoutError
+from kvcluster.errors import EtcdError, NoLeaderError, RequestTimeoutError, StoppedError
 from kvcluster.server.driver import Driver
 from kvcluster.server.plain_http import PLAIN_TEXT, Request, Response, error_response
 
@@ -66,10 +67,12 @@ class HealthChecks:
             return _health_response(f"DISK {problem}")
         error = None if serializable else await self._find_read_error()
         if error is None:
+            await self.wait_for_storage()
             return _health_response("")
         return _health_response("RAFT NO LEADER" if isinstance(error, NoLeaderError) else f"RANGE ERROR:{error}")
 
     async def _serve_probe(self, names: Sequence[str], excluded: Sequence[str], is_verbose: bool) -> Response:
+        await self.wait_for_storage()
         lines = []
         has_failed = False
         for name in names:
@@ -83,6 +86,11 @@ class HealthChecks:
         details = "".join(lines) if is_verbose else ""
         return Response(200, PLAIN_TEXT, f"{details}ok\n".encode())
 
+    async def wait_for_storage(self) -> None:
+        """Waits as the read of etcd's checks does during a defragmentation: without a timeout."""
+        with suppress(StoppedError):
+            await self._driver.wait_for_storage()
+
     async def _find_read_error(self) -> EtcdError | None:
         """Performs a linearizable read, as etcd's own health check does. Returns its error, or None."""
         member = self._driver.member
@@ -92,7 +100,8 @@ class HealthChecks:
         member.read_barrier(lambda error: None if done.done() else done.set_result(error))
         self._driver.wake()
         try:
-            return await asyncio.wait_for(done, HEALTH_TIMEOUT_S)
+            # During a stall, the read fails with the request timeout, as etcd's does.
+            return await asyncio.wait_for(done, None if member.is_storage_stalled else HEALTH_TIMEOUT_S)
         except TimeoutError:
             return RequestTimeoutError()
 

@@ -258,6 +258,7 @@ class Http1:
         if request.method != "GET" and (request.method, path) != ("HEAD", "/metrics"):
             return error_response(405, "Method Not Allowed", {"Allow": "GET"})
         if path == "/version":
+            await self._health.wait_for_storage()  # etcd reads the storage version from its database
             versions = {"etcdserver": SERVER_VERSION, "etcdcluster": CLUSTER_VERSION, "storage": CLUSTER_VERSION}
             body = json.dumps(versions, separators=(",", ":")).encode()
             return Response(200, {"Content-Type": "application/json"}, body)

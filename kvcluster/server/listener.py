@@ -40,7 +40,7 @@ from kvcluster.support.process.paced_tls import PacedTls
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.security.tls import ReloadingTls
 from kvcluster.support.timing import unpatched
-from kvcluster.wire import CallCounts, ServerBacklog, ServerIntake, WireLimits
+from kvcluster.wire import CallCounts, Methods, ServerBacklog, ServerIntake, WireLimits
 
 log = logging.getLogger(__name__)
 
@@ -209,25 +209,31 @@ class ClientListener:
         services: RpcServices | None = None,
         tls: ReloadingTls | None = None,
         *,
+        methods: Methods | None = None,
         origin_policy: OriginPolicy = OriginPolicy(),  # noqa: B008 - an immutable value
         serves_gateway: bool = True,
         max_concurrent_streams: int = 0,
         keepalive: KeepalivePolicy = KeepalivePolicy(),  # noqa: B008 - an immutable value
     ) -> None:
-        """Creates the listener. `max_concurrent_streams` is per connection; 0 uses the default of WireLimits."""
+        """Creates the listener. It serves `methods`, by default those of the services.
+
+        `max_concurrent_streams` is per connection; 0 uses the default of WireLimits.
+        """
         self._driver = driver
         self._loop = asyncio.get_running_loop()
         if services is None:
             services = RpcServices(driver.member)
             driver.on_tick.append(services.tick)
         self._services = services
+        if methods is None:
+            methods = services.methods
         backlog = ServerBacklog()
         intake = ServerIntake()
         calls = CallCounts()
         build = partial(
             Http1,
             driver,
-            services.methods,
+            methods,
             self._metrics,
             origin_policy,
             backlog=backlog,
@@ -245,7 +251,7 @@ class ClientListener:
         if max_concurrent_streams:
             limits = replace(limits, max_concurrent_streams=max_concurrent_streams)
         self._tls = tls
-        self.port = ClientPort(driver, services.methods, self._http1, limits, keepalive, backlog, intake, calls)
+        self.port = ClientPort(driver, methods, self._http1, limits, keepalive, backlog, intake, calls)
         self._servers: list[asyncio.Server] = []
         self._metrics_servers: list[asyncio.Server] = []
         self._mixed_servers: list[MixedServer] = []

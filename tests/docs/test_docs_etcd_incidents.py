@@ -22,6 +22,8 @@ FAILURES = {
     "test_a_late_write": "assert 'running' == 'done'",
     "test_a_replaced_certificate": "ConnectionFailedError",
     "test_a_lost_lease": "RuntimeError: the lease is lost",
+    "test_a_long_defragmentation": "ConnectionFailedError: Service Unavailable",
+    "test_a_holder_that_is_cut_off": "assert not True",
 }
 
 

@@ -36,7 +36,7 @@ from typing import TYPE_CHECKING, Self, Unpack
 from kvcluster import pb
 from kvcluster.cluster.in_process.faults import LocalFaults
 from kvcluster.cluster.in_process.handles import AsyncRequests
-from kvcluster.cluster.in_process.members import LocalMember, LocalMembers
+from kvcluster.cluster.in_process.members import LocalMember, LocalMembers, Port
 from kvcluster.cluster.in_process.request_faults import RequestFaults
 from kvcluster.cluster.in_process.request_matching import FaultMatch, WatchMatch
 from kvcluster.cluster.in_process.settings import DEFAULTS, build_member_fields, check_server, find_drain_s
@@ -393,7 +393,7 @@ class AsyncCluster(ClusterMethods[int]):
     @property
     def urls(self) -> list[str]:
         """The first client URL of each member, by number. An entry is empty until `listen` opens a port."""
-        return [member.ports.opened[0][0] if member.ports.opened else "" for member in self._members.all]
+        return [member.ports.opened[0].url if member.ports.opened else "" for member in self._members.all]
 
     @property
     def _intercepted(self) -> RequestFaults:
@@ -459,7 +459,9 @@ class AsyncCluster(ClusterMethods[int]):
         for member in self._members:
             driver = member.driver
             state = "exited" if driver is None else "paused" if driver.is_paused else ""
-            url = member.ports.opened[0][0] if member.ports.opened else ""
+            if not state and member.running.member.is_storage_stalled:  # its Status would wait
+                state = "no response"
+            url = member.ports.opened[0].url if member.ports.opened else ""
             row = MemberStatus(member.name, os.getpid(), url, driver is not None, state)
             responses.append(
                 (row._replace(error=state), 0) if state else await query_status(self._embed_client(member.name), row)
@@ -520,7 +522,8 @@ class AsyncCluster(ClusterMethods[int]):
 
     def _list_plain_urls(self, member: MemberRef | None) -> list[str]:
         members = self._members if member is None else [self._members[member]]
-        urls = [url for local_member in members for url, tls in local_member.ports.opened if not tls.is_on]
+        ports = [port for local_member in members for port in local_member.ports.opened]
+        urls = [port.url for port in ports if not port.tls.is_on and not port.client]
         if not urls:
             raise RuntimeError(
                 "a client in another event loop needs a port without TLS; open one with `listen(tls=TlsFiles())`"
@@ -586,12 +589,32 @@ class AsyncCluster(ClusterMethods[int]):
             tls = TlsFiles() if path else self._server.client_tls
         address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         url = f"unix://{path}" if path else f"{'https' if tls.is_on else 'http'}://{address}"
-        url = await local_member.ports.open(local_member.running, local_member.start_services(), url, tls)
+        url = await local_member.ports.open(local_member.running, local_member.start_services(), Port(url, tls))
         driver = self._advertise(local_member, url)
         state = driver.member
         with suppress(StoppedError):  # the URL is advertised when the member restarts
-            await driver.until(lambda: not state.leader or state.is_published)
+            await driver.until(lambda: not state.leader or state.is_published or state.is_storage_stalled)
         return url
+
+    @in_cluster_loop
+    async def url_for(self, client: str, member: MemberRef = 0) -> str:
+        """Returns a URL that only one client uses, so that faults and the request log can tell it from others.
+
+        See `Cluster.url_for`.
+        """
+        self._members.check_loop()
+        if not client or "*" in client:
+            raise ValueError(f"client {client!r}: the name must not be empty, or contain *")
+        local_member = self._members[member]
+        ports = local_member.ports
+        if not ports.opened:
+            raise RuntimeError(f"member {local_member.name} has no port; pass port=0, or call `listen` first")
+        for port in ports.opened:
+            if port.client == client:
+                return port.url
+        tls = ports.opened[0].tls
+        port = Port(f"{'https' if tls.is_on else 'http'}://127.0.0.1:0", tls, client)
+        return await ports.open(local_member.running, local_member.start_services(), port)
 
     def _advertise(self, member: LocalMember, url: str) -> Driver:
         """Adds the URL to the member's record in the cluster; without a leader this happens at the next election."""
@@ -623,7 +646,7 @@ class AsyncCluster(ClusterMethods[int]):
         async with asyncio.timeout(READY_TIMEOUT_S):
             await driver.until(lambda: id in driver.member.membership.members)
         if first.ports.opened:
-            await self.listen(number, tls=first.ports.opened[0][1])
+            await self.listen(number, tls=first.ports.opened[0].tls)
         if not learner:
             await self.promote(number)
         return number
@@ -712,6 +735,12 @@ class AsyncCluster(ClusterMethods[int]):
     async def apply_late(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
         """Fails matching writes with "request timed out", and applies them when the rule ends. See `Cluster.apply_late`."""
         rule = self._intercepted.apply_late(**requests)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def stall_storage(self, member: MemberRef) -> AsyncFault:
+        """Stalls the storage of a member, as a long defragmentation does. Its Raft goes on. See `Cluster.stall_storage`."""
+        rule = self._intercepted.stall_storage(member)
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop

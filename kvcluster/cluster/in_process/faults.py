@@ -55,4 +55,5 @@ class LocalFaults(ClusterFaults[int]):
     @asynccontextmanager
     async def open_client(self) -> AsyncIterator[UnaryCalls]:
         with self._members.explaining_timeouts():
-            yield self._cluster.client()
+            stand_in = self._members.find_unstalled()
+            yield self._cluster.client(None if stand_in is None else stand_in.name)

@@ -77,7 +77,7 @@ class Requests(LogHandle[LoggedRequest]):
             The number of matching requests.
 
         Raises:
-            ValueError: The method or the member is unknown.
+            ValueError: The method, the member or the client is unknown.
         """
         return self._caller.call(self._requests.count, **match)
 
@@ -92,7 +92,7 @@ class Requests(LogHandle[LoggedRequest]):
             The matching requests, oldest first.
 
         Raises:
-            ValueError: The method or the member is unknown.
+            ValueError: The method, the member or the client is unknown.
         """
         return self._caller.call(self._requests.filter, **match)
 
@@ -110,7 +110,7 @@ class Requests(LogHandle[LoggedRequest]):
 
         Raises:
             TimeoutError: Too few requests arrived. The message lists the most recent requests.
-            ValueError: The method or the member is unknown.
+            ValueError: The method, the member or the client is unknown.
         """
         return self._caller.call(self._requests.wait, count, timeout_s, **match)
 
@@ -126,7 +126,7 @@ class Requests(LogHandle[LoggedRequest]):
             The table.
 
         Raises:
-            ValueError: The method or the member is unknown.
+            ValueError: The method, the member or the client is unknown.
         """
         return self._caller.call(self._requests.tail, count, **match)
 

@@ -1,6 +1,6 @@
 """Passes the requests to a member's ports through the request log and the fault rules.
 
-    gRPC, gateway ─▶ method table ─▶ log ─▶ the rules that match, oldest first ─▶ service
+    gRPC, gateway ─▶ method table ─▶ log ─▶ the rules that match, oldest first ─▶ a stall of the storage ─▶ service
 
 It wraps the entries of the method table, which both transports share. A request that no rule matches is served at once.
 Any other gets a task, in which each rule may hold it, fail it, detach it from its client, or have its response lost.
@@ -16,12 +16,15 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
+from kvcluster.cluster.in_process.clients import USER_KEY, add_label
+from kvcluster.cluster.in_process.members import LocalMembers
 from kvcluster.cluster.in_process.request_log import MAX_ARRIVAL_BYTES, LoggedRequest, RequestLog
 from kvcluster.cluster.in_process.request_matching import REQUEST_TYPES, KeyRange, RequestMatcher
+from kvcluster.cluster.in_process.storage_stall import Wait, find_wait
 from kvcluster.errors import EtcdError, StoppedError, TooManyRequestsError
 from kvcluster.server.driver import Driver, log_bug
 from kvcluster.server.queued_call import QueuedCall
-from kvcluster.support.faults.rules import RequestRule
+from kvcluster.support.faults.rules import FaultRule, RequestRule
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.wire import UNARY, RpcMethod, ServerStreamHandler, ServiceCall, codes
 
@@ -153,12 +156,15 @@ class Interceptor:
 
     Attributes:
         rules: The active rules, oldest first.
+        stalls: The rule of each member whose storage stalls, by the member's driver.
         tasks: The requests to which rules are being applied.
     """
 
-    def __init__(self, log: RequestLog) -> None:
-        self.log = log
+    def __init__(self, members: LocalMembers) -> None:
+        self._members = members
+        self.log = RequestLog(members)
         self.rules: tuple[StoreRule, ...] = ()
+        self.stalls: dict[Driver, FaultRule[RequestMatcher]] = {}
         self.tasks = Tasks()
 
     def wrap(self, member: str, driver: Driver, path: bytes, method: RpcMethod) -> RpcMethod:
@@ -169,9 +175,12 @@ class Interceptor:
         if method.kind != UNARY:
             return RpcMethod(method.kind, partial(_Stream, self, member, driver, name, method.handler), method.is_bulk)
         log, serve, record = self.log, method.handler, self.log.arrivals.append
-        max_bytes = -1 if name in LEASE_METHODS else MAX_ARRIVAL_BYTES
+        max_bytes = -1 if name in (*LEASE_METHODS, "Authenticate") else MAX_ARRIVAL_BYTES
+        auth = driver.member.auth
 
         def handle(call: ServiceCall, payload: bytes) -> None:
+            if auth.is_enabled:
+                self.label_user(call)
             if log.is_used or len(payload) > max_bytes:
                 self._handle_unary(self.log_request(member, driver, name, call, payload), driver, serve, payload)
             else:
@@ -180,43 +189,80 @@ class Interceptor:
 
         return RpcMethod(UNARY, handle)
 
+    def label_user(self, call: ServiceCall) -> None:
+        """Labels a call with its user. Every member is asked, because the call's own may not have applied a new token yet."""
+        for member in self._members:
+            if member.services is not None and (user := member.services.peek_user(call)):
+                add_label(call, USER_KEY, user)
+                return
+
     def log_request(self, member: str, driver: Driver, method: str, call: ServiceCall, payload: bytes) -> LoggedRequest:
         entry = self.log.add(member, method, call, payload)
         if method in LEASE_METHODS:
             lease = driver.member.lessor.find(entry.message.ID)
             entry.ranges = () if lease is None else tuple(map(KeyRange, lease.keys))
+        elif method == "Authenticate":
+            add_label(call, USER_KEY, entry.message.name)
         return entry
 
     def find_rules(self, entry: LoggedRequest) -> list[StoreRule]:
         return [rule for rule in self.rules if rule.matcher.covers_entry(entry)]
 
     def _handle_unary(self, entry: LoggedRequest, driver: Driver, serve: Callable[..., None], payload: bytes) -> None:
-        if rules := self.find_rules(entry):
+        rules = self.find_rules(entry)
+        if rules or driver in self.stalls:
             exchange = Exchange(entry.call)
-            task = self.tasks.start(_apply(rules, entry.faults, exchange, driver, partial(serve, exchange, payload)))
+            task = self.tasks.start(self.apply(rules, entry, exchange, driver, partial(serve, exchange, payload)))
             entry.call.add_cancel_callback(task.cancel)  # a request that its client has given up is never served
         else:
             serve(entry.call, payload)
 
+    async def apply(
+        self,
+        rules: list[StoreRule],
+        entry: LoggedRequest | None,
+        exchange: Exchange,
+        driver: Driver,
+        serve: Callable[[], None],
+    ) -> None:
+        """Applies the rules that match a request, records them in its entry, and serves it unless one has failed it.
 
-async def _apply(
-    rules: list[StoreRule], faults: list[str], exchange: Exchange, driver: Driver, serve: Callable[[], None]
-) -> None:
-    """Applies the rules that match a request, records them in `faults`, and serves it unless one has failed it."""
-    try:
-        for rule in rules:
-            if exchange.is_active and exchange.detached is None and rule.is_open and rule.take():
-                faults.append(rule.title)
-                with rule.applying():
-                    await rule.action(rule, exchange)
-        if exchange.is_active:
-            serve()
-    except StoppedError as error:  # the cluster is restored or stopped while the request is held
-        exchange.reject(*find_status_of(error))
-    except Exception as error:  # a bug in the service, which the transports handle likewise
-        log_bug(error)
-        exchange.reject(codes.INTERNAL, f"internal error: {type(error).__name__}")
-    driver.wake()
+        A message without an entry, such as the cancellation of a watch, has no rules. It only waits for a stall.
+        """
+        try:
+            for rule in rules:
+                assert entry is not None
+                if exchange.is_active and exchange.detached is None and rule.is_open and rule.take():
+                    entry.faults.append(rule.title)
+                    with rule.applying():
+                        await rule.action(rule, exchange)
+            # Looked up only now, because the stall may have begun while a rule held the request.
+            if exchange.is_active and driver in self.stalls:
+                await self._wait_for_storage(entry, exchange, driver)
+            if exchange.is_active:
+                serve()
+        except StoppedError as error:  # the cluster is restored or stopped while the request is held
+            exchange.reject(*find_status_of(error))
+        except Exception as error:  # a bug in the service, which the transports handle likewise
+            log_bug(error)
+            exchange.reject(codes.INTERNAL, f"internal error: {type(error).__name__}")
+        driver.wake()
+
+    async def _wait_for_storage(self, entry: LoggedRequest | None, exchange: Exchange, driver: Driver) -> None:
+        """Holds a request to a stalled member for as long as etcd would, and fails it if that ends with a timeout."""
+        wait: Wait | None = Wait()
+        if entry is not None:
+            stall = self.stalls[driver]
+            stall.hit()
+            entry.faults.append(stall.title)
+            wait = find_wait(entry, driver.member)
+        if wait is None:
+            return
+        try:
+            async with asyncio.timeout(wait.timeout_s):
+                await driver.wait_for_storage()
+        except TimeoutError:
+            exchange.reject(codes.UNAVAILABLE, wait.message)
 
 
 class _Stream:
@@ -231,6 +277,8 @@ class _Stream:
         start: Callable[[Any], ServerStreamHandler],
         call: ServiceCall,
     ) -> None:
+        if driver.member.auth.is_enabled:
+            interceptor.label_user(call)
         self._interceptor = interceptor
         self._log_request = partial(interceptor.log_request, member, driver, method, call)
         self._driver = driver
@@ -260,13 +308,13 @@ class _Stream:
         self._handler.on_message(payload)
 
     def _enqueue(self, serve: Callable[[], None], entry: LoggedRequest | None = None) -> None:
-        rules, faults = ([], []) if entry is None else (self._interceptor.find_rules(entry), entry.faults)
-        if self._worker is None and not rules:
+        rules = [] if entry is None else self._interceptor.find_rules(entry)
+        if self._worker is None and not rules and self._driver not in self._interceptor.stalls:
             serve()
         elif len(self._backlog) >= MAX_BACKLOG:
             self._exchange.reject(*find_status_of(TooManyRequestsError()))
         else:
-            self._backlog.append(partial(_apply, rules, faults, self._exchange, self._driver, serve))
+            self._backlog.append(partial(self._interceptor.apply, rules, entry, self._exchange, self._driver, serve))
             self._worker = self._worker or self._interceptor.tasks.start(self._work())
 
     async def _work(self) -> None:

@@ -13,9 +13,10 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
+from kvcluster.cluster.in_process.clients import label_methods
 from kvcluster.cluster.roles import ROLES, MemberRef, name_of, resolve_roles
 from kvcluster.cluster.status.members import MemberStatus, describe_state
 from kvcluster.config import ServerConfig, parse_retention
@@ -38,20 +39,28 @@ if TYPE_CHECKING:
     from kvcluster.wire import RpcMethod
 
 
+class Port(NamedTuple):
+    """A client port. `client` is the name of the client that has it for itself, or empty."""
+
+    url: str
+    tls: TlsFiles
+    client: str = ""
+
+
 class ClientPorts:
-    """The client ports of one member, which survive a restart. `opened` holds the URL and certificates of each."""
+    """The client ports of one member, which survive a restart. `opened` has them, oldest first."""
 
     def __init__(self, server: ServerConfig) -> None:
         self._server = server
-        self.opened: list[tuple[str, TlsFiles]] = []
+        self.opened: list[Port] = []
         self._listeners: list[ClientListener] = []
         self._held: list[socket.socket] = []
 
-    async def open(self, driver: Driver, services: RpcServices, url: str, tls: TlsFiles) -> str:
+    async def open(self, driver: Driver, services: RpcServices, port: Port) -> str:
         """Opens another port, and returns its URL. Raises ConfigError if it is taken."""
-        url = await self._listen(driver, services, url, tls)
-        self.opened.append((url, tls))
-        return url
+        port = await self._listen(driver, services, port)
+        self.opened.append(port)
+        return port.url
 
     async def reopen(self, driver: Driver, services: RpcServices) -> None:
         """Opens all ports again, after `close`. One that was released, and has been taken since, is replaced.
@@ -60,19 +69,23 @@ class ClientPorts:
         """
         was_released = not self._held
         self.release()
-        for index, (url, tls) in enumerate(self.opened):
+        for index, port in enumerate(self.opened):
             try:
-                await self._listen(driver, services, url, tls)
+                await self._listen(driver, services, port)
             except ConfigError:
-                if not was_released or not urlsplit(url).hostname:
+                if not was_released or not urlsplit(port.url).hostname:
                     raise
-                self.opened[index] = await self._listen(driver, services, f"{url.rpartition(':')[0]}:0", tls), tls
+                any_port = port._replace(url=f"{port.url.rpartition(':')[0]}:0")
+                self.opened[index] = await self._listen(driver, services, any_port)
 
-    async def _listen(self, driver: Driver, services: RpcServices, url: str, tls: TlsFiles) -> str:
-        listener = build_listener(self._server, driver, services, ReloadingTls(tls) if tls.is_on else None)
-        url = await listener.start(url)
+    async def _listen(self, driver: Driver, services: RpcServices, port: Port) -> Port:
+        """Returns the port with its actual URL."""
+        tls = ReloadingTls(port.tls) if port.tls.is_on else None
+        methods = label_methods(services.methods, port.client) if port.client else None
+        listener = build_listener(self._server, driver, services, tls, methods)
+        url = await listener.start(port.url)
         self._listeners.append(listener)
-        return url
+        return port._replace(url=url)
 
     async def drain(self, timeout_s: float) -> None:
         """Refuses new connections, and serves the open calls for at most `timeout_s`. `close` must follow."""
@@ -89,8 +102,8 @@ class ClientPorts:
 
     def _reserve(self) -> None:
         self.release()
-        for url, _ in self.opened:
-            address = urlsplit(url)
+        for port in self.opened:
+            address = urlsplit(port.url)
             if address.hostname:  # not a unix socket
                 placeholder = socket.socket(socket.AF_INET6 if ":" in address.hostname else socket.AF_INET)
                 self._held.append(placeholder)
@@ -160,6 +173,8 @@ class LocalMember:
         """The Member of the last start, even if it has stopped since."""
         self.services: RpcServices | None = None
         self.tasks = Tasks()
+        self.on_stop: list[Callable[[], object]] = []
+        """Callbacks that run once, when the member stops next."""
         self.lease_ticker: LeaseTicker | None = None
         self.starts = 0
         self.leaderless_ticks = 0
@@ -310,6 +325,23 @@ class LocalMembers:
         states = [f"{row.name}: {row.state}" for row in (member.describe_role() for member in self)]
         return "; ".join([", ".join(states), *(f"the network {fault}" for fault, where in faults.items() if where)])
 
+    def find_unstalled(self) -> LocalMember | None:
+        """Returns a voter that can stand in for a leader whose storage stalls; None if there is no such leader or voter."""
+        leader = self.leader()
+        if leader is None or not self[leader].running.member.is_storage_stalled:
+            return None
+        candidates = []
+        for member in self:
+            if self._follows(member, self[leader]):
+                state = member.running.member
+                if not state.is_storage_stalled and not state.is_learner:
+                    candidates.append(member)
+        return max(candidates, key=lambda member: member.running.member.applied_index, default=None)
+
+    def list_client_names(self) -> list[str]:
+        """Returns the names of the clients that have a port of their own."""
+        return sorted({port.client for member in self.all for port in member.ports.opened if port.client})
+
     def check_loop(self) -> None:
         """Raises WrongLoopError if it is called outside the members' event loop, where a call would hang."""
         if self._loop is not None and asyncio.get_running_loop() is not self._loop:
@@ -394,6 +426,8 @@ class LocalMembers:
         if driver.is_paused:  # otherwise the stop would send the responses that the pause has held back
             member.ports.abort_connections()
         driver.stop()
+        while member.on_stop:
+            member.on_stop.pop()()
         await cancel_tasks(member.tasks)
         await member.ports.close()
         return driver.member

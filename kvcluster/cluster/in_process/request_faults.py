@@ -1,5 +1,7 @@
 """Fault injection for the requests to an in-process store: errors, latency, hangs, lost responses, late writes, broken watches.
 
+A stall of a member's storage is here too, because it holds requests, and ends as the other rules do.
+
 The faults apply to every client of the members' ports, over gRPC and the JSON gateway, but not to embedded clients.
 request_matching.py describes how they select requests, interceptor.py how they reach them, and
 kvcluster/support/faults/rules.py how long a rule lasts.
@@ -11,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Unpack
 
+from kvcluster.cluster.in_process.clients import identify
 from kvcluster.cluster.in_process.interceptor import (
     Exchange,
     FaultAction,
@@ -21,8 +24,8 @@ from kvcluster.cluster.in_process.interceptor import (
     find_status_of,
 )
 from kvcluster.cluster.in_process.members import LocalMembers
-from kvcluster.cluster.in_process.request_log import RequestLog
 from kvcluster.cluster.in_process.request_matching import FaultMatch, KeyRange, RequestMatcher, WatchMatch
+from kvcluster.cluster.roles import MemberRef
 from kvcluster.errors import EtcdError, RequestTimeoutError, StoppedError
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
@@ -46,7 +49,7 @@ class RequestFaults:
     """
 
     def __init__(self, members: LocalMembers, clock: TimerClock, seed: int) -> None:
-        self._interceptor = Interceptor(RequestLog(members))
+        self._interceptor = Interceptor(members)
         members.intercept = self._interceptor.wrap
         self.log = self._interceptor.log
         self.rules = FaultRules(self.log.buffer, seed, SPARED)
@@ -126,6 +129,26 @@ class RequestFaults:
 
         return self._add("apply_late", action, requests, only_writes=True)
 
+    def stall_storage(self, member: MemberRef) -> FaultRule[RequestMatcher]:
+        """Stalls the storage of a member, while its Raft goes on. See `Cluster.stall_storage`."""
+        local_member = self._members[member]
+        driver, stalls = local_member.running, self._interceptor.stalls
+        if driver in stalls:
+            raise ValueError(f"the storage of member {local_member.name} is already stalled")
+
+        def on_end(_: object) -> None:
+            del stalls[driver]
+            driver.member.resume_storage()
+            driver.wake()
+
+        self.log.use()
+        matcher = RequestMatcher(self._members, member=local_member.name)
+        # Like `pause`, it has an effect without any request. A client that avoids the member is a correct one.
+        rule = stalls[driver] = FaultRule(self.rules, "stall_storage", matcher, on_end, optional=True)
+        local_member.on_stop.append(rule.stop)
+        driver.member.stall_storage()
+        return rule
+
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Breaks the streams of the matching watches that are open now, with all other watches on these streams.
 
@@ -172,7 +195,7 @@ class RequestFaults:
         streams = []
         for member, stream in self._list_watch_streams():
             hits = sum(matcher.covers_keys([KeyRange(*keys)]) for keys in stream.ranges)
-            if hits and matcher.covers_member(member):
+            if hits and matcher.covers_member(member) and matcher.covers_client(identify(stream.call)):
                 rule.hit(hits)
                 streams.append(stream)
                 for entry in logged:

@@ -15,6 +15,7 @@ from typing import Any, Unpack
 
 from google.protobuf.message import DecodeError
 
+from kvcluster.cluster.in_process.clients import ClientIdentity, identify
 from kvcluster.cluster.in_process.members import LocalMembers
 from kvcluster.cluster.in_process.request_matching import (
     REQUEST_TYPES,
@@ -34,6 +35,7 @@ from kvcluster.support.faults.request_log import (
 from kvcluster.support.reprs import format_repr
 from kvcluster.wire import ServiceCall, codes
 
+COLUMNS = ("MEMBER", "CLIENT", "METHOD", "KEYS", "STATUS", "FAULT")
 MAX_ARRIVAL_BYTES = MAX_CONTENT_BYTES // MAX_REQUESTS
 """The size of the largest request in `arrivals`. A larger one gets its entry at once, which counts its bytes."""
 
@@ -74,6 +76,20 @@ class LoggedRequest:
         return "none" if self.call.is_active else codes.NAMES[self.call.code]
 
     @property
+    def client(self) -> str:
+        """The name of the client, if it has used a URL from `url_for`; otherwise empty."""
+        return self.identity.name
+
+    @property
+    def user(self) -> str:
+        """The authenticated user, or the user that an Authenticate names; otherwise empty."""
+        return self.identity.user
+
+    @property
+    def identity(self) -> ClientIdentity:
+        return identify(self.call)
+
+    @property
     def keys(self) -> list[str]:
         """The keys that the request names, or that its lease had. A prefix is shown as "a/*", another range as "a…c"."""
         return [str(keys) for keys in self.ranges]
@@ -108,7 +124,8 @@ class LoggedRequest:
 
     @property
     def cells(self) -> tuple[str, ...]:
-        return self.member, self.method, describe_keys(self.ranges), self.status, ", ".join(self.faults)
+        keys = describe_keys(self.ranges)
+        return self.member, str(self.identity), self.method, keys, self.status, ", ".join(self.faults)
 
     @property
     def kept_bytes(self) -> int:
@@ -130,7 +147,7 @@ class RequestLog:
         self._taking = threading.Lock()  # `len`, `iter` and `str` may be called in another thread
         self.is_used = False
         """Whether a query or a fault needs an entry as soon as a request arrives."""
-        self.buffer: RequestBuffer[LoggedRequest] = RequestBuffer(("MEMBER", "METHOD", "KEYS", "STATUS", "FAULT"))
+        self.buffer: RequestBuffer[LoggedRequest] = RequestBuffer(COLUMNS)
 
     def add(self, member: str, method: str, call: ServiceCall, payload: bytes) -> LoggedRequest:
         self._take_arrivals()

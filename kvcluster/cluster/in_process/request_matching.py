@@ -1,10 +1,12 @@
-"""Selects requests to the store by method, key prefix and member, for fault rules and for queries of the request log.
+"""Selects requests to the store by method, key prefix, member and client, for fault rules and for queries of the request log.
 
     method="Put"                              every Put; a put inside a transaction is a Txn
     method="Lease*"                           `*` is a wildcard
     prefix="locks/"                           every request that names a key with this prefix
     method="LeaseKeepAlive", prefix="locks/"  the renewals of the leases to which such a key is attached
     member="m1"                               every request to the ports of this member
+    client="holder"                           every request to a URL that `url_for("holder")` has returned
+    user="alice"                              every request with this user's token or certificate, and its Authenticate
 
 A range matches if it can contain a key with the prefix. A transaction names the keys of its comparisons and of both
 branches, because the branch is not known before it is applied.
@@ -17,6 +19,7 @@ from typing import Any, NamedTuple, Protocol, TypedDict
 
 from kvcluster import pb
 from kvcluster.client import prefix_end
+from kvcluster.cluster.in_process.clients import ClientIdentity
 from kvcluster.cluster.in_process.members import LocalMembers
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.cluster.shortcuts import to_bytes, to_string
@@ -47,6 +50,10 @@ class Match(TypedDict, total=False):
     """The prefix of a key that the request names: also in a range, in a transaction, or through a lease."""
     member: MemberRef
     """The member that gets the request: its number, its name, or "leader" or "follower" for one that has this role now."""
+    client: str
+    """The name of a client that has its own URL from `url_for`. `*` is a wildcard."""
+    user: str
+    """The name of the authenticated user. `*` is a wildcard."""
 
 
 class FaultMatch(Match, FaultFrequency, total=False):
@@ -60,6 +67,10 @@ class WatchMatch(FaultOptions, total=False):
     """The prefix of a key that the watch covers."""
     member: MemberRef
     """The member that serves the watch: its number, its name, or "leader" or "follower" for one that has this role now."""
+    client: str
+    """The name of a client that has its own URL from `url_for`. `*` is a wildcard."""
+    user: str
+    """The name of the user who has opened the stream. `*` is a wildcard."""
 
 
 class KeyRange(NamedTuple):
@@ -95,17 +106,33 @@ class Logged(Protocol):
     @property
     def message(self) -> Any: ...
 
+    @property
+    def identity(self) -> ClientIdentity: ...
+
 
 class RequestMatcher:
-    """A compiled `Match`. Raises ValueError for an unknown method or member."""
+    """A compiled `Match`. Raises ValueError for an unknown method, member or client."""
 
     def __init__(
-        self, members: LocalMembers, *, method: str = "", prefix: str | bytes = b"", member: MemberRef | None = None
+        self,
+        members: LocalMembers,
+        *,
+        method: str = "",
+        prefix: str | bytes = b"",
+        member: MemberRef | None = None,
+        client: str | None = None,
+        user: str | None = None,
     ) -> None:
         self._member = ""
         if member is not None:  # the log may have requests to a member that was removed since
             self._member = members.all[members.index_of(member, may_be_removed=True)].name
-        fields = {"method": method, "prefix": prefix, "member": self._member}
+        if client == "" or user == "":  # a variable that was never set must not widen a fault to all clients
+            raise ValueError("client and user must not be empty; omit them to select every client")
+        if client is not None:
+            _check_client(client, members.list_client_names())
+        self._client = _NamePattern(client or "")
+        self._user = _NamePattern(user or "")
+        fields = {"method": method, "prefix": prefix, "member": self._member, "client": client, "user": user}
         self.description = ", ".join(f"{field}={value!r}" for field, value in fields.items() if value) or "any request"
         self._method = method
         self._methods = _find_methods(method)
@@ -124,29 +151,59 @@ class RequestMatcher:
     def covers_member(self, name: str) -> bool:
         return not self._member or name == self._member
 
+    def covers_client(self, identity: ClientIdentity) -> bool:
+        return self._client.covers(identity.name) and self._user.covers(identity.user)
+
     def covers_keys(self, ranges: Sequence[KeyRange]) -> bool:
         return not self._prefix or any(keys.has_key_with(self._prefix) for keys in ranges)
 
     def covers_entry(self, entry: Logged) -> bool:
         if entry.method not in self._methods or not self.covers_member(entry.member):
             return False
-        if self._only_writes and _is_read_only_txn(entry):
+        if (self._client.pattern or self._user.pattern) and not self.covers_client(entry.identity):
+            return False
+        if self._only_writes and is_read_only_txn(entry):
             return False
         return not self._prefix or self.covers_keys(entry.ranges)
 
     def find_differences(self, entry: Logged) -> list[str]:
         differences = [] if entry.method in self._methods else [describe_difference(self._method, entry.method)]
-        if self._only_writes and _is_read_only_txn(entry):
+        if self._only_writes and is_read_only_txn(entry):
             differences.append(describe_difference("a write", "a read-only Txn"))
         if not self.covers_keys(entry.ranges):
             sent = describe_keys(entry.ranges) or "no key"
             differences.append(describe_difference(f"the prefix {to_string(self._prefix)}", sent))
         if not self.covers_member(entry.member):
             differences.append(describe_difference(f"the member {self._member}", f"it to {entry.member}"))
+        name, user = entry.identity
+        if not self._client.covers(name):
+            sent = f"it to the URL of {name}" if name else "it to a URL that is not from url_for"
+            differences.append(describe_difference(f"the client {self._client.pattern}", sent))
+        if not self._user.covers(user):
+            sent = f"it as {user}" if user else "it without a user"
+            differences.append(describe_difference(f"the user {self._user.pattern}", sent))
         return differences
 
 
-def _is_read_only_txn(entry: Logged) -> bool:
+class _NamePattern:
+    """Selects clients or users. The empty pattern covers all, whereas "*" covers only those that have a name."""
+
+    def __init__(self, pattern: str) -> None:
+        self.pattern = pattern
+        self._matches = compile_pattern(pattern)
+
+    def covers(self, name: str) -> bool:
+        return self._matches is None or (bool(name) and self._matches(name))
+
+
+def _check_client(pattern: str, names: Sequence[str]) -> None:
+    """Raises ValueError if no client has this name. A pattern with a wildcard may be meant for later clients."""
+    if "*" not in pattern and pattern not in names:
+        known = f"there are: {', '.join(names)}" if names else "there is none yet"
+        raise ValueError(f"client {pattern!r}: it must be a name that was passed to url_for; {known}")
+
+
+def is_read_only_txn(entry: Logged) -> bool:
     if entry.method != "Txn":
         return False
     try:

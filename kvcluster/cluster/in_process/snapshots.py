@@ -53,9 +53,10 @@ class Snapshots:
     async def create(self) -> Snapshot:
         """Takes a snapshot of the whole state for `restore`: keys, history, revision, leases and users."""
         leader = self._members[await self._cluster.wait_leader()]
-        leader.running.member.finish_applying()
-        leader.running.member.log.snapshot_now()
-        return leader.storage.snapshot()
+        source = self._members.find_unstalled() or leader  # a stalled leader lacks writes that others have acknowledged
+        source.running.member.finish_applying()
+        source.running.member.log.snapshot_now()
+        return source.storage.snapshot()
 
     async def restore(self, snapshot: Snapshot) -> None:
         """Restores a snapshot on all members, starts stopped members, ends all faults, and clears the request log.

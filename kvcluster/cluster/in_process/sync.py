@@ -123,6 +123,24 @@ class Cluster:
         """The port of `url`."""
         return self.aio.port
 
+    @checked
+    def url_for(self, client: str, member: MemberRef = 0) -> str:
+        """Returns a URL that only one client uses, so that faults and the request log can tell it from others.
+
+        Give the URL to the code under test, and select its requests with `client=`. The port has the TLS settings of
+        the member's first one, and survives restarts and restores. The list of members does not have it, so a client
+        that takes its endpoints from that list leaves it.
+
+        Args:
+            client: A name of your choice. The same name and member return the same URL.
+            member: The member that serves the URL. A client can have a URL on each member.
+
+        Raises:
+            ValueError: The name is empty or contains `*`, or the member is not running.
+            RuntimeError: The member has no port.
+        """
+        return self._caller.call(self.aio.url_for, client, member)
+
     @property
     def requests(self) -> Requests:
         """The requests to the client ports since the start or the last `reset`. `put`, `get` and `keys` send none."""
@@ -505,6 +523,30 @@ class Cluster:
         return Fault(self._caller, fault)
 
     @checked
+    def stall_storage(self, member: MemberRef) -> Fault:
+        """Stalls the storage of a member, as a long defragmentation does. Its Raft goes on.
+
+        Use it to test a client against a member that is alive, but serves nothing. No election follows. On this member,
+        reads, renewals, watches, Status and the HTTP probes wait for the end of the rule. A write times out, but is
+        committed. MemberList and gRPC's health check respond.
+
+        The other members serve reads and writes. But if the stalled member leads, then from the next write on their
+        renewals time out, and leases expire. `put`, `get` and `keys` use another member if there is one.
+
+        Args:
+            member: The member.
+
+        Returns:
+            The active rule, which also ends when the member stops. Its `hits` is the number of requests to the member,
+            and may stay 0.
+
+        Raises:
+            ValueError: The member is not running, or is already stalled.
+        """
+        fault = self._caller.call(self.aio.stall_storage, member)
+        return Fault(self._caller, fault)
+
+    @checked
     def silence_watches(self, **watches: Unpack[WatchMatch]) -> Fault:
         """Silences the streams of the matching watches that are open now.
 
@@ -519,7 +561,7 @@ class Cluster:
             The active rule. Its `hits` is the number of matching watches; `requests.wait` waits for one.
 
         Raises:
-            ValueError: The member is unknown.
+            ValueError: The member or the client is unknown.
         """
         fault = self._caller.call(self.aio.silence_watches, **watches)
         return Fault(self._caller, fault)

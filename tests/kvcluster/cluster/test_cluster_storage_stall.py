@@ -1,0 +1,106 @@
+"""How `stall_storage` ends, and combines with other faults. tests/kvcluster/failover compares its effects with etcd."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from kvcluster import AsyncCluster, Cluster, ServerConfig, connect
+from kvcluster.errors import RequestTimeoutError
+from tests.kvcluster.failover.virtual import in_virtual_time
+from tests.waiting import WAIT_S
+
+
+def with_three_members(test: Callable[[AsyncCluster], Awaitable[None]]) -> Callable[[], None]:
+    """Runs a test in virtual time, on a cluster whose leader is m0."""
+
+    async def run() -> None:
+        server = ServerConfig(snapshot_count=10, snapshot_catchup_entries=5)
+        async with AsyncCluster(members=3, seed=0, server=server, intercept_requests=True) as etcd:
+            await test(etcd)
+
+    def run_in_virtual_time() -> None:
+        in_virtual_time(run())
+
+    return run_in_virtual_time
+
+
+@with_three_members
+async def test_an_embedded_client_times_out_and_its_write_is_applied(etcd: AsyncCluster):
+    client = etcd.client("m1")
+    async with await etcd.stall_storage("m1"):
+        with pytest.raises(RequestTimeoutError):
+            await client.put(b"a", b"1")
+        with pytest.raises(TimeoutError):
+            await client.get(b"a", serializable=True)
+        assert await etcd.get("a") == "1"
+        read = asyncio.create_task(client.get(b"a"))
+        await asyncio.sleep(1)
+    assert (await read).kv.value == b"1"
+
+
+@with_three_members
+async def test_the_shortcuts_and_snapshots_avoid_a_stalled_leader(etcd: AsyncCluster):
+    stall = await etcd.stall_storage("leader")
+    await etcd.put("a", "1")
+    assert [status.state for status in await etcd.status()] == ["no response", "follower", "follower"]
+    await etcd.restore(await etcd.snapshot())
+    assert stall.is_over
+    assert await etcd.keys() == ["a"]
+
+
+@with_three_members
+async def test_a_stalled_member_votes_and_counts_towards_the_quorum(etcd: AsyncCluster):
+    await etcd.stall_storage("m0")
+    assert await etcd.move_leader("m1") == 1
+    await etcd.kill("m2")
+    await etcd.put("a", "1")
+    await etcd.end_faults()
+    assert (await etcd.client("m0").get(b"a")).kv.value == b"1"
+
+
+@with_three_members
+async def test_a_member_that_has_missed_a_snapshot_catches_up_after_the_stall(etcd: AsyncCluster):
+    async with await etcd.stall_storage("m2"):
+        await etcd.partition("m2")
+        for number in range(50):
+            await etcd.put("a", str(number))
+            await asyncio.sleep(0.1)
+        await etcd.heal()
+        await asyncio.sleep(2)
+        assert etcd.member("m2").store.revision == 1
+    assert (await etcd.client("m2").get(b"a")).kv.value == b"49"
+
+
+@with_three_members
+async def test_a_restart_ends_the_stall_and_loses_no_write(etcd: AsyncCluster):
+    stall = await etcd.stall_storage("m1")
+    await etcd.put("a", "1")
+    await etcd.restart_member("m1")
+    assert stall.is_over
+    assert (await etcd.client("m1").get(b"a")).kv.value == b"1"
+
+
+@with_three_members
+async def test_invalid_arguments(etcd: AsyncCluster):
+    await etcd.stall_storage("m1")
+    with pytest.raises(ValueError, match="member m1 is already stalled"):
+        await etcd.stall_storage(1)
+    await etcd.kill("m2")
+    with pytest.raises(ValueError, match="member m2 is not running"):
+        await etcd.stall_storage("m2")
+
+
+async def test_a_request_that_another_fault_releases_meets_the_stall(etcd: Cluster):
+    async with await connect(etcd.url) as client:
+        with etcd.hang(method="Range") as hang:
+            read = asyncio.create_task(client.get(b"a", serializable=True))
+            await asyncio.to_thread(hang.wait, timeout_s=WAIT_S)
+            stall = etcd.stall_storage("m0")
+        with stall:
+            await asyncio.to_thread(stall.wait, timeout_s=WAIT_S)
+            (request,) = etcd.requests.filter(method="Range")
+            assert (request.status, request.faults) == ("none", ["hang", "stall_storage"])
+        assert (await read).kv is None

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.skipif(os.name != "posix", reason="background clusters 
 def test_a_command_outlasts_the_stop_of_its_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str):
     deadlines_s = []
 
-    async def record_deadline(command: object, stop_s: float, fails_on_signal: bool) -> int:
+    async def record_deadline(command: object, stop_s: float, *_: object) -> int:
         deadlines_s.append(stop_s)
         return 0
 

@@ -188,7 +188,7 @@ BUGS = {
     send_old_events_to_watchers_of_future_revisions: (0, "watcher .* (after|needs)"),
     lose_deletes_in_compactions: (74, "revision .* expected"),
     forget_leases_in_snapshots: (0, "applied index|but was"),
-    respond_for_others_without_what_they_have_seen: (185, "alive is reported as expired"),
+    respond_for_others_without_what_they_have_seen: (25, "alive is reported as expired"),
     take_a_cleared_flag_for_a_lost_follower: (7, "second snapshot"),
     reject_appends_while_decoding: (44, "second snapshot"),
     never_resume_watchers: (0, "no catch-up of .*watch"),

@@ -62,18 +62,24 @@ def test_a_lease_lasts_exactly_its_ttl_even_if_the_event_loop_stalls(stall_s: fl
     virtual.in_virtual_time(test())
 
 
-@pytest.mark.parametrize("frozen_s", [4.0, 4.1, 4.2, 4.3, 4.4])
-def test_a_leader_that_wakes_revokes_no_lease_that_its_successor_has_renewed(frozen_s: float) -> None:
-    """By its own clock the lease has expired. etcd sometimes forwards the revocation to the successor (docs/limits.md)."""
+@pytest.mark.parametrize("unaware_s", [0, 0.6])
+def test_a_leader_that_wakes_revokes_no_lease_that_its_successor_has_renewed(unaware_s: float) -> None:
+    """By its own clock the lease has expired, and it proposes the revocation if it does not hear of its successor at once.
+
+    etcd sometimes forwards that proposal to the successor (docs/limits.md). test_member_leases.py stages the narrowest race.
+    """
 
     async def test() -> None:
         async with virtual.run_cluster(seed=0) as cluster, leases.connect(cluster, Api.GRPC, Role.FOLLOWER) as client:
             await client.call("LeaseGrant", ID=7, TTL=3)
             await client.call("Put", key=b"session", lease=7)
             await cluster.inject(FROZEN_LEADER)
-            await asyncio.sleep(frozen_s)
+            await asyncio.sleep(4)
             assert (await client.call("LeaseKeepAlive", ID=7)).TTL == 3
+            await cluster.etcd.partition(cluster.numbers[Role.LEADER])
             await cluster.heal(FROZEN_LEADER)
+            await asyncio.sleep(unaware_s)
+            await cluster.etcd.heal()
             await asyncio.sleep(2)
             assert (await client.call("Range", key=b"session")).count == 1
 

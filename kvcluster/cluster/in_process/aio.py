@@ -597,23 +597,23 @@ class AsyncCluster(ClusterMethods[int]):
         return url
 
     @in_cluster_loop
-    async def url_for(self, client: str, member: MemberRef = 0) -> str:
+    async def url_for(self, name: str, member: MemberRef = 0) -> str:
         """Returns a URL that only one client uses, so that faults and the request log can tell it from others.
 
         See `Cluster.url_for`.
         """
         self._members.check_loop()
-        if not client or "*" in client:
-            raise ValueError(f"client {client!r}: the name must not be empty, or contain *")
+        if not name or "*" in name:
+            raise ValueError(f"name {name!r}: it must not be empty, or contain *")
         local_member = self._members[member]
         ports = local_member.ports
         if not ports.opened:
             raise RuntimeError(f"member {local_member.name} has no port; pass port=0, or call `listen` first")
         for port in ports.opened:
-            if port.client == client:
+            if port.client == name:
                 return port.url
         tls = ports.opened[0].tls
-        port = Port(f"{'https' if tls.is_on else 'http'}://127.0.0.1:0", tls, client)
+        port = Port(f"{'https' if tls.is_on else 'http'}://127.0.0.1:0", tls, name)
         return await ports.open(local_member.running, local_member.start_services(), port)
 
     def _advertise(self, member: LocalMember, url: str) -> Driver:
@@ -738,9 +738,9 @@ class AsyncCluster(ClusterMethods[int]):
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop
-    async def stall_storage(self, member: MemberRef) -> AsyncFault:
+    async def stall_storage(self, member: MemberRef, *, optional: bool = True) -> AsyncFault:
         """Stalls the storage of a member, as a long defragmentation does. Its Raft goes on. See `Cluster.stall_storage`."""
-        rule = self._intercepted.stall_storage(member)
+        rule = self._intercepted.stall_storage(member, optional)
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop

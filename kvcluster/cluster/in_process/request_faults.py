@@ -129,7 +129,7 @@ class RequestFaults:
 
         return self._add("apply_late", action, requests, only_writes=True)
 
-    def stall_storage(self, member: MemberRef) -> FaultRule[RequestMatcher]:
+    def stall_storage(self, member: MemberRef, optional: bool) -> FaultRule[RequestMatcher]:
         """Stalls the storage of a member, while its Raft goes on. See `Cluster.stall_storage`."""
         local_member = self._members[member]
         driver, stalls = local_member.running, self._interceptor.stalls
@@ -143,8 +143,7 @@ class RequestFaults:
 
         self.log.use()
         matcher = RequestMatcher(self._members, member=local_member.name)
-        # Like `pause`, it has an effect without any request. A client that avoids the member is a correct one.
-        rule = stalls[driver] = FaultRule(self.rules, "stall_storage", matcher, on_end, optional=True)
+        rule = stalls[driver] = FaultRule(self.rules, "stall_storage", matcher, on_end, optional=optional)
         local_member.on_stop.append(rule.stop)
         driver.member.stall_storage()
         return rule

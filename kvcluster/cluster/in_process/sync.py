@@ -124,7 +124,7 @@ class Cluster:
         return self.aio.port
 
     @checked
-    def url_for(self, client: str, member: MemberRef = 0) -> str:
+    def url_for(self, name: str, member: MemberRef = 0) -> str:
         """Returns a URL that only one client uses, so that faults and the request log can tell it from others.
 
         Give the URL to the code under test, and select its requests with `client=`. The port has the TLS settings of
@@ -132,14 +132,14 @@ class Cluster:
         that takes its endpoints from that list leaves it.
 
         Args:
-            client: A name of your choice. The same name and member return the same URL.
+            name: A name of your choice for the client. The same name and member return the same URL.
             member: The member that serves the URL. A client can have a URL on each member.
 
         Raises:
             ValueError: The name is empty or contains `*`, or the member is not running.
             RuntimeError: The member has no port.
         """
-        return self._caller.call(self.aio.url_for, client, member)
+        return self._caller.call(self.aio.url_for, name, member)
 
     @property
     def requests(self) -> Requests:
@@ -523,7 +523,7 @@ class Cluster:
         return Fault(self._caller, fault)
 
     @checked
-    def stall_storage(self, member: MemberRef) -> Fault:
+    def stall_storage(self, member: MemberRef, *, optional: bool = True) -> Fault:
         """Stalls the storage of a member, as a long defragmentation does. Its Raft goes on.
 
         Use it to test a client against a member that is alive, but serves nothing. No election follows. On this member,
@@ -535,15 +535,16 @@ class Cluster:
 
         Args:
             member: The member.
+            optional: Whether the member may get no request. Unlike in other faults, that is the default, because a stall
+                also affects the clients of other members.
 
         Returns:
-            The active rule, which also ends when the member stops. Its `hits` is the number of requests to the member,
-            and may stay 0.
+            The active rule, which also ends when the member stops. Its `hits` is the number of requests to the member.
 
         Raises:
             ValueError: The member is not running, or is already stalled.
         """
-        fault = self._caller.call(self.aio.stall_storage, member)
+        fault = self._caller.call(self.aio.stall_storage, member, optional=optional)
         return Fault(self._caller, fault)
 
     @checked

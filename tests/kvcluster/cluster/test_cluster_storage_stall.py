@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from kvcluster import AsyncCluster, Cluster, ServerConfig, connect
-from kvcluster.errors import RequestTimeoutError
+from kvcluster.errors import RequestTimeoutError, UnusedFaultError
 from tests.kvcluster.failover.virtual import in_virtual_time
 from tests.waiting import WAIT_S
 
@@ -81,6 +81,13 @@ async def test_a_restart_ends_the_stall_and_loses_no_write(etcd: AsyncCluster):
     await etcd.restart_member("m1")
     assert stall.is_over
     assert (await etcd.client("m1").get(b"a")).kv.value == b"1"
+
+
+@with_three_members
+async def test_a_stall_can_demand_a_request(etcd: AsyncCluster):
+    stall = await etcd.stall_storage("m1", optional=False)
+    with pytest.raises(UnusedFaultError, match="stall_storage"):
+        await stall.end()
 
 
 @with_three_members

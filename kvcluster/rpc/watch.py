@@ -394,13 +394,13 @@ class ServerWatchStream:
                 if subscription.catch_up_revision and call.buffered_bytes > HIGH_WATER_BYTES:
                     self._unread_chunks += events
                     self._hub.unsent.add(events)
-            elif count > 1 and self._is_gateway:
+            elif count == 1 or not (self._is_gateway or watcher.wants_fragments):
+                call.send(self._member.header(revision), watcher.id_bytes, events)
+            elif self._is_gateway:
                 for each_revision, its_events in split_revisions(events):
                     self._send_events(watcher, each_revision, (its_events,))
-            elif count > 1 and watcher.wants_fragments:
-                self._send_events(watcher, revision, (events,))
             else:
-                call.send(self._member.header(revision), watcher.id_bytes, events)
+                self._send_events(watcher, revision, (events,))
         except Exception as error:  # a bug: closes this stream, but not while the hub delivers events
             self._member.on_bug(error)
             self._member.deferred_calls.append(partial(self.close, InternalError(error)))

@@ -44,7 +44,7 @@ class EventBatch:
         revisions: The number of revisions with a key in the group's range. As in etcd, filters do not reduce it.
         last_revision: The revision of the last event.
         is_closed: Whether it takes no more events.
-        is_out_of_room: Whether it was closed because revision `end` does not fit into the response.
+        is_out_of_room: Whether it was closed because the bytes of revision `end` do not fit into the response.
     """
 
     __slots__ = ("start", "end", "count", "revisions", "last_revision", "is_closed", "is_out_of_room", "_room", "_pieces",
@@ -72,8 +72,7 @@ class EventBatch:
         `piece` is None for an event that a filter drops. An Event has no size, because it belongs to the store.
         """
         if revision != self._current:
-            self.is_out_of_room = self.revisions == self._room.revisions
-            if self.is_out_of_room or self._size_bytes >= step_bytes:
+            if self.revisions == self._room.revisions or self._size_bytes >= step_bytes:
                 self.close(revision)
                 return 0
             self._current = revision
@@ -162,15 +161,16 @@ def _add(
     size_bytes = 0
     is_delete = event.type == DELETE
     for group in table.find(event.kv.key):
-        for portion in by_group.get(group, ()):
-            if portion.is_closed or revision < portion.start:
-                continue
-            piece: bytes | Event | None
-            if group.no_delete if is_delete else group.no_put:
-                piece = None
-            elif group.as_records:
-                piece = event
-            else:
-                piece = event.wire_with_prev(cache) if group.prev_kv else event.wire(cache)
-            size_bytes += portion.add(revision, piece, step_bytes)
+        if group not in by_group:
+            continue
+        piece: bytes | Event | None
+        if group.no_delete if is_delete else group.no_put:
+            piece = None
+        elif group.as_records:
+            piece = event
+        else:
+            piece = event.wire_with_prev(cache) if group.prev_kv else event.wire(cache)
+        for portion in by_group[group]:
+            if portion.start <= revision and not portion.is_closed:
+                size_bytes += portion.add(revision, piece, step_bytes)
     return size_bytes

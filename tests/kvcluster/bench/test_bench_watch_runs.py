@@ -126,12 +126,13 @@ async def test_missing_server_is_an_error():
 
 
 async def run_and_stop_members(cluster: AsyncCluster, members: list[int], stopped: int) -> Result:
-    """Runs a test against `members`, and stops the first `stopped` of them when the first event is written."""
+    """Runs a test against `members`, and kills the first `stopped` of them once the measurement has begun."""
     urls = [await cluster.listen(member=member) for member in members]
     plan = replace(SMALL, endpoints=urls, conns=3, clients=2, put_total=2000, warm_up_s=0.0)
     async with await connect(urls[-1:], timeout_s=WAIT_S) as client:
         running = asyncio.ensure_future(run_plan(plan))
-        async for _ in await client.watch(b"bench/", prefix_end(b"bench/"), start_revision=1):
+        # The first revisions may be written by the preparation, during which any failure interrupts a run.
+        async for _ in await client.watch(b"bench/", prefix_end(b"bench/"), start_revision=50):
             break
     for member in members[:stopped]:
         await cluster.kill(member)

@@ -79,9 +79,10 @@ def test_the_leader_after_a_partition_is_another_member():
 
 
 async def test_every_argument_for_a_member_rejects_what_is_neither_a_name_nor_a_number():
-    async with AsyncCluster() as cluster:
+    valid = {"delay_s": 1, "share": 1, "name": "holder"}
+    async with AsyncCluster(intercept_requests=True) as cluster:
         calls = [
-            (method, name, {"delay_s": 1, "share": 1}.keys() & inspect.signature(method).parameters)
+            (method, name, valid.keys() & inspect.signature(method).parameters)
             for owner in (cluster, cluster.faults)
             for title, _ in inspect.getmembers(type(owner), inspect.isfunction)
             if title[0] != "_" and (method := getattr(owner, title))
@@ -92,7 +93,7 @@ async def test_every_argument_for_a_member_rejects_what_is_neither_a_name_nor_a_
         for method, name, others in calls:
             for member in (False, 0.0, b"m0", ["m0"], "m7", 7, -1, "0"):
                 with pytest.raises((TypeError, ValueError), match="expected|there is no member"):
-                    await method(**{name: member}, **dict.fromkeys(others, 1))
+                    await method(**{name: member}, **{other: valid[other] for other in others})
 
 
 def test_a_timeout_without_a_leader_says_so():

@@ -5,8 +5,8 @@ This module does not import the simulation of nodes, which a test without pods n
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Generic, TypeVar
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Generic, TextIO, TypeVar
 
 from apiserver.client import Object
 from apiserver.nodes.simulated import Devices
@@ -177,19 +177,28 @@ class AsyncPods:
 
     @in_cluster_loop
     async def on_exec(
-        self, function: Callable[[Object, str, list[str], str], str | tuple[int, str, str]], *, optional: bool = False
+        self,
+        function: Callable[[Object, str, list[str], str], str | tuple[int, str, str]]
+        | Callable[[Object, str, list[str], TextIO], Iterator[str | tuple[str, str]]],
+        *,
+        optional: bool = False,
     ) -> AsyncRule:
         """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread. See `Pods.on_exec`."""
         rule = self._pods.get().on_exec(function, optional=optional)
         return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
+    async def write_log(self, lines: str | Sequence[str]) -> None:
+        """Appends lines to the logs of the containers that are running. See `Pods.write_log`."""
+        await self._pods.get().write_log(lines)
 
 
 class Pods:
     """A selection of existing and future simulated pods, as returned by `kube.pods`.
 
     Use it to script how the pods behave: they can start slowly, crash, run out of memory, and so on. Each method
-    returns a `Rule`. If several rules apply to a pod, the newest one wins. Durations are in seconds of the cluster's
-    clock, and exit codes range from 0 to 255.
+    but `write_log` returns a `Rule`. If several rules apply to a pod, the newest one wins. Durations are in seconds of the
+    cluster's clock, and exit codes range from 0 to 255.
 
     Example:
 
@@ -389,9 +398,14 @@ class Pods:
     def on_logs(self, function: Callable[[Object, str], str | Iterable[str]], *, optional: bool = False) -> Rule:
         """Supplies the logs of the containers from a callback, which runs in a separate thread.
 
+        The callback is called once for each run of a container, at the first request for its log. That request waits for
+        the lines. They are stored after those that the container's command has written so far, and later requests only
+        read them. A followed log stays open until the container exits.
+
         Args:
             function: Called as `function(pod, container)`. It returns the log as a string or as lines. If it yields
-                lines, `kubectl logs -f` shows each one at once. A failed `assert` in it fails the test.
+                lines, `kubectl logs -f` shows each one at once, and the generator is closed when the container has
+                exited. If it raises before its first line, requests fail with 500. A failed `assert` in it fails the test.
             optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -405,23 +419,54 @@ class Pods:
 
     @checked
     def on_exec(
-        self, function: Callable[[Object, str, list[str], str], str | tuple[int, str, str]], *, optional: bool = False
+        self,
+        function: Callable[[Object, str, list[str], str], str | tuple[int, str, str]]
+        | Callable[[Object, str, list[str], TextIO], Iterator[str | tuple[str, str]]],
+        *,
+        optional: bool = False,
     ) -> Rule:
         """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread.
 
+        If the container exits first, the command ends with exit code 137.
+
         Args:
-            function: Called as `function(pod, container, command, stdin)`. It returns stdout as a string, or a tuple of
-                exit code, stdout and stderr. A failed `assert` in it fails the test.
+            function: Called as `function(pod, container, command, stdin)`. A plain function gets all input as a string.
+                It returns stdout as a string, or a tuple of exit code, stdout and stderr. A generator function holds a
+                dialogue: `stdin` is a text file from which it reads while the client writes. It yields stdout, or a
+                tuple of stdout and stderr, and may return an exit code. A failed `assert` in either fails the test.
             optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
 
         Raises:
-            TypeError: `function` has other parameters, is defined with `async def`, or is a generator function.
+            TypeError: `function` has other parameters, or is defined with `async def`.
+
+        Example:
+
+            def shell(pod, container, command, stdin):
+                for line in stdin:
+                    yield "42\\n" if line.startswith("cat ") else ""
+
+            kube.pods("app=web").on_exec(shell, optional=True)
         """
         rule = self._caller.call(self._pods.on_exec, function, optional=optional)
         return Rule(self._caller, rule)
+
+    @checked
+    def write_log(self, lines: str | Sequence[str]) -> None:
+        """Appends lines to the logs of the containers that are running. Clients that follow a log get them at once.
+
+        Each line gets the time of the cluster's clock, but at least a microsecond more than the line before it. A log
+        keeps its last 10,000 lines, and at most 10 MiB.
+
+        Args:
+            lines: A string with one or more lines, or a list of such strings. The last newline is optional.
+
+        Raises:
+            ValueError: No selected container is running. Wait for the pod first.
+        """
+        self._caller.call(self._pods.write_log, lines)
 
 
 # -- devices ------------------------------------------------------------------------------------------------------------
@@ -652,7 +697,7 @@ class Node:
         """Stops the node's kubelet, which sends no requests and no responses until `recover`.
 
         Use it to test failover. After 50 s of cluster time, the node becomes Unknown and is tainted. By default, its
-        pods are evicted 300 s later.
+        pods are evicted 300 s later. Its open logs and execs go silent, and their connections break when it recovers.
         """
         self._caller.call(self._node.fail)
 

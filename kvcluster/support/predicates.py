@@ -47,6 +47,11 @@ def check_callback(
         raise TypeError(f"{name} {mismatch}")
 
 
+def is_generator_function(callback: object) -> bool:
+    """Returns whether a callback has `yield`. It may also be a partial function, or an object with `__call__`."""
+    return bool(_read_code_flags(callback) & inspect.CO_GENERATOR)
+
+
 def find_parameter_mismatch(callback: Callable[..., object], arguments: Sequence[str]) -> str:
     """Returns the predicate of a sentence if a callback cannot take these positional arguments; otherwise "".
 

@@ -23,6 +23,9 @@ attachments       attaches a ReadWriteOnce volume to one node at a time
 pod_sizes         admission of in-place pod resizes
 annotations       annotations that control the simulation of a pod
 pod_access        the kubelet API: logs (container_logs), exec (commands) and resource usage
+run_log           the stored log of one run of a container
+processes         the process of an exec, which ends with its container
+kubelet_requests  tells open logs and execs about their container and their node
 callbacks         test callbacks that supply logs and handle exec
 addresses         IP address allocation for nodes and pods
 

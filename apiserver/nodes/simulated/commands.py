@@ -3,19 +3,23 @@
 A test callback (PodSelection.on_exec) comes first. Without one, the package `shell` interprets the command. A command
 whose result would rest on an assumption is rejected, so exec never invents an output or a success.
 
+A command is killed when its container exits.
+
 The callback takes and returns strings. Bytes that are not UTF-8 become surrogates, as in Python's file names.
 """
 
 from __future__ import annotations
 
 import asyncio
+import io
 import logging
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from copy import deepcopy
 from math import inf
+from typing import Any, cast
 
 from aiohttp import web
 
@@ -23,24 +27,23 @@ from apiserver.client import Object, TimerClock, key_of
 from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated import shell
-from apiserver.nodes.simulated.callbacks import ExecFunction, call_in_thread
+from apiserver.nodes.simulated.callbacks import (
+    CommandFunction,
+    DialogueFunction,
+    ExecFunction,
+    Relay,
+    call_in_thread,
+    reject_awaitable,
+)
 from apiserver.nodes.simulated.container_logs import check_started, find_container
+from apiserver.nodes.simulated.processes import MAX_STDIN_BYTES, Program, SimulatedProcess, Stdin
 from apiserver.nodes.streaming import serve_command
+from kvcluster.support.predicates import is_generator_function
 
 log = logging.getLogger(__name__)
 
-MAX_STDIN_BYTES = 16 * 1024 * 1024
-"""The callback gets all input at once, in memory.
-
-It allows for `kubectl cp` of small files; with more, the command fails.
-"""
 MAX_INTERPRETED_BYTES = 1024 * 1024
 """The input of a command without a callback, which is interpreted again for each chunk. With more, the command fails."""
-STDIN_IDLE_S = 1.0
-"""The idle time after which stdin counts as complete, because some clients cannot close it.
-
-Such a command takes this much longer; a client that pauses for longer loses the rest.
-"""
 MAX_PARTIAL_INPUT_COST = shell.MAX_COST // 4
 """The budget for interpreting a command again and again while its input arrives.
 
@@ -60,6 +63,7 @@ async def run_command(
     callback: ExecFunction | None,
     clock: TimerClock,
     build_environment: BuildEnvironment,
+    container_exit: asyncio.Future[None],
 ) -> web.StreamResponse:
     """Serves an exec request. `callback` is None if the container has none. Raises RejectedError."""
     if not is_running(pod, container):
@@ -67,8 +71,13 @@ async def run_command(
     command, has_stdin = request.query.getall("command", []), request.query.get("input") == "1"
     if callback is not None:
 
-        async def call() -> CallbackCommand:
-            return CallbackCommand(callback, pod, container, command, has_stdin=has_stdin)
+        async def call() -> SimulatedProcess:
+            program: Program
+            if is_generator_function(callback):
+                program = Dialogue(cast("DialogueFunction", callback), pod, container, command)
+            else:
+                program = CallbackCommand(cast("CommandFunction", callback), pod, container, command)
+            return SimulatedProcess(program, container_exit, has_stdin=has_stdin)
 
         return await serve_command(request, call)
 
@@ -88,12 +97,11 @@ async def run_command(
     if has_terminal and has_stdin and result.after_s == inf:
         raise RejectedError(400, f"simulated pods have no interactive terminal; {REAL_PODS_HINT}")
 
-    async def interpret() -> InterpretedCommand:
+    async def interpret() -> SimulatedProcess:
         if not has_programs and command[0] != "/pause":
             raise RuntimeFailure("", f'exec: "{command[0]}": executable file not found in $PATH')
-        return InterpretedCommand(
-            command, environment, None if is_postponed else result, budget, clock, has_terminal=has_terminal
-        )
+        program = InterpretedCommand(command, environment, None if is_postponed else result, budget, clock)
+        return SimulatedProcess(program, container_exit, has_stdin=has_stdin, has_terminal=has_terminal)
 
     return await serve_command(request, interpret)
 
@@ -119,7 +127,7 @@ def is_running(pod: Object, container: str) -> bool:
 
 
 class InterpretedCommand:
-    """Presents a command that the package `shell` understands as a process.
+    """A command that the package `shell` understands.
 
     The interpreter cannot be suspended. So when input arrives, the command is interpreted again with all input so far.
     The result starts with the same output as before, and only the rest is sent.
@@ -130,83 +138,43 @@ class InterpretedCommand:
         first_result: The result without any input, or None if `budget` was too small for it.
         budget: What is left for interpretations with partial input.
         clock: The cluster's clock.
-        has_terminal: Whether the client has asked for a terminal.
     """
 
     def __init__(
         self, command: list[str], environment: shell.Environment, first_result: shell.Result | None, budget: shell.Budget,
-        clock: TimerClock, *, has_terminal: bool,
+        clock: TimerClock,
     ) -> None:  # fmt: skip
-        self.stdout = asyncio.StreamReader()
-        self.stderr = None if has_terminal else asyncio.StreamReader()
         self._command = command
         self._environment = environment
+        self._first_result = first_result
         self._budget = budget
         self._clock = clock
-        self._stdin = bytearray()
-        self._is_complete = False
-        self._changed = asyncio.Event()
         self._sent: Counter[int] = Counter()  # the bytes of stdout and of stderr
         self._elapsed_s = 0.0
-        self._running = asyncio.ensure_future(self._run(first_result))
 
-    async def write(self, data: bytes) -> None:
-        if len(self._stdin) <= MAX_INTERPRETED_BYTES:
-            self._stdin += data
-            self._changed.set()
-
-    def close_stdin(self) -> None:
-        self._is_complete = True
-        self._changed.set()
-
-    def resize(self, columns: int, rows: int) -> None:
-        """Does nothing, because no command that is understood reads the size of the terminal."""
-
-    async def wait(self) -> int:
+    async def run(self, process: SimulatedProcess) -> int:
         """Returns the exit code. Raises RuntimeFailure if the input leads to a command that is not understood."""
-        return await self._running
+        result = self._first_result or await self._interpret(process.stdin)
+        while True:
+            if problem := _find_problem(result):
+                raise RuntimeFailure("", problem)
+            await self._send(process, result.outputs)
+            if result.after_s < inf:
+                await self._sleep_until(result.after_s)
+                return result.exit_code
+            await process.stdin.changed.wait()
+            result = await self._interpret(process.stdin)
 
-    async def close(self) -> None:
-        self._running.cancel()
-        await asyncio.wait({self._running})
-
-    async def _run(self, first_result: shell.Result | None) -> int:
-        try:
-            result = first_result or await self._interpret()
-            while True:
-                if problem := _find_problem(result):
-                    raise RuntimeFailure("", problem)
-                await self._send(result.outputs)
-                if result.after_s < inf:
-                    await self._sleep_until(result.after_s)
-                    return result.exit_code
-                await self._changed.wait()
-                result = await self._interpret()
-        finally:
-            self.stdout.feed_eof()
-            if self.stderr is not None:
-                self.stderr.feed_eof()
-
-    async def _interpret(self) -> shell.Result:
+    async def _interpret(self, stdin: Stdin) -> shell.Result:
         """Interprets the command with all input so far. Raises RuntimeFailure if the input is too long."""
-        if not self._is_complete and not self._budget.is_used_up:
-            result = shell.run_command(self._command, self._environment, self._take_input(), budget=self._budget)
+        if not stdin.is_closed and not self._budget.is_used_up:
+            result = shell.run_command(self._command, self._environment, _take_input(stdin), budget=self._budget)
             if not self._budget.is_used_up:
                 return result
-        with suppress(TimeoutError):
-            while not self._is_complete:
-                self._changed.clear()
-                async with asyncio.timeout(STDIN_IDLE_S):
-                    await self._changed.wait()
-        return shell.run_command(self._command, self._environment, self._take_input())
+        await stdin.wait_until_complete()
+        return shell.run_command(self._command, self._environment, _take_input(stdin))
 
-    def _take_input(self) -> shell.Input:
-        self._changed.clear()
-        if len(self._stdin) > MAX_INTERPRETED_BYTES:
-            raise RuntimeFailure("", f"the input is longer than {MAX_INTERPRETED_BYTES} bytes; {REAL_PODS_HINT}")
-        return shell.Input(self._stdin.decode("utf-8", "surrogateescape"), self._is_complete)
-
-    async def _send(self, outputs: list[shell.Output]) -> None:
+    async def _send(self, process: SimulatedProcess, outputs: list[shell.Output]) -> None:
         """Sends each output at its time, unless it was sent before."""
         skipped = self._sent.copy()
         for output in outputs:
@@ -215,12 +183,7 @@ class InterpretedCommand:
             skipped[output.descriptor] -= len(data)
             self._sent[output.descriptor] += len(fresh)
             await self._sleep_until(output.after_s)
-            if self.stderr is None:  # A terminal has one stream, and translates newlines.
-                self.stdout.feed_data(fresh.replace(b"\n", b"\r\n"))
-            elif output.descriptor == shell.STDOUT:
-                self.stdout.feed_data(fresh)
-            else:
-                self.stderr.feed_data(fresh)
+            process.send(fresh, is_error=output.descriptor != shell.STDOUT)
 
     async def _sleep_until(self, after_s: float) -> None:
         if after_s > self._elapsed_s:
@@ -228,79 +191,111 @@ class InterpretedCommand:
             self._elapsed_s = after_s
 
 
-class CallbackCommand:
-    """Presents a callback as a process. It reads all of stdin before the call."""
+def _take_input(stdin: Stdin) -> shell.Input:
+    stdin.changed.clear()
+    if len(stdin.data) > MAX_INTERPRETED_BYTES:
+        raise RuntimeFailure("", f"the input is longer than {MAX_INTERPRETED_BYTES} bytes; {REAL_PODS_HINT}")
+    return shell.Input(stdin.data.decode("utf-8", "surrogateescape"), stdin.is_closed)
 
-    def __init__(
-        self, callback: ExecFunction, pod: Object, container: str, command: list[str], *, has_stdin: bool
-    ) -> None:
-        self.stdout = asyncio.StreamReader()
-        self._errors = asyncio.StreamReader()
-        self.stderr: asyncio.StreamReader | None = self._errors
+
+class CallbackCommand:
+    """A callback that gets all of stdin, and returns all of the output."""
+
+    def __init__(self, callback: CommandFunction, pod: Object, container: str, command: list[str]) -> None:
         self._callback = callback
         self._pod = pod
         self._container = container
         self._command = command
-        self._stdin = bytearray()
-        self._is_complete = not has_stdin
-        self._changed = asyncio.Event()
-        self._running = asyncio.ensure_future(self._run())
 
-    async def write(self, data: bytes) -> None:
-        if not self._is_complete:  # Otherwise the callback has already been called.
-            self._stdin += data
-            self._changed.set()
-
-    def close_stdin(self) -> None:
-        self._is_complete = True
-        self._changed.set()
-
-    def resize(self, columns: int, rows: int) -> None:
-        """Does nothing, because there is no terminal."""
-
-    async def wait(self) -> int:
+    async def run(self, process: SimulatedProcess) -> int:
         """Returns the exit code. Raises RuntimeFailure if the callback raises or returns an invalid result."""
-        return await self._running
+        await process.stdin.wait_until_complete()
+        if len(process.stdin.data) > MAX_STDIN_BYTES:
+            raise RuntimeFailure("", f"the input is longer than {MAX_STDIN_BYTES} bytes")
+        stdin = process.stdin.data.decode("utf-8", "surrogateescape")
+        with _reporting_errors(self._pod):
+            code, out, err = await call_in_thread(self._call, deepcopy(self._pod), stdin)
+        process.send(out.encode("utf-8", "surrogateescape"))
+        process.send(err.encode("utf-8", "surrogateescape"), is_error=True)
+        return code
 
-    async def close(self) -> None:
-        self._running.cancel()
-        await asyncio.wait({self._running})
+    def _call(self, pod: Object, stdin: str) -> tuple[int, str, str]:
+        """Runs in the callback's thread. Returns (exit code, stdout, stderr)."""
+        result = self._callback(pod, self._container, self._command, stdin)
+        reject_awaitable(result)
+        match result:
+            case str():
+                return 0, result, ""
+            case (int(), str(), str()):
+                return result
+        raise TypeError(f"it must return a string or (exit code, stdout, stderr), not {result!r}")
 
-    async def _run(self) -> int:
+
+class Dialogue:
+    """A generator function that reads stdin while it runs, and yields its output."""
+
+    def __init__(self, callback: DialogueFunction, pod: Object, container: str, command: list[str]) -> None:
+        self._callback = callback
+        self._pod = pod
+        self._container = container
+        self._command = command
+        self._outputs: asyncio.Queue[tuple[bytes, bytes] | None] = asyncio.Queue()  # None after the last one
+        self._relay = Relay(self._outputs.put_nowait)
+
+    async def run(self, process: SimulatedProcess) -> int:
+        """Returns the exit code. Raises RuntimeFailure if the callback raises, or yields or returns an invalid value."""
+        pipe = _Pipe(process.stdin)
+        calling = call_in_thread(self._call, deepcopy(self._pod), pipe)
+        calling.add_done_callback(lambda _: self._outputs.put_nowait(None))
         try:
-            await self._read_stdin()
-            code, out, err = await self._call()
-            self.stdout.feed_data(out.encode("utf-8", "surrogateescape"))
-            self._errors.feed_data(err.encode("utf-8", "surrogateescape"))
-            return code
+            while (output := await self._outputs.get()) is not None:
+                process.send(output[0])
+                process.send(output[1], is_error=True)
+                await process.drain()
+                self._relay.acknowledge()
+            with _reporting_errors(self._pod):
+                return calling.result()
         finally:
-            self.stdout.feed_eof()
-            self._errors.feed_eof()
+            calling.cancel()
+            self._relay.stop()
+            process.stdin.close()  # The thread may be waiting for input.
 
-    async def _read_stdin(self) -> None:
-        try:
-            while not self._is_complete:
-                if len(self._stdin) > MAX_STDIN_BYTES:
-                    raise RuntimeFailure("", f"the input is longer than {MAX_STDIN_BYTES} bytes")
-                self._changed.clear()
-                async with asyncio.timeout(STDIN_IDLE_S):
-                    await self._changed.wait()
-        except TimeoutError:
-            pass
-        finally:
-            self._is_complete = True
+    def _call(self, pod: Object, pipe: _Pipe) -> int:
+        """Runs in the callback's thread. Returns the exit code."""
+        stdin = io.TextIOWrapper(io.BufferedReader(pipe), "utf-8", "surrogateescape", newline="\n")
+        code = self._relay.run(self._callback(pod, self._container, self._command, stdin), _encode_output)
+        if not isinstance(code, int | None):
+            raise TypeError(f"a generator must return an exit code or None, not {code!r}")
+        return code or 0
 
-    async def _call(self) -> tuple[int, str, str]:
-        """Calls the callback. Returns (exit code, stdout, stderr). Raises RuntimeFailure."""
-        stdin = self._stdin.decode("utf-8", "surrogateescape")
-        try:
-            result = await call_in_thread(self._callback, deepcopy(self._pod), self._container, self._command, stdin)
-            match result:
-                case str():
-                    return 0, result, ""
-                case (int(), str(), str()):
-                    return result
-            raise TypeError(f"it must return a string or (exit code, stdout, stderr), not {result!r}")
-        except Exception as error:
-            log.exception("the on_exec callback failed for %s", key_of(self._pod))
-            raise RuntimeFailure("", f"the on_exec callback raised {error!r}") from error
+
+def _encode_output(output: object) -> tuple[bytes, bytes]:
+    match (output, "") if isinstance(output, str) else output:
+        case (str(out), str(err)):
+            return out.encode("utf-8", "surrogateescape"), err.encode("utf-8", "surrogateescape")
+    raise TypeError(f"it must yield a string or (stdout, stderr), not {output!r}")
+
+
+class _Pipe(io.RawIOBase):
+    """The input of a process as a blocking file, for a thread other than that of the event loop."""
+
+    def __init__(self, stdin: Stdin) -> None:
+        self._stdin = stdin
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        data = self._stdin.read_blocking(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+
+@contextmanager
+def _reporting_errors(pod: Object) -> Iterator[None]:
+    """Turns an error of the callback into a RuntimeFailure, which the client gets."""
+    try:
+        yield
+    except Exception as error:
+        log.exception("the on_exec callback failed for %s", key_of(pod))
+        raise RuntimeFailure("", f"the on_exec callback raised {error!r}") from error

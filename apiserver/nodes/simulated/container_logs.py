@@ -7,90 +7,69 @@ r"""Logs of simulated containers: what the node has assumed, what the command wr
     nodes.kvcluster/logs: "one\ntwo"         for every container of the pod
     nodes.kvcluster/logs.NAME: "three"       for one container, appended to those lines
 
-A test can append to an annotation while a client follows the log, and the client gets the new line. The time of a line is the
-time at which it was written or added.
+Each run of a container has one log (run_log.py). A test adds lines by appending to an annotation, with
+PodSelection.write_log, or with a callback (callbacks.py). The time of a line is the time at which it was written or added.
 
-A log is built from the pod when it is first read, and updated from then on. At most MAX_LOGS logs of at most MAX_LINES lines
-are kept; a dropped log is built again when it is read. callbacks.py serves the logs that test callbacks supply.
+A log is built from the pod when it is first needed, and updated from then on. As on a kubelet, a container has the logs of
+its last two runs.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections import Counter, OrderedDict, deque
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from math import inf
 from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock
 from apiserver.nodes.reports.assumptions import Outcome, build_assumption
-from apiserver.nodes.reports.log_query import LogQuery, RejectedError, waiting_error
+from apiserver.nodes.reports.log_query import RejectedError, waiting_error
 from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE
 from apiserver.nodes.simulated.behaviors import Behavior, explain_unknown_outcome
+from apiserver.nodes.simulated.callbacks import LogCall, LogFunction
 from apiserver.nodes.simulated.command_outcomes import COMMAND, NO_INPUTS, Inputs, predict_output
+from apiserver.nodes.simulated.run_log import LogLine, RunLog
 from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
-from apiserver.objects.meta import format_micro_time, parse_time
+from apiserver.objects.meta import parse_time
+from kvcluster.support.process.tasks import cancel_tasks
 
 LOGS = "nodes.kvcluster/logs"
 MAX_ASSUMPTIONS = 5
 """The assumptions in that line, which a person should still read. Further ones are counted."""
 CONTAINER_FIELDS = ("containers", "initContainers", "ephemeralContainers")
-MAX_LINES = 10_000
-"""The lines that are kept of one log; older ones are dropped, as by rotation.
-
-A container that crashes forever must not fill the memory.
-"""
 MAX_LOGS = 1_000
-"""The logs that are kept.
+"""The containers whose logs are kept, if they can be built again. Beyond it, the least recently used are dropped.
 
-Only those that a client has read count; beyond it, the least recently read is closed and dropped.
+A log that a client is reading, or to which a test has written, stays until its pod is deleted.
 """
 
 
-class LogLine(NamedTuple):
-    time_s: float
-    message: str
-    end: str = "\n"  # "" after `echo -n`
+class RunId(NamedTuple):
+    """Identifies a run of a container in the status of its pod."""
 
-    def encode(self, timestamps: bool) -> bytes:
-        stamp = f"{format_micro_time(self.time_s).replace('Z', '000Z')} " if timestamps else ""
-        return f"{stamp}{self.message}{self.end}".encode("utf-8", "replace")
+    container_id: str
+    started_at: str
 
 
-class Log:
-    """The log of one container, across restarts.
+class _Run:
+    """The log of a run, the annotation values that are already in it, and the callbacks that were called for it."""
 
-    Attributes:
-        annotated: The annotation values that are already in the log.
-        pending: The lines that the command has not written yet.
-        run: The container's start time and restart count.
-        total: The number of lines since the last start.
-    """
+    def __init__(self, log: RunLog) -> None:
+        self.log = log
+        self.annotated = ""
+        self.calls: list[LogCall] = []
 
-    __slots__ = ("annotated", "changed", "is_closed", "lines", "pending", "previous", "run", "total")
+
+class _Container:
+    """The runs of a container that have a log, and the resourceVersion of the pod that they reflect."""
 
     def __init__(self) -> None:
-        self.run: tuple[str, int] | None = None
-        self.annotated = ""
-        self.is_closed = False
-        self.total = 0
-        self.lines: deque[LogLine] = deque(maxlen=MAX_LINES)
-        self.pending: deque[LogLine] = deque()
-        self.previous: deque[LogLine] | None = None
-        self.changed = asyncio.Event()
+        self.version = 0
+        self.runs: dict[RunId, _Run] = {}
 
-    def append(self, line: LogLine) -> None:
-        self.lines.append(line)
-        self.total += 1
-
-    def release(self, until_s: float) -> None:
-        """Appends the pending lines up to this time."""
-        while self.pending and self.pending[0].time_s <= until_s:
-            self.append(self.pending.popleft())
-
-    def wake(self) -> None:
-        self.changed.set()
-        self.changed = asyncio.Event()
+    @property
+    def may_be_dropped(self) -> bool:
+        return not any(run.log.readers or run.log.has_test_lines for run in self.runs.values())
 
 
 class ContainerLogs:
@@ -105,117 +84,162 @@ class ContainerLogs:
         self._find_inputs = find_inputs
         self._clock = clock
         self._find_behaviors = find_behaviors
-        self._logs: OrderedDict[tuple[str, str], Log] = OrderedDict()
+        self._containers: OrderedDict[tuple[str, str], _Container] = OrderedDict()  # by pod UID and name
 
     def pod_changed(self, pod: Object) -> None:
-        """Updates the pod's cached logs."""
+        """Updates the logs that the pod has."""
         uid = pod["metadata"]["uid"]
-        for name in _container_names(pod):
-            log = self._logs.get((uid, name))
-            if log is not None:
-                self._update(log, pod, name, self._clock.now_s())
+        for name in container_names(pod):
+            container = self._containers.get((uid, name))
+            if container is not None:
+                self._update(container, pod, name)
 
     def inputs_changed(self, pod: Object) -> None:
         """Replaces the lines that the pod's running containers have not written yet."""
-        for name in _container_names(pod):
-            log = self._logs.get((pod["metadata"]["uid"], name))
-            running = ((_find_status(pod, name) or {}).get("state") or {}).get("running")
-            if log is not None and running is not None:
-                lines = Counter(self._lines_of_run(pod, name, running, MAX_COST))
-                lines.subtract(log.lines)
-                log.pending = deque(sorted(lines.elements(), key=lambda line: line.time_s))
-                log.wake()
+        for name in container_names(pod):
+            container = self._containers.get((pod["metadata"]["uid"], name))
+            if container is None:
+                continue
+            for run_id, state in _list_runs(pod, name).items():
+                run = container.runs.get(run_id)
+                if run is not None and not run.log.has_exited:
+                    run.log.plan(self._lines_of_run(pod, name, state))
 
     def on_pod_deleted(self, pod: Object) -> None:
-        """Closes the pod's logs, and finishes the requests that follow them."""
-        for name in _container_names(pod):
-            log = self._logs.pop((pod["metadata"]["uid"], name), None)
-            if log is not None:
-                log.is_closed = True
-                log.wake()
+        """Drops the pod's logs, and finishes the requests that follow them."""
+        for name in container_names(pod):
+            container = self._containers.pop((pod["metadata"]["uid"], name), None)
+            if container is not None:
+                for run in container.runs.values():
+                    run.log.delete()
 
-    def open(self, pod: Object, container: str, query: LogQuery) -> AsyncIterator[bytes]:
-        """Returns the log in chunks. Raises RejectedError at once if it cannot be read."""
-        status = check_started(pod, container, previous=query.previous)
-        waiting = (status.get("state") or {}).get("waiting")
-        log = self._find(pod, container)
-        log.release(self._clock.now_s())
-        if query.previous:
-            # If a container waits for its next start, its last run is both the current and the previous one.
-            lines = log.lines if waiting is not None else log.previous or deque()
-            return read_log(log, query._replace(follow=False), lines, self._clock)
-        return read_log(log, query, log.lines, self._clock)
+    async def close(self) -> None:
+        """Stops the callbacks that still write to logs."""
+        runs = [run for container in self._containers.values() for run in container.runs.values()]
+        await cancel_tasks(call.task for run in runs for call in run.calls)
 
-    def _find(self, pod: Object, container: str) -> Log:
-        key = (pod["metadata"]["uid"], container)
-        log = self._logs.get(key)
-        if log is None:
-            log = self._logs[key] = Log()
-            self._update(log, pod, container, 0.0)
-            while len(self._logs) > MAX_LOGS:
-                _, oldest = self._logs.popitem(last=False)
-                oldest.is_closed = True
-                oldest.wake()
-        self._logs.move_to_end(key)
-        return log
+    def open(
+        self, pod: Object, container: str, *, previous: bool, find_callback: Callable[[], LogFunction | None]
+    ) -> tuple[RunLog, LogCall | None]:
+        """Returns the log for a request, and the call of the container's callback, if it has one.
 
-    def _update(self, log: Log, pod: Object, container: str, now_s: float) -> None:
-        status = _find_status(pod, container) or {}
-        state, last_exit = status.get("state") or {}, (status.get("lastState") or {}).get("terminated")
-        terminated = state.get("terminated") or (last_exit if "waiting" in state else None)
-        current = state.get("running") or terminated
-        if not current or not current.get("startedAt"):
-            return
-        started = current["startedAt"]
-        run = (started, status.get("restartCount", 0))
-        if run != log.run:
-            if log.run is not None:
-                if last_exit is not None:
-                    log.release(_end_of(last_exit))
-                log.previous = log.lines
-                log.lines = deque(maxlen=MAX_LINES)
-                log.annotated = ""
-                log.total = 0
-            elif last_exit is not None and last_exit is not terminated:
-                log.previous = deque(self._lines_of_run(pod, container, last_exit, MAX_COST // 2), maxlen=MAX_LINES)
-            log.run = run
-            log.pending = deque(self._lines_of_run(pod, container, current, MAX_COST))
-        if terminated is None:
-            log.release(max(self._clock.now_s(), parse_time(started)))
-        else:
-            log.release(_end_of(terminated))
-            log.pending.clear()
-        annotated = _log_from_annotations(pod, container)
-        if annotated != log.annotated:
-            fresh = annotated.removeprefix(log.annotated) if annotated.startswith(log.annotated) else annotated
-            for message in fresh.removeprefix("\n").split("\n"):
-                log.append(LogLine(max(now_s, parse_time(started)), message))
-            log.annotated = annotated
-        log.is_closed = terminated is not None
-        log.wake()
+        The first request for a run starts that call. Raises RejectedError if the log cannot be read.
+        """
+        status = check_started(pod, container, previous=previous)
+        run_ids = list(_list_runs(pod, container))
+        # If a container waits for its next start, its last run is both the current and the previous one.
+        if previous and "waiting" not in (status.get("state") or {}):
+            run_ids = run_ids[:1]
+        run = self._find_run(pod, container, run_ids[-1]) if run_ids else None
+        if run is None:  # The status has no start time, as for a container that the runtime has lost.
+            empty = RunLog()
+            empty.finish(self._clock.now_s())
+            return empty, None
+        callback = find_callback()
+        if callback is None:
+            return run.log, None
+        call = next((call for call in run.calls if call.callback == callback), None)
+        if call is None:
+            call = LogCall(callback, pod, container, run.log, self._clock)
+            run.calls.append(call)
+        return run.log, call
 
-    def _lines_of_run(self, pod: Object, name: str, state: Object, max_cost: int) -> Iterator[LogLine]:
+    def write(self, pod: Object, container: str, lines: Sequence[str]) -> bool:
+        """Appends lines to the log of a container if it is running. Returns whether it is."""
+        run_id = find_running(pod, container)
+        run = None if run_id is None else self._find_run(pod, container, run_id)
+        if run is None or run.log.has_exited:
+            return False
+        run.log.has_test_lines = True
+        run.log.write(lines, self._clock.now_s())
+        return True
+
+    def _find_run(self, pod: Object, name: str, run_id: RunId) -> _Run | None:
+        """Returns a run in the pod's status, and builds its log if necessary. None if a later status lacks the run."""
+        key = (pod["metadata"]["uid"], name)
+        container = self._containers.get(key)
+        if container is None:
+            self._make_room()
+            container = self._containers[key] = _Container()
+        self._containers.move_to_end(key)
+        self._update(container, pod, name, wanted=run_id)
+        return container.runs.get(run_id)
+
+    def _make_room(self) -> None:
+        if len(self._containers) >= MAX_LOGS:
+            oldest = next((key for key, container in self._containers.items() if container.may_be_dropped), None)
+            if oldest is not None:
+                del self._containers[oldest]
+
+    def _update(self, container: _Container, pod: Object, name: str, wanted: RunId | None = None) -> None:
+        """Brings a container's logs up to date with its pod. Builds the log of the latest run, and that of `wanted`."""
+        version = int(pod["metadata"]["resourceVersion"])
+        states = _list_runs(pod, name)
+        if version < container.version or not states:
+            return  # `write` may have seen a later version of the pod than the informer.
+        container.version = version
+        now_s, latest_id = self._clock.now_s(), list(states)[-1]
+
+        # A container that restarts quickly may leave no trace of its run in the status.
+        previous_line_s = 0.0
+        for run_id in container.runs.keys() - states.keys():
+            forgotten = container.runs.pop(run_id).log
+            forgotten.release(now_s)
+            forgotten.delete()
+            previous_line_s = max(previous_line_s, forgotten.latest_s)
+
+        for run_id, state in states.items():
+            run = container.runs.get(run_id)
+            is_new = run is None
+            if run is None:
+                if run_id not in (latest_id, wanted):
+                    continue
+                # Both runs may have started in the same second, and a client may resume after the last timestamp.
+                run = container.runs[run_id] = _Run(RunLog(after_s=previous_line_s))
+                run.log.plan(self._lines_of_run(pod, name, state))
+            started_s = parse_time(state["startedAt"])
+            if is_new:
+                run.log.release(started_s)
+                self._copy_annotations(run, pod, name, started_s)
+            if not state.get("finishedAt"):
+                run.log.release(now_s)
+            elif not run.log.has_exited:
+                run.log.release(_end_of(state))
+                run.log.finish(parse_time(state["finishedAt"]))
+            if run_id == latest_id:
+                self._copy_annotations(run, pod, name, now_s)
+            previous_line_s = run.log.latest_s
+
+    def _copy_annotations(self, run: _Run, pod: Object, name: str, time_s: float) -> None:
+        """Appends what was added to the annotations."""
+        annotated = _log_from_annotations(pod, name)
+        fresh = annotated.removeprefix(run.annotated)
+        run.annotated = annotated
+        if fresh:
+            run.log.write(fresh.removeprefix("\n").split("\n"), time_s)
+
+    def _lines_of_run(self, pod: Object, name: str, state: Object) -> Iterator[LogLine]:
         """Yields the lines of one run of a container, whose `state` is that of `running` or `terminated`.
 
-        The commands of the pod's containers share `max_cost` equally. But a command that is known to exit gets at least
+        The commands of the pod's containers share MAX_COST equally. But a command that is known to exit gets at least
         what its prediction has cost, so that its output is not cut off.
         """
         behaviors, started_s = self._find_behaviors(pod), parse_time(state["startedAt"])
         prediction = behaviors[name].predictions.get(COMMAND)
         if prediction is None or prediction.assumptions:
-            yield LogLine(started_s, f"{name} started")
+            yield LogLine(started_s, f"{name} started", is_from_node=True)
         if behaviors[name].assumed is Outcome.UNKNOWN:
             assumption = build_assumption(pod, find_container(pod, name), Outcome.UNKNOWN)
-            yield LogLine(started_s, FROM_NODE + explain_unknown_outcome(assumption))
+            yield LogLine(started_s, FROM_NODE + explain_unknown_outcome(assumption), is_from_node=True)
             # The predicted output is left out, because it may end with a line such as "all tests have passed".
             # A script that runs for a while before the budget is used up, such as a counter, never gets to its end.
             if prediction is None or not 0 < prediction.abandoned_s < inf:
                 return
         if assumptions := behaviors[name].assumptions:
-            yield LogLine(started_s, ASSUMING + _join(assumptions))
+            yield LogLine(started_s, ASSUMING + _join(assumptions), is_from_node=True)
         if prediction is None:
             return
-        budget_limit = max_cost // sum(COMMAND in behavior.predictions for behavior in behaviors.values())
+        budget_limit = MAX_COST // sum(COMMAND in behavior.predictions for behavior in behaviors.values())
         if prediction.end.after_s < inf:
             budget_limit = max(budget_limit, prediction.cost)
         inputs = self._find_inputs(pod).get(name, NO_INPUTS)
@@ -251,46 +275,28 @@ def _join(assumptions: tuple[str, ...]) -> str:
     return "; ".join(assumptions[:MAX_ASSUMPTIONS]) + (f"; and {omitted} more" if omitted > 0 else "")
 
 
-async def _wait_for_change(log: Log, clock: TimerClock) -> None:
-    """Waits until the pod changes, or the command writes its next line."""
-    timer = clock.routine.call_later(log.pending[0].time_s - clock.now_s(), log.wake) if log.pending else None
-    try:
-        await log.changed.wait()
-    finally:
-        if timer is not None:
-            timer.cancel()
-    log.release(clock.now_s())
+def _list_runs(pod: Object, container: str) -> dict[RunId, Object]:
+    """Returns the runs in a container's status, the latest last, each with its state `running` or `terminated`."""
+    status = _find_status(pod, container) or {}
+    state, last_state = status.get("state") or {}, status.get("lastState") or {}
+    runs = {}
+    for run in (last_state.get("terminated"), state.get("terminated"), state.get("running")):
+        if run and run.get("startedAt"):
+            runs[RunId(run.get("containerID") or status.get("containerID", ""), run["startedAt"])] = run
+    return runs
 
 
-async def read_log(log: Log, query: LogQuery, lines: deque[LogLine], clock: TimerClock) -> AsyncIterator[bytes]:
-    """Yields the existing lines; with `follow`, also new ones until the container exits or limit_bytes are sent."""
-    chosen = [line for line in lines if line.time_s >= query.since_s]
-    if query.tail >= 0:
-        chosen = chosen[len(chosen) - query.tail :] if query.tail < len(chosen) else chosen
-    remaining = query.limit_bytes if query.limit_bytes >= 0 else None
-    seen, source = log.total, log.lines
-    while True:
-        chunk = b"".join([line.encode(query.timestamps) for line in chosen])
-        if remaining is not None:
-            chunk = chunk[:remaining]
-            remaining -= len(chunk)
-        if chunk:
-            yield chunk
-        if not query.follow or remaining == 0:
-            return
-        while log.total == seen and log.lines is source and not log.is_closed:
-            await _wait_for_change(log, clock)
-        if log.lines is not source or log.total == seen:
-            return  # the container has exited or restarted, which ends the request
-        fresh = log.total - seen
-        seen = log.total
-        chosen = list(log.lines)[-fresh:]
+def find_running(pod: Object, container: str) -> RunId | None:
+    """Returns the current run of a container, or None if it is not running."""
+    status = _find_status(pod, container) or {}
+    running = (status.get("state") or {}).get("running")
+    return None if running is None else RunId(status.get("containerID", ""), running.get("startedAt", ""))
 
 
 def check_started(pod: Object, container: str, *, previous: bool) -> Object:
     """Returns the status of a container that has a log. Raises RejectedError."""
     status = _find_status(pod, container)
-    if container not in _container_names(pod):
+    if container not in container_names(pod):
         raise RejectedError(404, f"container not found: {container}")
     waiting = ((status or {}).get("state") or {}).get("waiting")
     if status is None or (waiting is not None and not previous and not (status.get("lastState") or {})):
@@ -307,7 +313,8 @@ def find_container(pod: Object, name: str) -> Object:
     return next(container for container in containers if container["name"] == name)
 
 
-def _container_names(pod: Object) -> list[str]:
+def container_names(pod: Object) -> list[str]:
+    """Returns the names of all containers, including init containers and ephemeral containers."""
     spec = pod.get("spec") or {}
     return [container["name"] for field in CONTAINER_FIELDS for container in spec.get(field) or ()]
 

@@ -27,6 +27,7 @@ from apiserver.client import (
     find_condition,
     is_finished,
     is_mirror,
+    key_of,
     resource_name,
 )
 from apiserver.errors import StatusError
@@ -41,8 +42,9 @@ from apiserver.nodes.simulated.addresses import MAX_NODES
 from apiserver.nodes.simulated.attachments import Attachments
 from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.container_inputs import ContainerInputs
-from apiserver.nodes.simulated.container_logs import ContainerLogs
+from apiserver.nodes.simulated.container_logs import ContainerLogs, container_names
 from apiserver.nodes.simulated.devices import DeviceSource
+from apiserver.nodes.simulated.kubelet_requests import KubeletRequests
 from apiserver.nodes.simulated.node_handle import NodeHandle
 from apiserver.nodes.simulated.node_images import read_loaded_images
 from apiserver.nodes.simulated.node_specs import NodeSpec
@@ -54,7 +56,7 @@ from apiserver.nodes.simulated.pod_runs import PodRuns
 from apiserver.nodes.simulated.pod_sizes import PodSizes
 from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
-from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.faults.rules import MAX_NEAREST, FaultRules
 
 log = logging.getLogger(__name__)
 
@@ -141,8 +143,9 @@ class Fleet:
         self.find_down, self.keep_down = self._nodes.find_down, self._nodes.keep_down
         self._recorder = EventRecorder(client, component="kubelet", clock=self._clock)
         self.rules = PodRules(
-            self._rule_changed, self._check_running, self._pods.list, faults, assume_success=assume_success
-        )
+            self._rule_changed, self._check_running, self._pods.list, self._write_log, faults,
+            assume_success=assume_success,
+        )  # fmt: skip
         self.assumptions = assumptions or AssumptionRecord()
         self._sizes = PodSizes(self._pods_on, self._nodes.allocatable_of, self._resume_resize)
         self._sources = Sources(client, self._clock)
@@ -161,8 +164,10 @@ class Fleet:
         self._pods.store.add_index(
             _NODE_INDEX, lambda pod: () if is_mirror(pod) else (pod["spec"].get("nodeName") or "",)
         )
+        self._node_objects = nodes
         nodes.add_handler(on_add=self._node_added, on_update=self._node_updated)
         self._logs = ContainerLogs(self._clock, self._find_behaviors, self._inputs.find)
+        self._requests = KubeletRequests()
         self._socket = socket or KubeletSocket()
         self._closes_socket = socket is None
         self.registered = asyncio.Event()  # Set when the nodes are registered, or `run` has exited.
@@ -185,7 +190,9 @@ class Fleet:
         from apiserver.nodes.simulated.pod_access import SimulatedPods  # noqa: PLC0415 - aiohttp is slow to load
         from apiserver.nodes.streaming import KubeletServer  # noqa: PLC0415 - aiohttp is slow to load
 
-        pods = SimulatedPods(self._pods.list, self.rules, self._logs, self._clock, self._inputs.build_exec_environment)
+        pods = SimulatedPods(
+            self._pods.list, self.rules, self._logs, self._requests, self._clock, self._inputs.build_exec_environment
+        )
         return KubeletServer(pods, self._find_pod)
 
     async def run(self) -> None:
@@ -216,6 +223,7 @@ class Fleet:
             await self._runs.close()
             await self._recorder.close()
             await (self._socket.close() if self._closes_socket else self._socket.disconnect())
+            await self._logs.close()  # last, so that no open request takes it for the end of its log
 
     def node(self, name: str) -> NodeHandle:
         """Returns a handle to fail, recover or drain a node. Raises ValueError if the fleet has no such node."""
@@ -253,6 +261,28 @@ class Fleet:
             await self._nodes.register_if_deleted(name)
         self.node(name).recover()
 
+    async def _write_log(self, selection: PodSelection, lines: Sequence[str]) -> None:
+        """Appends lines to the logs of the selected containers that are running. Raises ValueError if there is none."""
+        await self.registered.wait()
+        self._check_running()
+        # A test that has just seen a container start may be ahead of the informer.
+        listed, _ = await self._client.list_all(PODS, selection.namespace or None, label_selector=selection.selector)
+        pods = [pod for pod in listed if selection.covers(pod) and not is_mirror(pod)]
+        has_written = False
+        with using_features(self._features):
+            for pod in pods:
+                if self._nodes.find_present(pod["spec"].get("nodeName") or "") is None:
+                    continue
+                for name in container_names(pod):
+                    if selection.container in ("", name) and self._logs.write(pod, name, lines):
+                        has_written = True
+        if not has_written:
+            phases = [f"{key_of(pod)} is {pod['status'].get('phase')}" for pod in pods[:MAX_NEAREST]]
+            reason = ", ".join(phases) or "no pod matches"
+            raise ValueError(
+                f"write_log for {selection}: no selected container is running on a simulated node ({reason})"
+            )
+
     def _find_pod(self, namespace: str, name: str) -> Object | None:
         pod = self._pods.get(name, namespace)
         node = None if pod is None else self._nodes.find_present(pod["spec"].get("nodeName") or "")
@@ -279,6 +309,10 @@ class Fleet:
         """Stops or resumes simulating a node's pods when the node fails or recovers."""
         self._check_running()
         node = self._nodes.find(name)
+        if node is None:
+            self._requests.node_failed(name)
+        else:
+            self._requests.node_recovered(name)
         with using_features(self._features):
             for pod in self._pods_on(name):
                 if node is None:
@@ -337,6 +371,7 @@ class Fleet:
             return
         self.rules.record_hits(pod)
         self._logs.pod_changed(pod)
+        self._requests.pod_changed(pod)
         self._inputs.pod_changed(pod)
         uid = pod["metadata"]["uid"]
         address = (pod.get("status") or {}).get("podIP")
@@ -357,6 +392,7 @@ class Fleet:
 
     def _pod_deleted(self, pod: Object) -> None:
         self._logs.on_pod_deleted(pod)
+        self._requests.on_pod_deleted(pod)
         self._runs.remove(pod)
         self._inputs.remove(pod)
         self._sizes.remove(pod)

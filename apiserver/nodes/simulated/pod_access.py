@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import aclosing
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -11,13 +13,14 @@ from aiohttp import web
 from apiserver.client import Object, TimerClock
 from apiserver.nodes.reports.log_query import RejectedError, read_log_query
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
-from apiserver.nodes.simulated.callbacks import callback_log
 from apiserver.nodes.simulated.commands import REAL_PODS_HINT, BuildEnvironment, is_running, run_command
-from apiserver.nodes.simulated.container_logs import ContainerLogs, check_started
+from apiserver.nodes.simulated.container_logs import ContainerLogs
+from apiserver.nodes.simulated.kubelet_requests import KubeletRequest, KubeletRequests
 from apiserver.nodes.simulated.pod_rules import PodRules
 from apiserver.nodes.streaming import send_text
 from apiserver.objects.meta import int_value, milli_value
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
+from kvcluster.support.process.tasks import cancel_tasks
 
 
 class SimulatedPods:
@@ -26,7 +29,8 @@ class SimulatedPods:
     Args:
         list_pods: Returns the pods of all nodes.
         rules: The rules of the fleet, which may have a callback for a request.
-        logs: The logs of containers that have no callback.
+        logs: The logs of the containers.
+        requests: Tells open requests about the exit of their container and the failure of their node.
         clock: The cluster's clock.
         build_environment: Returns what a command of `kubectl exec` knows.
     """
@@ -36,6 +40,7 @@ class SimulatedPods:
         list_pods: Callable[[], Iterable[Object]],
         rules: PodRules,
         logs: ContainerLogs,
+        requests: KubeletRequests,
         clock: TimerClock,
         build_environment: BuildEnvironment,
     ) -> None:
@@ -43,21 +48,36 @@ class SimulatedPods:
         self._list_pods = list_pods
         self._rules = rules
         self._logs = logs
+        self._requests = requests
         self._clock = clock
 
     async def send_log(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         query = read_log_query(request.query, self._clock.now_s())
-        check_started(pod, container, previous=query.previous)
-        callback = self._rules.find_callback("on_logs", pod, container)
-        if callback is None:
-            async with aclosing(self._logs.open(pod, container, query)) as chunks:  # type: ignore[type-var]
+        if query.previous:
+            query = query._replace(follow=False)
+        find_callback = partial(self._rules.find_callback, "on_logs", pod, container)
+        log, call = self._logs.open(pod, container, previous=query.previous, find_callback=find_callback)
+
+        async def send() -> web.StreamResponse:
+            if call is not None:
+                await call.wait(follow=query.follow)
+            async with aclosing(log.read(query, self._clock)) as chunks:  # type: ignore[type-var]
                 return await send_text(request, chunks)
-        async with callback_log(callback, pod, container, query, self._clock) as chunks:
-            return await send_text(request, chunks)
+
+        log.readers += 1
+        try:
+            with self._requests.track(pod, container) as tracked:
+                return await _serve_while_node_works(tracked, send())
+        finally:
+            log.readers -= 1
 
     async def exec(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         callback = self._rules.find_callback("on_exec", pod, container) if is_running(pod, container) else None
-        return await run_command(request, pod, container, callback, self._clock, self._build_environment)
+        with self._requests.track(pod, container) as tracked:
+            running = run_command(
+                request, pod, container, callback, self._clock, self._build_environment, tracked.container_exit
+            )
+            return await _serve_while_node_works(tracked, running)
 
     async def attach(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
         raise RejectedError(400, f"simulated pods have no containers to attach to; {REAL_PODS_HINT}")
@@ -94,6 +114,23 @@ class SimulatedPods:
 
     async def forward_ports(self, request: web.BaseRequest, pod: Object) -> web.StreamResponse:
         raise RejectedError(400, f"simulated pods have no ports; {REAL_PODS_HINT}")
+
+
+async def _serve_while_node_works(request: KubeletRequest, work: Awaitable[web.StreamResponse]) -> web.StreamResponse:
+    """Serves a request. If the node fails, the connection goes silent, and it breaks when the node recovers.
+
+    A host that fails does not close its connections. Once it is back, its new kubelet knows none of them, so TCP resets
+    them.
+    """
+    serving = asyncio.ensure_future(work)
+    try:
+        await asyncio.wait({serving, request.node_failure}, return_when=asyncio.FIRST_COMPLETED)
+        if serving.done():
+            return serving.result()
+    finally:
+        await cancel_tasks((serving,))
+    await request.node_recovery
+    raise RejectedError(0, "the kubelet has restarted")
 
 
 def _usage(pod: Object, container: Object) -> ContainerUsage:

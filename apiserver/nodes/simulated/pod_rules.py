@@ -15,12 +15,12 @@ In a test, a rule that affects no pod raises UnusedFaultError, as every other fa
 So does a callback for logs or exec that is never called.
 
 `use` sets the CPU and memory usage of pods. `on_logs` and `on_exec` serve requests with a callback. It runs in a
-separate thread, so it may block and use the cluster.
+separate thread, so it may block and use the cluster. `write_log` is no rule: it acts once, on running containers.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any, Self
@@ -41,6 +41,8 @@ from apiserver.nodes.simulated.behaviors import (
 )
 from apiserver.nodes.simulated.callbacks import ExecFunction, LogFunction
 from apiserver.nodes.simulated.command_outcomes import Exit, Inputs
+from apiserver.nodes.simulated.container_logs import container_names
+from apiserver.nodes.simulated.run_log import split_lines
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.support.faults.rules import MAX_NEAREST, FaultRules
 from kvcluster.support.predicates import check_callback
@@ -118,7 +120,7 @@ class PodRule:
                 )
             else:
                 labels = ",".join(f"{name}={value}" for name, value in (pod["metadata"].get("labels") or {}).items())
-                reason = f"it has the labels {labels or '(none)'}, and the containers {','.join(_names(pod['spec']))}"
+                reason = f"it has the labels {labels or '(none)'}, and the containers {','.join(container_names(pod))}"
             lines.append(f"  {key_of(pod)}: {reason}")
         return "\n".join(lines)
 
@@ -157,7 +159,8 @@ class PodSelection:
         except StatusError as error:
             raise ValueError(f"label selector {selector!r}: {error.message}") from error
         self._rules = rules
-        self._namespace = namespace
+        self.selector = selector
+        self.namespace = namespace
         self._name = name
         self.container = container
         fields = {"labels": selector, "namespace": namespace, "name": name, "container": container}
@@ -169,10 +172,10 @@ class PodSelection:
     def covers(self, pod: Object) -> bool:
         metadata = pod["metadata"]
         return (
-            self._namespace in ("", metadata["namespace"])
+            self.namespace in ("", metadata["namespace"])
             and (not self._name or fnmatchcase(metadata["name"], self._name))
             and self._labels.matches(metadata.get("labels"))
-            and (not self.container or self.container in _names(pod["spec"]))
+            and (not self.container or self.container in container_names(pod))
         )
 
     def hold(self, *, optional: bool = False) -> PodRule:
@@ -255,8 +258,12 @@ class PodSelection:
 
     def on_exec(self, function: ExecFunction, *, optional: bool = False) -> PodRule:
         """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread. See `Pods.on_exec`."""
-        check_callback("function", function, ["pod", "container", "command", "stdin"])
+        check_callback("function", function, ["pod", "container", "command", "stdin"], may_yield=True)
         return self._rules.add("on_exec", self, function, optional=optional)
+
+    async def write_log(self, lines: str | Sequence[str]) -> None:
+        """Appends lines to the logs of the containers that are running. See `Pods.write_log`."""
+        await self._rules.write_log(self, split_lines(lines))
 
 
 class PodRules:
@@ -266,6 +273,7 @@ class PodRules:
         on_change: Called when a rule is added or ends.
         check: Called before a rule is added. It may raise.
         list_pods: Returns the pods that are bound to nodes.
+        write_log: Appends lines to the logs of the selected containers.
         faults: The cluster's faults, with which unused rules are reported. With None, all rules are optional.
         assume_success: Whether a pod that runs to completion succeeds if its outcome is unknown.
 
@@ -278,6 +286,7 @@ class PodRules:
         on_change: Callable[[PodRule], None],
         check: Callable[[], None],
         list_pods: Callable[[], Iterable[Object]],
+        write_log: Callable[[PodSelection, Sequence[str]], Awaitable[None]],
         faults: FaultRules | None,
         *,
         assume_success: bool = True,
@@ -287,6 +296,7 @@ class PodRules:
         self._on_change = on_change
         self._check = check
         self.list_pods = list_pods
+        self.write_log = write_log
         self._faults = faults
         self._rules: list[PodRule] = []
         self._callbacks: list[PodRule] = []
@@ -388,10 +398,6 @@ def _affects(rule: PodRule, pod: Object) -> bool:
 def _are_containers_running(pod: Object) -> bool:
     statuses = (pod.get("status") or {}).get("containerStatuses") or ()
     return bool(statuses) and all("running" in (status.get("state") or {}) for status in statuses)
-
-
-def _names(spec: Object) -> list[str]:
-    return [container["name"] for field in ("initContainers", "containers") for container in spec.get(field) or ()]
 
 
 def add_rules(file: Path, select: Callable[..., PodSelection]) -> None:

@@ -100,6 +100,11 @@ def _wait_for_hit(kube: LocalCluster) -> None:
     fault.wait(timeout_s=0.1)
 
 
+def _write_log(kube: LocalCluster) -> None:
+    with suppress(ValueError):  # no container is running
+        kube.pods().write_log("of a test")
+
+
 def _find_device(kube: LocalCluster) -> Device:
     kube.node("node-0").devices("h100")
     return kube.node("node-0").device("gpu-0")
@@ -190,6 +195,7 @@ CALLS: dict[str, Call] = {
     "Pods.out_of_memory": lambda kube: kube.pods().out_of_memory(optional=True),
     "Pods.slow_start": lambda kube: kube.pods().slow_start(3600, optional=True),
     "Pods.use": lambda kube: kube.pods().use(cpu="1", optional=True),
+    "Pods.write_log": _write_log,
     "Rule.end": lambda kube: kube.pods().hold(optional=True).end(),
     "Rule.is_over": lambda kube: kube.pods().hold(optional=True).is_over,
     "LocalCluster.add_node": lambda kube: kube.add_node("extra"),

@@ -63,7 +63,7 @@ def test_a_predicate_whose_result_is_always_true_is_rejected(kube: LocalCluster,
 
 
 def test_every_pod_rule_needs_a_pod_unless_it_is_optional(kube: LocalCluster):
-    assert set(RULES) == {name for name in dir(kube.pods()) if not name.startswith("_")}
+    assert {*RULES, "write_log"} == {name for name in dir(kube.pods()) if not name.startswith("_")}
     for method, arguments in RULES.items():
         if method in HANDLERS:
             continue

@@ -61,11 +61,11 @@ def test_a_callback_provides_the_log_of_selected_pods(kube, kubectl):
         assert kubectl("logs", "web", "-c", "nginx").stdout == "web/nginx\nready\n"
         assert kubectl("logs", "web", "-c", "metrics", "--tail=1").stdout == "ready\n"
         assert kubectl("logs", "db").stdout == "mysql started\n", "the pod is not selected"
-    assert kubectl("logs", "web", "-c", "nginx").stdout == "nginx started\n"
+    assert kubectl("logs", "web", "-c", "nginx").stdout == "web/nginx\nready\n", "the lines are stored"
 
 
 @pytest.mark.parametrize("log", ["one\ntwo", "one\ntwo\n", ["one", "two\n"]], ids=["text", "ended", "lines"])
-@pytest.mark.parametrize("options", [(), ("--follow", "--tail=2")], ids=["", "follow"])
+@pytest.mark.parametrize("options", [(), ("--follow", "--tail=2", "--limit-bytes=8")], ids=["", "follow"])
 def test_a_log_can_be_a_string_or_lines(kube, kubectl, log, options):
     kube.pods().on_logs(lambda pod, container: log)
     assert kubectl("logs", "db", *options).stdout == "one\ntwo\n"
@@ -80,6 +80,7 @@ def test_each_line_is_sent_when_the_callback_yields_it(kube):
             lines.put(line)
             assert following.stdout.readline() == f"{line}\n"
         lines.put("end")
+        kube.delete("pod/db")
         assert following.stdout.read() == ""
 
 

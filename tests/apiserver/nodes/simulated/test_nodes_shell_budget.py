@@ -14,7 +14,7 @@ from types import FrameType
 import pytest
 
 from apiserver.client import Object
-from apiserver.nodes.simulated import command_outcomes, commands, container_logs, shell
+from apiserver.nodes.simulated import command_outcomes, commands, container_logs, processes, shell
 from apiserver.nodes.simulated.behaviors import find_behaviors
 from apiserver.nodes.simulated.command_outcomes import COMMAND, predict, predict_pod
 from tests import builders
@@ -188,9 +188,8 @@ async def test_the_logs_of_a_pod_share_one_budget(small_budget, fleet, client, a
     await eventually(lambda: api.one("pods", "web")["status"]["phase"] == "Running")
     pod = api.one("pods", "web")
     logs = container_logs.ContainerLogs(clock, lambda pod: find_behaviors(pod, ()))
-    query = container_logs.LogQuery()
 
-    in_logs = iterations_of(lambda: [logs.open(pod, container["name"], query) for container in containers])
+    in_logs = iterations_of(lambda: [logs.write(pod, container["name"], []) for container in containers])
     assert 0 < in_logs <= iterations_of(lambda: run(COUNTING_LOOP, shell.Budget(SMALL_BUDGET)))
 
 
@@ -200,11 +199,10 @@ async def test_exec_stops_interpreting_each_chunk_of_input_when_its_budget_is_us
     monkeypatch.setattr(
         shell, "run_command", lambda *args, **options: interpretations.append(1) or run_command(*args, **options)
     )
-    monkeypatch.setattr(commands, "STDIN_IDLE_S", WAIT_S)
+    monkeypatch.setattr(processes, "STDIN_IDLE_S", WAIT_S)
     words = ["sh", "-c", "seq 1000 >/dev/null; cat"]  # costs almost half of the budget
-    process = commands.InterpretedCommand(
-        words, ENVIRONMENT, None, shell.Budget(SMALL_BUDGET), clock, has_terminal=False
-    )
+    program = commands.InterpretedCommand(words, ENVIRONMENT, None, shell.Budget(SMALL_BUDGET), clock)
+    process = processes.SimulatedProcess(program, asyncio.Future(), has_stdin=True)
     for _ in range(50):
         await process.write(b"a")
         await asyncio.sleep(0)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import queue
 from collections.abc import Iterator
 from contextlib import closing
 
@@ -76,19 +75,12 @@ def test_a_watch_in_protobuf_has_binary_messages(kube):
         ("base64.binary.k8s.io", [(TEXT, b""), (TEXT, b"b25lCg==")]),
     ],
 )
-@pytest.mark.parametrize("query", ["", "?follow=1"])
+@pytest.mark.parametrize("query", ["?tailLines=1", "?tailLines=1&follow=1&limitBytes=4"])
 def test_the_bytes_of_a_log_follow_an_empty_message(kube, query, protocol, sent):
-    lines = queue.SimpleQueue()
-    lines.put("one")
-    if not query:
-        lines.put("end")
-    with (
-        kube.pods("").on_logs(lambda pod, container: iter(lines.get, "end")),
-        connect(kube, LOG + query, *filter(None, [protocol])) as log,
-    ):
+    kube.pods().write_log("one")
+    with connect(kube, LOG + query, *filter(None, [protocol])) as log:
         assert log.getsubprotocol() == (protocol or None)
         assert [log.recv_data(), log.recv_data()] == sent
-        lines.put("end")
         assert log.recv_data()[0] == CLOSE
 
 

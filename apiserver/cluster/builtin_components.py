@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from apiserver.cluster.observed.gate import ObserverGate
     from apiserver.controllers import ControllerManager
     from apiserver.nodes.simulated import Fleet
+    from apiserver.nodes.simulated.container_logs import WrittenLines
     from apiserver.scheduler import Scheduler
     from apiserver.server import ApiServer
     from apiserver.server.http import Request
@@ -100,6 +101,7 @@ class ComponentState(NamedTuple):
         assumptions: What the nodes have assumed so far.
         assumes_usage: Whether a simulated container uses what it requests, unless a rule or an annotation sets its usage.
             Otherwise it has no metrics, as in the copies that `explore` makes.
+        log_lines: The lines that a test has appended to the logs of simulated containers.
     """
 
     node_specs: Sequence[NodeSpec] | None = None
@@ -108,6 +110,7 @@ class ComponentState(NamedTuple):
     root_ca: str = ""
     assumptions: Assumptions = Assumptions()
     assumes_usage: bool = True
+    log_lines: WrittenLines = MappingProxyType({})
 
     def add_changes(self, before: ComponentState, after: ComponentState) -> ComponentState:
         """Returns the state for a store that has also got the changes from `before` to `after`."""
@@ -115,7 +118,13 @@ class ComponentState(NamedTuple):
         new_nodes = [spec for spec in after.node_specs or () if spec.name not in old_nodes]
         node_specs = None if self.node_specs is None else [*self.node_specs, *new_nodes]
         assumptions = self.assumptions.merge(after.assumptions.since(before.assumptions))
-        return self._replace(node_specs=node_specs, dormant=self.dormant & after.dormant, assumptions=assumptions)
+        log_lines = dict(self.log_lines)
+        for run, lines in after.log_lines.items():
+            old_lines = set(before.log_lines.get(run, ()))
+            if new_lines := [line for line in lines if line not in old_lines]:
+                log_lines[run] = [*log_lines.get(run, ()), *new_lines]
+        dormant = self.dormant & after.dormant
+        return self._replace(node_specs=node_specs, dormant=dormant, assumptions=assumptions, log_lines=log_lines)
 
 
 @dataclass(eq=False)
@@ -237,7 +246,10 @@ class BuiltinComponents:
         if self._dormant:
             await self.server.registry.catch_up()
         node_specs = self._state.node_specs if self.fleet is None else self.fleet.node_specs()
-        return self._state._replace(node_specs=node_specs, dormant=self._dormant, assumptions=self.assumptions.read())
+        log_lines = self._state.log_lines if self.fleet is None else self.fleet.save_logs()
+        return self._state._replace(
+            node_specs=node_specs, dormant=self._dormant, assumptions=self.assumptions.read(), log_lines=log_lines
+        )
 
     # -- waking ---------------------------------------------------------------------------------------------------------
 
@@ -367,6 +379,7 @@ class BuiltinComponents:
             assumptions=self.assumptions,
         )
         self.fleet.rules.assumes_usage = self._state.assumes_usage
+        self.fleet.restore_logs(self._state.log_lines)
         return self.fleet
 
     async def _renew_leases(self, namespace: str, names: Iterable[str]) -> set[str]:

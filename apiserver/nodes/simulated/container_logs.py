@@ -28,7 +28,7 @@ from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE
 from apiserver.nodes.simulated.behaviors import Behavior, explain_unknown_outcome
 from apiserver.nodes.simulated.callbacks import LogCall, LogFunction
 from apiserver.nodes.simulated.command_outcomes import COMMAND, NO_INPUTS, Inputs, predict_output
-from apiserver.nodes.simulated.run_log import LogLine, RunLog
+from apiserver.nodes.simulated.run_log import LogLine, RunLog, Writer
 from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
 from apiserver.objects.meta import parse_time
 from kvcluster.support.process.tasks import cancel_tasks
@@ -49,6 +49,10 @@ class RunId(NamedTuple):
 
     container_id: str
     started_at: str
+
+
+WrittenLines = Mapping[RunId, Sequence[LogLine]]
+"""The lines of PodSelection.write_log. A snapshot needs nothing else, because all other lines can be built again."""
 
 
 class _Run:
@@ -85,6 +89,19 @@ class ContainerLogs:
         self._clock = clock
         self._find_behaviors = find_behaviors
         self._containers: OrderedDict[tuple[str, str], _Container] = OrderedDict()  # by pod UID and name
+        self._restored: dict[RunId, Sequence[LogLine]] = {}  # for the logs that have not been built yet
+
+    def save(self) -> WrittenLines:
+        """Returns the lines that a test has written, for `restore` in another fleet."""
+        saved = dict(self._restored)
+        for container in self._containers.values():
+            for run_id, run in container.runs.items():
+                if lines := [line for line in run.log.lines if line.writer is Writer.TEST]:
+                    saved[run_id] = lines
+        return saved
+
+    def restore(self, saved: WrittenLines) -> None:
+        self._restored = dict(saved)
 
     def pod_changed(self, pod: Object) -> None:
         """Updates the logs that the pod has."""
@@ -128,8 +145,8 @@ class ContainerLogs:
         status = check_started(pod, container, previous=previous)
         run_ids = list(_list_runs(pod, container))
         # If a container waits for its next start, its last run is both the current and the previous one.
-        if previous and "waiting" not in (status.get("state") or {}):
-            run_ids = run_ids[:1]
+        if previous:
+            run_ids = run_ids[:1] if status["lastState"]["terminated"].get("startedAt") else []
         run = self._find_run(pod, container, run_ids[-1]) if run_ids else None
         if run is None:  # The status has no start time, as for a container that the runtime has lost.
             empty = RunLog()
@@ -151,7 +168,7 @@ class ContainerLogs:
         if run is None or run.log.has_exited:
             return False
         run.log.has_test_lines = True
-        run.log.write(lines, self._clock.now_s())
+        run.log.write(lines, self._clock.now_s(), Writer.TEST)
         return True
 
     def _find_run(self, pod: Object, name: str, run_id: RunId) -> _Run | None:
@@ -190,17 +207,11 @@ class ContainerLogs:
 
         for run_id, state in states.items():
             run = container.runs.get(run_id)
-            is_new = run is None
             if run is None:
                 if run_id not in (latest_id, wanted):
                     continue
                 # Both runs may have started in the same second, and a client may resume after the last timestamp.
-                run = container.runs[run_id] = _Run(RunLog(after_s=previous_line_s))
-                run.log.plan(self._lines_of_run(pod, name, state))
-            started_s = parse_time(state["startedAt"])
-            if is_new:
-                run.log.release(started_s)
-                self._copy_annotations(run, pod, name, started_s)
+                run = container.runs[run_id] = self._build_run(pod, name, run_id, state, after_s=previous_line_s)
             if not state.get("finishedAt"):
                 run.log.release(now_s)
             elif not run.log.has_exited:
@@ -209,6 +220,15 @@ class ContainerLogs:
             if run_id == latest_id:
                 self._copy_annotations(run, pod, name, now_s)
             previous_line_s = run.log.latest_s
+
+    def _build_run(self, pod: Object, name: str, run_id: RunId, state: Object, *, after_s: float) -> _Run:
+        run = _Run(RunLog(after_s))
+        run.log.plan(self._lines_of_run(pod, name, state))
+        self._copy_annotations(run, pod, name, parse_time(state["startedAt"]))
+        for line in self._restored.pop(run_id, ()):
+            run.log.has_test_lines = True
+            run.log.write([line.message], line.time_s, line.writer)
+        return run
 
     def _copy_annotations(self, run: _Run, pod: Object, name: str, time_s: float) -> None:
         """Appends what was added to the annotations."""
@@ -227,16 +247,16 @@ class ContainerLogs:
         behaviors, started_s = self._find_behaviors(pod), parse_time(state["startedAt"])
         prediction = behaviors[name].predictions.get(COMMAND)
         if prediction is None or prediction.assumptions:
-            yield LogLine(started_s, f"{name} started", is_from_node=True)
+            yield LogLine(started_s, f"{name} started", writer=Writer.NODE)
         if behaviors[name].assumed is Outcome.UNKNOWN:
             assumption = build_assumption(pod, find_container(pod, name), Outcome.UNKNOWN)
-            yield LogLine(started_s, FROM_NODE + explain_unknown_outcome(assumption), is_from_node=True)
+            yield LogLine(started_s, FROM_NODE + explain_unknown_outcome(assumption), writer=Writer.NODE)
             # The predicted output is left out, because it may end with a line such as "all tests have passed".
             # A script that runs for a while before the budget is used up, such as a counter, never gets to its end.
             if prediction is None or not 0 < prediction.abandoned_s < inf:
                 return
         if assumptions := behaviors[name].assumptions:
-            yield LogLine(started_s, ASSUMING + _join(assumptions), is_from_node=True)
+            yield LogLine(started_s, ASSUMING + _join(assumptions), writer=Writer.NODE)
         if prediction is None:
             return
         budget_limit = MAX_COST // sum(COMMAND in behavior.predictions for behavior in behaviors.values())

@@ -167,6 +167,7 @@ class Fleet:
         self._node_objects = nodes
         nodes.add_handler(on_add=self._node_added, on_update=self._node_updated)
         self._logs = ContainerLogs(self._clock, self._find_behaviors, self._inputs.find)
+        self.save_logs, self.restore_logs = self._logs.save, self._logs.restore
         self._requests = KubeletRequests()
         self._socket = socket or KubeletSocket()
         self._closes_socket = socket is None

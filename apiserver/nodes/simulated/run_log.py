@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Iterable
+from enum import Enum, auto
 from itertools import islice
 from math import inf
 from typing import NamedTuple
@@ -27,6 +28,14 @@ TIME_STEP_S = 1e-6
 """The least time between two lines. A smaller step would vanish in clients that parse timestamps with `datetime`."""
 
 
+class Writer(Enum):
+    """Who has written a line."""
+
+    CONTAINER = auto()  # its command, an annotation or a callback
+    NODE = auto()  # the node, in place of output that it does not know
+    TEST = auto()  # PodSelection.write_log; only these lines are saved in a snapshot
+
+
 class LogLine(NamedTuple):
     """A line of a log.
 
@@ -34,14 +43,14 @@ class LogLine(NamedTuple):
         time_s: When it was written.
         message: The line without its newline.
         end: The newline, or "" after `echo -n`.
-        is_from_node: Whether the node has written it in place of output that it does not know.
+        writer: Who has written it.
         is_continuation: Whether the line before it has no newline. Then it is sent without a timestamp.
     """
 
     time_s: float
     message: str
     end: str = "\n"
-    is_from_node: bool = False
+    writer: Writer = Writer.CONTAINER
     is_continuation: bool = False
 
     def encode(self, timestamps: bool) -> bytes:
@@ -108,21 +117,21 @@ class RunLog:
         while self._pending and self._pending[0].time_s <= until_s:
             line = self._pending.popleft()
             self._released[line] += 1
-            if self._has_node_lines or not line.is_from_node:
+            if self._has_node_lines or line.writer is not Writer.NODE:
                 self._append(line)
 
-    def write(self, messages: Iterable[str], now_s: float) -> None:
+    def write(self, messages: Iterable[str], now_s: float, writer: Writer = Writer.CONTAINER) -> None:
         """Appends lines that are not from the command. After the exit of the container, they get the time of the exit."""
         self.release(now_s)
         for message in messages:
-            self._append(LogLine(min(now_s, self.finished_s), message))
+            self._append(LogLine(min(now_s, self.finished_s), message, writer=writer))
         self.wake()
 
     def omit_node_lines(self) -> None:
         """Leaves out the node's own lines, because a test supplies the output. What a client has read stays."""
         self._has_node_lines = False
         if not self._was_read:
-            self.lines = deque(line for line in self.lines if not line.is_from_node)
+            self.lines = deque(line for line in self.lines if line.writer is not Writer.NODE)
             self._characters = sum(len(line.message) for line in self.lines)
 
     def finish(self, finished_s: float) -> None:

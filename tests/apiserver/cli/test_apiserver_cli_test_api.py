@@ -193,6 +193,13 @@ def test_a_rule_for_pods_has_the_arguments_of_both_methods(kube: Kube):
     assert pod["status"]["containerStatuses"][0]["lastState"]["terminated"]["exitCode"] == 3
 
 
+def test_lines_are_appended_to_a_log(kube: Kube):
+    kube("apply", manifests=WEB)
+    kube("wait", reference="deployment/web", until="Available")
+    kube("pods/write_log", selector="app=web", lines=["one", "two"])
+    assert kube("logs", reference="deployment/web").endswith("\none\ntwo\n")
+
+
 def test_an_earlier_state_is_restored(kube: Kube):
     kube.create_config_map("a")
     snapshot = kube("snapshot")

@@ -220,6 +220,17 @@ def test_writing_needs_a_running_container(kube):
         kube.pods(name="p").write_log("lost")
 
 
+def test_written_lines_survive_a_restore_with_their_timestamps(kube):
+    start_pod(kube, "echo own; sleep 3000")
+    kube.pods().write_log("saved")
+    before = read_log(kube, timestamps="true")
+    snapshot = kube.snapshot()
+    kube.pods().write_log("not saved")
+    kube.restore(snapshot)
+    kube.restore(kube.snapshot())  # nobody has read the log in between
+    assert read_log(kube, timestamps="true") == before
+
+
 def test_a_log_keeps_only_its_latest_lines(kube, monkeypatch):
     start_pod(kube)
     kube.pods().write_log([str(number) for number in range(run_log.MAX_LINES + 1)])

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from aiohttp import web
 
@@ -91,10 +91,17 @@ async def upgrade(request: web.BaseRequest, headers: Mapping[str, str]) -> Upgra
     )
 
 
+class Reader(Protocol):
+    """The receiving side of a connection, such as an asyncio.StreamReader."""
+
+    async def read(self, size_bytes: int, /) -> bytes:
+        """Waits for data and returns it, or b"" at the end."""
+
+
 async def upgrade_and_proxy(
     request: web.BaseRequest,
     headers: Mapping[str, str],
-    reader: asyncio.StreamReader,
+    reader: Reader,
     writer: asyncio.StreamWriter,
     waits: bool = False,
 ) -> web.StreamResponse:
@@ -125,7 +132,7 @@ async def upgrade_and_proxy(
         writer.close()
 
 
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+async def _copy(reader: Reader, writer: asyncio.StreamWriter) -> None:
     """Copies until the reader's side disconnects. If the writer's side has disconnected, the rest is discarded."""
     is_writable = True
     while data := await reader.read(BUFFER_BYTES):

@@ -281,7 +281,7 @@ class LocalCluster(KubeCluster):
         """Serves matching requests, but breaks the connection in the middle of the response.
 
         Use it to test that retries are idempotent: the write takes effect, but the client does not learn that.
-        Over HTTP/2, only the stream of the request is reset.
+        Over HTTP/2, only the stream of the request is reset. An exec breaks right after the upgrade of its connection.
 
         Args:
             **requests: The `FaultMatch` fields, which select the requests.
@@ -359,20 +359,20 @@ class LocalCluster(KubeCluster):
 
     @checked
     def silence_connections(self, **watches: Unpack[WatchMatch]) -> Fault:
-        """Silences the HTTP/2 connections on which a matching watch is open now, until the rule ends.
+        """Silences the connections on which a matching watch, log or exec is open now, until the rule ends.
 
         Use it to test that a client notices a dead connection, as behind a load balancer that has forgotten it. The
         connection stays open, but sends no events and no responses, and responds to no ping. New connections work.
+        Over HTTP/2, that also affects the other requests of the client.
 
         Args:
-            **watches: The `WatchMatch` fields, which select the watches. Only watches over HTTP/2 count, so the client
-                must use TLS.
+            **watches: The `WatchMatch` fields, which select the streams.
 
         Returns:
-            The active rule, whose `hits` is the number of those watches. Use it as a context manager, or call its `end`.
+            The active rule, whose `hits` is the number of those streams. Use it as a context manager, or call its `end`.
 
         Raises:
-            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
+            UnusedFaultError: No such stream is open, and the fault is not optional. `requests.wait` waits for one.
             ValueError: An argument is invalid.
         """
         fault = self._caller.call(self.aio.silence_connections, **watches)
@@ -380,21 +380,44 @@ class LocalCluster(KubeCluster):
 
     @checked
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> Fault:
-        """Breaks the connections of the matching watches that are open now.
+        """Breaks the matching watches, logs or execs that are open now.
 
         Use it to test that a client reconnects and resumes its watch. Over HTTP/2, only the streams of the watches are reset.
 
         Args:
-            **watches: The `WatchMatch` fields, which select the watches.
+            **watches: The `WatchMatch` fields, which select the streams. Logs and execs match only if `resource` names
+                them: "pods/log" or "pods/exec".
 
         Returns:
-            The rule, which has already ended. Its `hits` is the number of dropped watches.
+            The rule, which has already ended. Its `hits` is the number of dropped streams.
 
         Raises:
-            UnusedFaultError: No such watch is open, and the fault is not optional. `requests.wait` waits for one.
+            UnusedFaultError: No such stream is open, and the fault is not optional. `requests.wait` waits for one.
             ValueError: An argument is invalid.
         """
         fault = self._caller.call(self.aio.drop_watches, **watches)
+        return Fault(self._caller, fault)
+
+    @checked
+    def end_watches(self, **watches: Unpack[WatchMatch]) -> Fault:
+        """Ends the matching watches, logs or execs that are open now, without an error.
+
+        Use it to test that a client does not take the end of a stream for the end of its source. A watch ends as after its
+        timeout. A followed log ends although its container runs. An exec ends without an exit status: with a Close frame
+        over a WebSocket, and with the end of the connection over SPDY.
+
+        Args:
+            **watches: The `WatchMatch` fields, which select the streams. Logs and execs match only if `resource` names
+                them: "pods/log" or "pods/exec".
+
+        Returns:
+            The rule, which has already ended. Its `hits` is the number of ended streams.
+
+        Raises:
+            UnusedFaultError: No such stream is open, and the fault is not optional. `requests.wait` waits for one.
+            ValueError: An argument is invalid.
+        """
+        fault = self._caller.call(self.aio.end_watches, **watches)
         return Fault(self._caller, fault)
 
     @checked

@@ -303,7 +303,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     @in_cluster_loop
     async def silence_connections(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
-        """Silences the HTTP/2 connections on which a matching watch is open now, until the rule ends.
+        """Silences the connections on which a matching watch, log or exec is open now, until the rule ends.
 
         See `LocalCluster.silence_connections`.
         """
@@ -313,9 +313,16 @@ class AsyncLocalCluster(AsyncKubeCluster):
 
     @in_cluster_loop
     async def drop_watches(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
-        """Breaks the connections of the matching watches that are open now. See `LocalCluster.drop_watches`."""
+        """Breaks the matching watches, logs or execs that are open now. See `LocalCluster.drop_watches`."""
         faults = await self._prepare_faults(watches)
         rule = faults.drop_watches(**watches)
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
+    async def end_watches(self, **watches: Unpack[WatchMatch]) -> AsyncFault:
+        """Ends the matching watches, logs or execs that are open now, without an error. See `LocalCluster.end_watches`."""
+        faults = await self._prepare_faults(watches)
+        rule = faults.end_watches(**watches)
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop

@@ -61,14 +61,11 @@ class Auditor:
                 entry.log(COMPLETE, None)
         headers = copy(response.headers)
         headers["Audit-Id"] = entry.id
-        if response.stream is None and response.tunnel is None:
+        if response.stream is None:
             entry.log(COMPLETE, response)
             return response._replace(headers=headers)
         if request.info.is_long_running:
             entry.log(STARTED, response)
-        if response.stream is None:  # the server does not see when an upgraded connection closes
-            entry.log(COMPLETE, response)
-            return response._replace(headers=headers)
         return response._replace(headers=headers, stream=_AuditedStream(response.stream, entry, response))
 
     def now_s(self) -> float:

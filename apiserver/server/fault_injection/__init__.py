@@ -8,7 +8,7 @@ interceptor  attaches the request log and the faults to a server
 request_log  records the requests
 activity     reports whether a client is idle, and releases its Leases
 faults       fails, delays, hangs, cuts or fences requests
-watches      drops or expires watches, or delays their events
+watches      the open watches, logs and execs: drops, ends or silences them, or delays their events
 matching     selects requests by verb, resource, name and client
 replay       injects the faults of a baseline into the next server
 rejections   the errors that Kubernetes sends for each status code

@@ -16,7 +16,7 @@ from apiserver.errors import StatusError
 from apiserver.features import using_features
 from apiserver.objects.meta import Object
 from apiserver.server.fault_injection.contents import sent_name
-from apiserver.server.fault_injection.streams import WatchBody
+from apiserver.server.fault_injection.streams import OpenStream
 from apiserver.server.fault_injection.watches import WatchFaults
 from apiserver.server.http import Request, Response, Serve
 from apiserver.server.registry import Registry, Write, as_change
@@ -60,7 +60,7 @@ class ClientActivity:
             self._active_s = monotonic()
             if request.method != "GET":
                 self._record_change()
-        if isinstance(response.stream, WatchBody):
+        if isinstance(response.stream, OpenStream) and response.stream.is_watch:
             response.stream.on_delivery = self._record_change
         return response
 
@@ -68,9 +68,9 @@ class ClientActivity:
         self._active_s = self._changed_s = monotonic()
 
     @property
-    def watches(self) -> list[WatchBody]:
+    def watches(self) -> list[OpenStream]:
         """The process's open watches."""
-        return [watch for watch in self._watches if watch.request.process == self.process]
+        return [stream for stream in self._watches if stream.is_watch and stream.request.process == self.process]
 
     @property
     def has_held_events(self) -> bool:

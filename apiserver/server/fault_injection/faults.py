@@ -21,8 +21,8 @@ from apiserver.server.fault_injection.contents import read_body
 from apiserver.server.fault_injection.matching import FaultMatch, RequestMatcher
 from apiserver.server.fault_injection.rejections import build_rejection
 from apiserver.server.fault_injection.replay import FaultCalls, recorded
-from apiserver.server.fault_injection.streams import CutBody, lost_response
-from apiserver.server.fault_injection.watches import NEEDS_HTTP2, WatchFaults, WatchMatch
+from apiserver.server.fault_injection.streams import cut_response, lost_response
+from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
 from apiserver.server.registry import Registry
 from kvcluster.support.faults.request_log import LogEntry
@@ -32,6 +32,7 @@ from kvcluster.support.timing.timers import TimerClock
 FaultAction = Callable[["ApiRule", Request, Serve], Awaitable[Response]]
 ApiRule = RequestRule[RequestMatcher, FaultAction]
 NO_EVENT = "held back no event"
+NEEDS_HTTP2 = "Clients use HTTP/2 only with TLS, and most Python clients never do."
 
 
 class _Http2Rule(ApiRule):
@@ -74,8 +75,9 @@ class ApiFaults:
         response = await (
             self._dispatch(request, serve, self._request_rules) if self._request_rules else serve(request)
         )
-        is_watch = request.info.verb == "watch" and not response.is_lost
-        return self.watches.wrap_response(request, response) if is_watch else response
+        if request.info.is_long_running:
+            return self.watches.wrap_response(request, response)
+        return response
 
     async def _dispatch(self, request: Request, serve: Serve, rules: tuple[ApiRule, ...]) -> Response:
         """Passes the request to the first rule that applies; the rule may pass it on to the rules after it."""
@@ -160,8 +162,7 @@ class ApiFaults:
         """Serves matching requests, but breaks the connection in the middle of the response. See `LocalCluster.cut`."""
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
-            response = await serve(request)
-            return response._replace(body=b"", rest=b"", stream=CutBody(response))
+            return cut_response(request, await serve(request))
 
         return self._add("cut", action, requests)
 
@@ -205,7 +206,7 @@ class ApiFaults:
         self._fenced = {process: other for process, other in self._fenced.items() if other is not fence}
         self._fences.pop(fence).set()
 
-    # ---- faults of HTTP/2 connections ----
+    # ---- faults of connections ----
 
     @recorded
     def goaway(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
@@ -223,7 +224,7 @@ class ApiFaults:
 
     @recorded
     def silence_connections(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
-        """Silences the HTTP/2 connections on which a matching watch is open now, until the rule ends.
+        """Silences the connections on which a matching watch, log or exec is open now, until the rule ends.
 
         See `LocalCluster.silence_connections`.
         """
@@ -233,8 +234,13 @@ class ApiFaults:
 
     @recorded
     def drop_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
-        """Breaks the connections of the matching watches that are open now. See `LocalCluster.drop_watches`."""
+        """Breaks the matching watches, logs or execs that are open now. See `LocalCluster.drop_watches`."""
         return self.watches.drop(**watches)
+
+    @recorded
+    def end_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
+        """Ends the matching watches, logs or execs that are open now, without an error. See `LocalCluster.end_watches`."""
+        return self.watches.end(**watches)
 
     @recorded
     async def expire_watches(self, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:

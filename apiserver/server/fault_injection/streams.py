@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable
+from http import HTTPStatus
 
 from apiserver.errors import StatusError
 from apiserver.server.http import PROTOBUF, BodyStream, Request, Response, ResponseFormat, StreamSink, encode_error
@@ -20,7 +21,10 @@ on purpose.
 
 
 class CutBody:
-    """A BodyStream that sends half of a response, or the first events of a watch, and then aborts the connection."""
+    """A BodyStream that sends the start of a response, and then aborts the connection.
+
+    The start is half of a body, the first events of a watch, or the first chunk from another server.
+    """
 
     def __init__(self, response: Response) -> None:
         self._response = response
@@ -33,6 +37,8 @@ class CutBody:
             return
         async for lines in stream.initial():
             yield lines
+            if lines.is_fragment:  # a container that keeps writing would never let `initial` end
+                return
 
     def attach(self, sink: StreamSink) -> None:
         sink.abort()
@@ -40,6 +46,13 @@ class CutBody:
     def close(self) -> None:
         if self._response.stream is not None:
             self._response.stream.close()
+
+
+def cut_response(request: Request, response: Response) -> Response:
+    """Returns a response whose connection breaks before it is complete."""
+    if request.method == "HEAD" or response.status in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED):
+        return lost_response(response)  # the headers alone would be the complete response
+    return response._replace(body=b"", rest=b"", stream=CutBody(response))
 
 
 class LostBody:
@@ -164,17 +177,20 @@ class DelayingSink:
         self._bytes = 0
 
 
-class WatchBody:
-    """The BodyStream of a watch that faults can terminate or delay. Without a fault, events go directly to the client.
+class OpenStream:
+    """The BodyStream of a watch, a followed log or an upgraded connection, which faults can terminate or delay.
 
-    `on_close` is called when the watch closes. `on_delivery`, if set before `attach`, is called when events are sent.
+    Without a fault, events go directly to the client. For a stream that is no watch, each chunk counts as an event.
+    `on_close` is called when the stream closes. `on_delivery`, if set before `attach`, is called when events are sent.
     """
 
     def __init__(
-        self, request: Request, response: Response, stream: BodyStream, on_close: Callable[[WatchBody], None]
+        self, request: Request, response: Response, stream: BodyStream, on_close: Callable[[OpenStream], None]
     ) -> None:
         self.request = request
+        self.is_watch = request.info.verb == "watch"
         self.on_delivery: Callable[[], None] | None = None
+        self._farewell = b"" if response.tunnel is None else response.tunnel.farewell
         media = PROTOBUF if response.headers.get("Content-Type", "").startswith(PROTOBUF) else "application/json"
         self._format = ResponseFormat(media=media)
         self._stream = stream
@@ -186,11 +202,12 @@ class WatchBody:
 
     @property
     def has_held_events(self) -> bool:
-        """Whether a fault is holding back events of this watch."""
+        """Whether a fault is holding back events of this stream."""
         return self._held is not None and self._held.has_events
 
     def initial(self) -> AsyncIterator[EncodedLines]:
-        return self._stream.initial()
+        # A log has no initial state that faults would have to spare, so they reach all of it.
+        return self._stream.initial() if self.is_watch else _nothing()
 
     def attach(self, sink: StreamSink) -> None:
         self._sink = sink if self.on_delivery is None else ReportingSink(sink, self.on_delivery)
@@ -217,17 +234,24 @@ class WatchBody:
         """Closes the connection."""
         self._finish(lambda sink: sink.abort())
 
+    def end(self) -> None:
+        """Terminates the stream without an error."""
+        self._finish_with(self._farewell)
+
     def fail(self, error: StatusError) -> None:
         """Terminates the watch with an ERROR event."""
+        self._finish_with(encode_error(error, self._format))
 
+    def _finish_with(self, last_bytes: bytes) -> None:
         def terminate(sink: StreamSink) -> None:
-            sink.deliver(EncodedLines(0, encode_error(error, self._format), 1))
+            if last_bytes:
+                sink.deliver(EncodedLines(0, last_bytes, 1))
             sink.finish()
 
         self._finish(terminate)
 
     def _finish(self, terminate: Callable[[StreamSink], None]) -> None:
-        """Terminates the watch, after any initial events that are being sent."""
+        """Terminates the stream, after any initial events that are being sent."""
         self._terminate = terminate
         self.close()
         if self._sink is not None:
@@ -238,3 +262,7 @@ class WatchBody:
         if self._held is not None:
             self._held.drop()
         self._on_close(self)
+
+
+async def _nothing() -> AsyncIterator[EncodedLines]:
+    yield EncodedLines(0, b"", 0)

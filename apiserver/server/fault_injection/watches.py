@@ -3,17 +3,22 @@
 A fault applies to open watches, and to watches that start while it lasts. It selects watches by their URL, so a fault
 for one namespace does not apply to a watch of all namespaces. If several faults delay the same watch, the oldest one
 wins.
+
+The registry of open watches also has the other open streams: followed logs, and upgraded connections such as execs. A fault
+reaches them only if it names their subresource, as in `resource="pods/log"`.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Unpack
 
 from apiserver.errors import expired
 from apiserver.features import using_features
 from apiserver.server.fault_injection.matching import RequestMatcher
-from apiserver.server.fault_injection.streams import DelayingSink, WatchBody
+from apiserver.server.fault_injection.streams import CutBody, DelayingSink, OpenStream
 from apiserver.server.http import EXACT, Request, Response, Serve, StreamSink
 from apiserver.server.registry import Registry
 from kvcluster.support.faults.rules import FaultOptions, FaultRule, FaultRules
@@ -23,17 +28,20 @@ WatchRule = FaultRule[RequestMatcher]
 
 
 class WatchMatch(FaultOptions, total=False):
-    """Keyword arguments that select watches.
+    """Keyword arguments that select watches, or other open streams.
 
     By default all watches match, except those of the cluster's own components. `*` is a wildcard in every field.
     """
 
     resource: str
-    """NAME[.GROUP], such as "pods", "deploy" or "sites.example.com"."""
+    """NAME[.GROUP], such as "pods", "deploy" or "sites.example.com".
+
+    A subresource selects its open streams instead of watches: "pods/log", "pods/exec", "pods/attach", "pods/portforward".
+    """
     namespace: str
     """The namespace of the watch. A watch of all namespaces does not match."""
     name: str
-    """The name of the object, for watches of a single object."""
+    """The name of the object, for a log, an exec, or a watch of a single object."""
     user_agent: str
     """The client's User-Agent, with or without its version."""
     user: str
@@ -42,29 +50,27 @@ class WatchMatch(FaultOptions, total=False):
     """The client's process: `Operator.process`, the ID of a ServiceAccount token, or else the name of the user."""
 
 
-NEEDS_HTTP2 = "Clients use HTTP/2 only with TLS, and most Python clients never do."
-
-
 class WatchFaults:
     def __init__(self, registry: Registry, clock: TimerClock, rules: FaultRules) -> None:
         self._registry = registry
         self._clock = clock
-        self._running: dict[WatchBody, None] = {}
+        self._running: dict[OpenStream, None] = {}
         self._holding: dict[WatchRule, float | None] = {}  # with the delay in seconds
         self._silences: dict[WatchRule, list[Callable[[], None]]] = {}  # the functions that end them
+        self._silenced: dict[OpenStream, WatchRule] = {}  # the streams that have a connection to themselves
         self._expired: dict[WatchRule, int] = {}  # with the oldest resourceVersion that is still valid
         self._lagging: dict[WatchRule, tuple[RequestMatcher, int]] = {}  # with its watches, and the resourceVersion
         self._rules = rules
 
-    def __iter__(self) -> Iterator[WatchBody]:
-        """Iterates over the open watches."""
+    def __iter__(self) -> Iterator[OpenStream]:
+        """Iterates over the open streams."""
         return iter(self._running)
 
     def wrap_response(self, request: Request, response: Response) -> Response:
-        """Wraps the response to a watch, so that faults can terminate or delay it."""
-        if response.stream is None:
-            return response
-        watch = WatchBody(request, response, response.stream, self._untrack)
+        """Wraps the response to a long-running request, so that faults can terminate or delay its stream."""
+        if response.stream is None or response.is_lost or isinstance(response.stream, CutBody):
+            return response  # it ends at once, so no further fault can have an effect
+        watch = OpenStream(request, response, response.stream, self._untrack)
         self._running[watch] = None
         self._hold(watch)
         for rule, oldest in self._expired.items():
@@ -76,11 +82,17 @@ class WatchFaults:
                 break
         return response._replace(stream=watch)
 
-    def _untrack(self, watch: WatchBody) -> None:
+    def _untrack(self, watch: OpenStream) -> None:
         self._running.pop(watch, None)
+        self._silenced.pop(watch, None)
 
-    def add(self, title: str, miss: str, match: WatchMatch, verb: str = "watch") -> WatchRule:
-        """Returns a new rule, which has no effect yet. `miss` says what it means that the rule has no hit."""
+    def add(self, title: str, miss: str, match: WatchMatch, verb: str = "") -> WatchRule:
+        """Returns a new rule, which has no effect yet. `miss` says what it means that the rule has no hit.
+
+        Without a `verb`, the rule is for watches, or for the open streams of the subresource that `match` names.
+        """
+        if not verb and "/" not in match.get("resource", ""):
+            verb = "watch"
         matcher = self._build_matcher(verb, match)
         return FaultRule(self._rules, title, matcher, self._remove, optional=match.get("optional", False), miss=miss)
 
@@ -93,6 +105,7 @@ class WatchFaults:
         for rules in (self._holding, self._expired, self._lagging):
             rules.pop(rule, None)
         for watch in held:
+            self._silenced.pop(watch, None)
             self._hold(watch)
         for end_silence in self._silences.pop(rule, ()):
             end_silence()
@@ -100,14 +113,21 @@ class WatchFaults:
     # ---- terminating watches ----
 
     def drop(self, **match: Unpack[WatchMatch]) -> WatchRule:
-        rule = self.add("drop_watches", "matched no open watch", match)
+        rule = self.add("drop_watches", _describe_miss(match), match)
         for watch in self._matching(rule):
             watch.cut()
         rule.end()
         return rule
 
+    def end(self, **match: Unpack[WatchMatch]) -> WatchRule:
+        rule = self.add("end_watches", _describe_miss(match), match)
+        for stream in self._matching(rule):
+            stream.end()
+        rule.end()
+        return rule
+
     async def expire(self, **match: Unpack[WatchMatch]) -> WatchRule:
-        rule = self.add("expire_watches", "matched no watch that it could expire", match)
+        rule = self.add("expire_watches", "matched no watch that it could expire", match, verb="watch")
         # Bump the revision, so that every existing resourceVersion is too old, while a new list gets a valid one.
         oldest = await self._registry.bump_revision()
         if rule.is_over:
@@ -118,7 +138,7 @@ class WatchFaults:
                 watch.fail(expired("The resourceVersion for the provided watch is too old."))
         return rule
 
-    def _matching(self, rule: WatchRule) -> list[WatchBody]:
+    def _matching(self, rule: WatchRule) -> list[OpenStream]:
         matching = [watch for watch in self._running if _covers(rule, watch)]
         rule.hit(len(matching))
         for watch in matching:
@@ -126,15 +146,20 @@ class WatchFaults:
         return matching
 
     def silence(self, **match: Unpack[WatchMatch]) -> WatchRule:
-        rule = self.add("silence_connections", f"matched no open watch over HTTP/2. {NEEDS_HTTP2[:-1]}", match)
+        rule = self.add("silence_connections", _describe_miss(match), match)
         ends = self._silences[rule] = []
-        for watch in self._running:
-            connection = watch.request.http2_connection
-            if connection is not None and _covers(rule, watch):
-                rule.hit()
-                watch.request.faults.append(rule.title)
-                ends.append(connection.silence())
-        if not ends:
+        for stream in self._matching(rule):
+            request = stream.request
+            if request.http2_connection is not None:
+                ends.append(request.http2_connection.silence())
+            elif stream not in self._silenced:
+                # The stream is all that its connection sends. Without reading, the server responds to no ping either.
+                self._silenced[stream] = rule
+                self._hold(stream)
+                if request.transport is not None:
+                    request.transport.pause_reading()
+                    ends.append(partial(_resume_reading, request.transport))
+        if not rule.hits:
             rule.end()  # later watches would not be affected, so the error need not wait
         return rule
 
@@ -148,16 +173,21 @@ class WatchFaults:
                 self._hold(watch)
         return rule
 
-    def _find_hold(self, watch: WatchBody) -> WatchRule | None:
+    def _find_hold(self, watch: OpenStream) -> WatchRule | None:
+        if watch in self._silenced:
+            return self._silenced[watch]
         for rule in self._holding:
             if self._follows_old_list(rule, watch) if rule in self._lagging else _covers(rule, watch):
                 return rule
         return None
 
-    def _hold(self, watch: WatchBody) -> None:
+    def _hold(self, watch: OpenStream) -> None:
         rule = self._find_hold(watch)
         if rule is None:
             watch.hold(None)
+            return
+        if watch in self._silenced:  # its hit is the stream, however many events follow
+            watch.hold(lambda sink: DelayingSink(sink, self._clock, None, lambda _count: None))
             return
         watch.request.faults.append(rule.title)
 
@@ -174,7 +204,7 @@ class WatchFaults:
         self._lagging[rule] = self._build_matcher("watch", match), revision
         return self.hold(rule)
 
-    def _follows_old_list(self, rule: WatchRule, watch: WatchBody) -> bool:
+    def _follows_old_list(self, rule: WatchRule, watch: OpenStream) -> bool:
         watches, revision = self._lagging[rule]
         return watches.covers_request(watch.request) and _first_revision(watch.request) == revision
 
@@ -200,7 +230,18 @@ class WatchFaults:
             request.query = query
 
 
-def _covers(rule: WatchRule, watch: WatchBody) -> bool:
+def _describe_miss(match: WatchMatch) -> str:
+    if "/" in match.get("resource", ""):
+        return "matched no open stream"
+    return "matched no open watch"
+
+
+def _resume_reading(transport: asyncio.Transport) -> None:
+    if not transport.is_closing():
+        transport.resume_reading()
+
+
+def _covers(rule: WatchRule, watch: OpenStream) -> bool:
     return rule.matcher.covers_request(watch.request)
 
 

@@ -22,6 +22,7 @@ watching, watch_events   watches, and the encoding of their events
 messages                 watches and logs over WebSocket
 converted_watch          watches of custom resources that need a conversion webhook
 reverse_proxy            proxies requests to other servers
+tunnels                  relays upgraded connections
 sandbox                  sandboxes proxied responses, against XSS
 discovery                API discovery, OpenAPI and version endpoints
 health                   /healthz, /livez and /readyz
@@ -64,7 +65,6 @@ from apiserver.server.http.responses import (
     Responder,
     Response,
     StreamSink,
-    Tunnel,
     decode_content,
     error_response,
     object_or_table_response,

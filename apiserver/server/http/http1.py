@@ -19,12 +19,12 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 from apiserver.errors import StatusError, bad_request
 from apiserver.protocols.forwarding import is_pod_address
-from apiserver.protocols.upgrading import upgrade_and_proxy
 from apiserver.server.auth import without_websocket_token
 from apiserver.server.http.channels import IDLE_TIMEOUT_S, MAX_HEADER_BYTES, Fields
 from apiserver.server.http.exchanges import Exchange, RequestHead, ServerState
 from apiserver.server.http.parsing import read_headers
 from apiserver.server.http.responses import status_response
+from apiserver.server.http.tunnels import relay
 from apiserver.server.http.uploads import no_room_error
 from apiserver.server.storage import EncodedLines
 from kvcluster.support.process.listening import acknowledged_bytes
@@ -166,7 +166,7 @@ class Http1Connection(web.RequestHandler):
                     response = status_response(error)
             if response.tunnel is not None:
                 connection.expires_s = float("inf")
-                return await upgrade_and_proxy(incoming, response.headers, *response.tunnel)
+                return await relay(incoming, response)
 
             connection._keeps_alive = (
                 incoming.keep_alive and not connection._shared.is_stopping and response.status != 413

@@ -144,11 +144,17 @@ class BodyStream(Protocol):
 
 
 class Tunnel(NamedTuple):
-    """A backend connection that is joined to the client's after an upgrade. See `upgrade_and_proxy` for `waits`."""
+    """A backend connection that is joined to the client's after an upgrade (tunnels.py).
 
-    reader: asyncio.StreamReader
+    Attributes:
+        writer: Sends to the backend. What the backend sends is the `stream` of the response.
+        waits: As in `upgrade_and_proxy`.
+        farewell: The bytes with which the protocol of the connection announces a normal end; b"" if they are unknown.
+    """
+
     writer: asyncio.StreamWriter
-    waits: bool = False
+    waits: bool
+    farewell: bytes
 
 
 class Response(NamedTuple):
@@ -161,7 +167,7 @@ class Response(NamedTuple):
         stream: A streaming body, in place of `body` and `rest`.
         warnings: The messages for Warning headers.
         rest: The remainder of the body, which several responses may share without copying.
-        tunnel: The upstream connection after status 101.
+        tunnel: The upstream connection after status 101. Such a response also has a `stream`.
         is_upgradable: Whether a client that requests a WebSocket receives the body as messages.
         is_lost: Whether a fault suppresses the response. Nothing is sent, and the connection breaks after `stream.initial`.
     """

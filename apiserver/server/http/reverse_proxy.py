@@ -18,8 +18,9 @@ from multidict import CIMultiDict
 from yarl import URL
 
 from apiserver.server.http.requests import REQUEST_TIMEOUT_S, Request
-from apiserver.server.http.responses import Response, StreamSink, Tunnel, text_response
+from apiserver.server.http.responses import Response, StreamSink, text_response
 from apiserver.server.http.sandbox import sandbox_headers
+from apiserver.server.http.tunnels import upgraded_response
 from apiserver.server.storage import EncodedLines
 from apiserver.server.upstreams import Upstream, open_session, upgrade
 
@@ -49,6 +50,7 @@ class ProxiedBody:
 
     `initial` sends the available data. Later chunks are pushed to the sink, so that a client that disconnects terminates
     the stream without waiting for the next chunk. The backend is always read at the client's pace.
+    A caller may skip `initial`; the sink then gets all of the body.
 
     If the connection to the backend breaks, the stream is aborted, so that the client does not take a part of the body for all
     of it. With `ends_if_broken` the stream ends normally instead, as the log of a pod does in Kubernetes.
@@ -192,4 +194,4 @@ async def _upgrade(
     if response.streams is None:
         return Response(response.status, kept, response.body)
     kept.extend((("Connection", "Upgrade"), ("Upgrade", response.headers.get("Upgrade", request.headers["upgrade"]))))
-    return Response(101, kept, tunnel=Tunnel(*response.streams))
+    return upgraded_response(kept, *response.streams)

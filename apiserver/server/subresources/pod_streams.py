@@ -19,7 +19,7 @@ from apiserver.errors import bad_request, internal_error
 from apiserver.features import is_enabled
 from apiserver.objects.meta import Object
 from apiserver.server.auth import is_superuser
-from apiserver.server.http import Handlers, Request, RequestTarget, Response, Tunnel, authorize, parse_bool
+from apiserver.server.http import Handlers, Request, RequestTarget, Response, authorize, parse_bool
 from apiserver.server.registry import Registry
 from apiserver.server.subresources.kubelets import (
     CONNECT_S,
@@ -66,7 +66,9 @@ async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, 
     if response.streams is None:
         message = response.body.decode("utf-8", "replace")
         raise build_rejection(response.status, message, target.name, f"pods/{target.subresource}")
-    return Response(101, dict(response.headers.items()), tunnel=Tunnel(*response.streams, waits=True))
+    from apiserver.server.http.tunnels import upgraded_response  # noqa: PLC0415 - aiohttp is slow to load
+
+    return upgraded_response(dict(response.headers.items()), *response.streams, is_kubelet=True)
 
 
 def _parse_options(request: Request, target: RequestTarget) -> Object:

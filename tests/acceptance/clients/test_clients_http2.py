@@ -1,6 +1,6 @@
 """Real clients use HTTP/2 against the API server. kubectl stands for all clients that are built on client-go.
 
-The faults `goaway` and `silence_connections` are the evidence: they fail the test unless a request has arrived over HTTP/2.
+The fault `goaway` is the evidence: it fails the test unless a request has arrived over HTTP/2.
 """
 
 from __future__ import annotations

@@ -176,6 +176,7 @@ CALLS: dict[str, Call] = {
     "LocalCluster.fence": lambda kube: kube.fence(user="alice", optional=True),
     "LocalCluster.goaway": lambda kube: kube.goaway(**ANYBODY),
     "LocalCluster.silence_connections": lambda kube: kube.silence_connections(**ANYBODY),
+    "LocalCluster.end_watches": lambda kube: kube.end_watches(**ANYBODY),
     "LocalCluster.drop_watches": lambda kube: kube.drop_watches(**ANYBODY),
     "LocalCluster.expire_watches": lambda kube: kube.expire_watches(**OPERATOR),
     "LocalCluster.delay_watches": lambda kube: kube.delay_watches(60, **OPERATOR),

@@ -90,6 +90,7 @@ FAULTS: dict[str, Callable[..., Fault]] = {
     "fence": lambda kube, **options: kube.fence(user="*:operator", **options),
     "goaway": lambda kube, **options: kube.goaway(**options),
     "silence_connections": lambda kube, **options: kube.silence_connections(**options),
+    "end_watches": lambda kube, **options: kube.end_watches(**options),
     "drop_watches": lambda kube, **options: kube.drop_watches(**options),
     "expire_watches": lambda kube, **options: kube.expire_watches(**options),
     "delay_watches": lambda kube, **options: kube.delay_watches(1, **options),

@@ -453,10 +453,6 @@ async def test_a_silent_connection_sends_nothing_until_the_fault_ends(http: Http
     assert (await request.read(), client.pongs) == (b"ok", 1)
 
 
-async def test_the_faults_of_connections_are_unused_if_the_client_speaks_http1(http: Http, faults: ApiFaults):
-    watching = await http.watch("")
-    with pytest.raises(UnusedFaultError, match="no open watch over HTTP/2"):
-        faults.silence_connections()
+async def test_goaway_is_unused_if_the_client_speaks_http1(http: Http, faults: ApiFaults):
     with pytest.raises(UnusedFaultError, match="did not arrive over HTTP/2"), faults.goaway(verb="list"):
         await http.call("GET", CONFIGMAPS)
-    watching.close()

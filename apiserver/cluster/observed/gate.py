@@ -16,9 +16,9 @@ from functools import partial
 from http import HTTPStatus
 from typing import NamedTuple
 
-from apiserver.client import Client, InformerFactory, Object, TimerClock, key_of
+from apiserver.client import Client, InformerFactory, Object, TimerClock, controller_of, key_of
 from apiserver.cluster.observed.reads import Read, ReportingBody, Watch, find_watch_start
-from apiserver.cluster.observed.states import Hold, Timeline, describe_timelines, is_container_running
+from apiserver.cluster.observed.states import Hold, JobPolls, Timeline, describe_timelines, is_container_running
 from apiserver.features import using_features
 from apiserver.server import ApiServer
 from apiserver.server.fault_injection.matching import RequestMatcher, is_builtin_component
@@ -56,6 +56,7 @@ class ObserverGate:
         self._deleted: deque[str] = deque()
         self._watches: set[Watch] = set()
         self._waiting: dict[Timeline, _Waiting] = {}
+        self._job_polls = JobPolls()
         self._has_observer_read = False
         self._other_reader = ""  # the last client that has read pods or Jobs, and is not the observer
         client = Client(server.in_process_transport(shares_objects=True), user_agent="kube-apiserver/kvcluster")
@@ -156,6 +157,7 @@ class ObserverGate:
         timeline = self._timelines[metadata["uid"]]
         timeline.on_delete(int(metadata["resourceVersion"]))
         self._update_wait(timeline)
+        self._job_polls.forget(metadata["uid"])
         self._deleted.append(metadata["uid"])
         if len(self._deleted) > MAX_DELETED:
             del self._timelines[self._deleted.popleft()]
@@ -167,13 +169,16 @@ class ObserverGate:
         info = request.info
         if request.method != "GET" or (info.group, info.resource) not in (("", "pods"), ("batch", "jobs")):
             return response
-        if response.status != HTTPStatus.OK or response.is_lost or isinstance(response.stream, CutBody):
-            return response
         # A pattern for the user can match our own commands and components too.
         user_agent = request.headers.get("user-agent", "")
         if is_builtin_component(user_agent):
             return response
-        if not self._observer.covers_request(request):
+        is_observer = self._observer.covers_request(request)
+        if is_observer and info.resource == "pods":
+            self._job_polls.on_pods_read()  # even a request that fails shows that the client cares for pods
+        if response.status != HTTPStatus.OK or response.is_lost or isinstance(response.stream, CutBody):
+            return response
+        if not is_observer:
             self._other_reader = f"the user {request.user.name!r} with the User-Agent {user_agent!r}"
             return response
         self._has_observer_read = True
@@ -207,6 +212,26 @@ class ObserverGate:
             hold = timeline.find(revision)
             if hold is not None:
                 hold.on_poll(read.key, self._loop.time())
+                self._update_wait(timeline)
+        if read.kind == "job" and read.has_status:
+            self._release_pods_of_polled_jobs(read, page)
+
+    def _release_pods_of_polled_jobs(self, read: Read, page: Page) -> None:
+        """Ends the states of the pods whose Job is all that the client polls."""
+        if any(watch.read.kind == "pod" for watch in self._watches):
+            self._job_polls.on_pods_read()
+            return
+        polled_uids = set()
+        for stored in page.items:
+            uid = stored.obj["metadata"]["uid"]
+            if self._job_polls.on_poll(uid, stored.revision, read.key):
+                polled_uids.add(uid)
+        if not polled_uids:
+            return
+        for timeline in self._timelines.values():
+            owner = controller_of(timeline.obj)
+            if timeline.current is not None and owner is not None and owner["uid"] in polled_uids:
+                timeline.current.end()
                 self._update_wait(timeline)
 
     def _on_events(self, watch: Watch, revision: int) -> None:

@@ -165,6 +165,31 @@ class Timeline:
         return next((hold for hold in reversed(self.holds) if hold.revision <= revision), None)
 
 
+class JobPolls:
+    """Decides when a client waits for a Job alone, so that nobody will see the states of the Job's pods.
+
+    That is so if it has received one version of the Job POLLS times by the same request, and has not read pods in between.
+    """
+
+    def __init__(self) -> None:
+        self._by_uid: dict[str, tuple[int, Counter[Hashable]]] = {}  # the resourceVersion, and how often it was read
+
+    def on_poll(self, uid: str, revision: int, request: Hashable) -> bool:
+        """Records that a response has contained a version of a Job. Returns whether the pods of the Job may go on."""
+        known_revision, polls = self._by_uid.get(uid, (0, Counter()))
+        if revision != known_revision:
+            polls = Counter()
+        self._by_uid[uid] = revision, polls
+        polls[request] += 1
+        return polls[request] >= POLLS
+
+    def on_pods_read(self) -> None:
+        self._by_uid.clear()
+
+    def forget(self, uid: str) -> None:
+        self._by_uid.pop(uid, None)
+
+
 def describe_timelines(timelines: Iterable[Timeline]) -> str:
     """Returns the lines of a failure report that say which states the client has seen; "" if there were no states."""
     lines = []

@@ -6,6 +6,7 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack, suppress
 from http.client import HTTPException, HTTPResponse
 from typing import Any
 from unittest import mock
@@ -28,6 +29,7 @@ from tests.builders import job, pod
 from tests.waiting import WAIT_S
 
 PODS = "/api/v1/namespaces/default/pods"
+JOBS = "/apis/batch/v1/namespaces/default/jobs"
 JSON = "application/json"
 PROTOBUF = "application/vnd.kubernetes.protobuf"
 TABLE = f"{JSON};g=meta.k8s.io;v=v1;as=Table"
@@ -215,6 +217,33 @@ def test_a_watch_of_pods_drives_a_job_to_its_end(kube: LocalCluster):
     with send(kube, f"{PODS}?watch=true"):
         kube.apply(job())
         kube.wait("job/work", "Complete", timeout_s=WAIT_S)
+
+
+@pytest.mark.parametrize("path", [f"{JOBS}/work", f"{JOBS}/work/status", JOBS])
+def test_polls_of_a_job_alone_drive_it_to_its_end(kube: LocalCluster, path: str):
+    kube.pods().finish()
+    kube.apply([job(), pod()])
+    poll(kube, path, times=10 * POLLS)
+    assert kube.get("job/work")["status"]["succeeded"] == 1
+    assert not is_scheduled(kube)  # that pod is not the Job's
+
+
+@pytest.mark.parametrize(
+    "between", [f"{PODS}?labelSelector=app=other", f"{PODS}/absent", f"{PODS}/absent/log", "watch"]
+)
+def test_polls_of_a_job_release_no_pod_if_the_client_also_looks_at_pods(kube: LocalCluster, between: str):
+    kube.apply(job())
+    poll(kube, f"{JOBS}/work")
+    with ExitStack() as stack:
+        if between == "watch":
+            stack.enter_context(send(kube, f"{PODS}?watch=true&labelSelector=app=other"))
+        for _ in range(2 * POLLS):
+            poll(kube, f"{JOBS}/work", times=POLLS - 1)
+            if between != "watch":
+                with suppress(HTTPError):
+                    poll(kube, between, times=1)
+    (held,) = kube.list("pods")
+    assert "nodeName" not in held["spec"]
 
 
 def test_the_client_can_act_on_the_state_that_it_has_seen(kube: LocalCluster):

@@ -65,12 +65,6 @@ MAX_RESUMES_PER_TURN: Final = 512
 The first few may fill the buffer again. Without a limit, all others would be resumed and paused each time that it drains.
 """
 
-BUSY_BYTES: Final = HIGH_WATER_BYTES + 1024 * 1024
-"""A catch-up that is being collected is given up only above this size of the buffer.
-
-Synced watchers alone rarely fill it that far (`max_batch_bytes`), so they do not keep another watcher from catching up.
-"""
-
 _FRAGMENT: Final = b"\x38\x01"
 
 
@@ -192,6 +186,8 @@ class WatchService:
 
     def notify_progress(self) -> None:
         """Sends the periodic notifications that are due. As in etcd, the interval begins when a stream is opened."""
+        if self.member.is_storage_stalled:
+            return  # etcd takes the lock of its database to read the revision of a notification
         now = self.member.lessor.now_ticks
         due_streams = list(takewhile(lambda stream: self._streams[stream] <= now, self._streams))
         for stream in due_streams:
@@ -202,6 +198,8 @@ class WatchService:
 
     def next_due_ticks(self) -> int | None:
         """Returns the ticks of the lease clock until the next periodic notification, or None if no watcher wants one."""
+        if self.member.is_storage_stalled:
+            return None
         for stream, due_tick in self._streams.items():
             if stream.wants_progress:
                 return due_tick - self.member.lessor.now_ticks
@@ -371,8 +369,7 @@ class ServerWatchStream:
     def has_room(self, subscription: Subscription) -> bool:
         if self._is_closed:
             return False  # the watcher is never resumed, so it costs nothing more until it is released
-        max_bytes = HIGH_WATER_BYTES if subscription.response is None else BUSY_BYTES
-        if self._call.buffered_bytes > max_bytes:
+        if self._call.buffered_bytes > HIGH_WATER_BYTES:
             self._full.append(subscription)
             return False
         return True

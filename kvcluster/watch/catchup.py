@@ -160,6 +160,7 @@ def _add(
     """Adds an event to the EventBatches of all groups that match it. Returns the total size added."""
     size_bytes = 0
     is_delete = event.type == DELETE
+    wire = wire_with_prev = b""  # each is looked up once, for the first group that wants it
     for group in table.find(event.kv.key):
         if group not in by_group:
             continue
@@ -168,8 +169,10 @@ def _add(
             piece = None
         elif group.as_records:
             piece = event
+        elif group.prev_kv:
+            piece = wire_with_prev = wire_with_prev or event.wire_with_prev(cache)
         else:
-            piece = event.wire_with_prev(cache) if group.prev_kv else event.wire(cache)
+            piece = wire = wire or event.wire(cache)
         for portion in by_group[group]:
             if portion.start <= revision and not portion.is_closed:
                 size_bytes += portion.add(revision, piece, step_bytes)

@@ -1,7 +1,7 @@
 """The watch hub: fans events out to synced and unsynced watchers. Upstream: server/storage/mvcc/watchable_store.go.
 
-The hub keeps the subscriptions and their positions, but no events: for a watcher that cannot accept an event it stores only
-the next revision that it needs, and reads the store's history later. So a slow watcher costs no memory for its events.
+The hub keeps the subscriptions and their positions, but no queue of events: for a watcher that cannot accept an event it stores
+the next revision that it needs, and reads the store's history later. So a watcher's memory does not grow as it falls behind.
 Streams, watch ids, fragments and progress notifications belong to kvcluster.rpc.
 
     subscribe --start > current + 1--> FUTURE
@@ -29,6 +29,10 @@ Events are grouped as in etcd, because clients depend on it. A watcher that star
 stay synced in etcd until the queue of its stream overflows. So its next revisions are *queued*: they are read from the history,
 but are delivered like those of a synced watcher. Only a watcher that is still behind after them catches up.
 
+A busy watcher must not make another one of its receiver start over again and again. So a small response is never dropped for
+lack of room. Of the watchers with a larger response, one is the receiver's *collector*, and finishes even if the receiver fills
+up. The others wait for it, and drop their events if the receiver is full then.
+
 Guarantees for each subscription: it gets exactly the matching events from its start revision on, in order, without loss or
 duplicates, whole revisions in one delivery, until it is cancelled or compacted. Revisions whose events are all filtered out are
 not delivered. Receivers are called only inside flush and catch_up; subscribe and publish may call flush. Within a group,
@@ -51,7 +55,7 @@ from typing import Any
 
 from kvcluster.errors import CompactedError, WatchRangeEmptyError
 from kvcluster.mvcc import DELETE, FIRST_REVISION, FROM_KEY, Batch, Event, ReadView, Store, Txn
-from kvcluster.steps import RECORD_COST, STEP_BYTES, Steps, batched, finish
+from kvcluster.steps import RECORD_COST, Steps, batched, finish
 from kvcluster.watch.catchup import EventBatch, collect_batches, find_room
 from kvcluster.watch.large_revision import LargeRevision, find_groups, is_heavy, max_encoded_bytes
 from kvcluster.watch.limits import CatchUpLimits
@@ -95,9 +99,7 @@ class WatchHub:
         self._now_tick = 0
         self._hold_end_tick = 0  # `hold_ticks` after the last large revision that had synced watchers
         self.unsent = SharedChunks()
-        self._collectors: dict[
-            EventReceiver, Subscription
-        ] = {}  # the watcher of a receiver that collects a large response
+        self._collectors: dict[EventReceiver, Subscription] = {}
 
     # -- subscriptions ----------------------------------------------------------------------------------------------
 
@@ -327,16 +329,24 @@ class WatchHub:
         """Returns those of the ready watchers for which it is worth reading events now."""
         others: list[Subscription] = []
         for subscription in subscriptions:
-            if self._collectors.get(subscription.receiver, subscription) is not subscription:
+            response = subscription.response
+            if response is not None and response.is_small:
+                others.append(subscription)
+            elif self._collectors.get(subscription.receiver, subscription) is not subscription:
                 # The collector's response will fill the receiver, so a second large one would be read in vain.
                 del self._ready[subscription]
                 self._ready[subscription] = None
-            elif subscription.response is not None and not subscription.receiver.has_room(subscription):
+            elif response is not None and not self._has_room(subscription):
                 del self._ready[subscription]
                 self._pause(subscription)
             else:
                 others.append(subscription)
         return others
+
+    def _has_room(self, subscription: Subscription) -> bool:
+        """Returns whether events may be read for a watcher. After False the caller must pause it."""
+        receiver = subscription.receiver
+        return self._collectors.get(receiver) is subscription or receiver.has_room(subscription)
 
     def _choose_view(self, subscriptions: list[Subscription]) -> tuple[ReadView, list[Subscription]]:
         """Returns a view of the history that the first watcher needs, and the watchers that may read through that view.
@@ -399,7 +409,7 @@ class WatchHub:
             yield RECORD_COST
             if subscription not in self._parked:
                 continue
-            if not subscription.receiver.has_room(subscription):
+            if not self._has_room(subscription):
                 del self._parked[subscription]
                 self._pause(subscription)
                 continue
@@ -455,7 +465,7 @@ class WatchHub:
     def _take_small(self, subscription: Subscription, portion: EventBatch) -> bool:
         """Moves a watcher past the revisions of `portion`. Returns False if its receiver is full."""
         receiver = subscription.receiver
-        if portion.count and not receiver.has_room(subscription):
+        if portion.count and not self._has_room(subscription):
             return False
         if subscription.queued_revisions or subscription.group.as_records:
             if portion.count:
@@ -507,12 +517,12 @@ class WatchHub:
         is_complete = is_last or end > response.store_revision or response.revisions == limits.max_batch_revisions
         if is_complete or self.unsent.size_bytes > limits.max_unsent_bytes:
             return self._deliver_response(subscription)
-        if response.size_bytes >= STEP_BYTES:
+        if not response.is_small:
             self._collectors.setdefault(subscription.receiver, subscription)
         return True
 
     def _deliver_response(self, subscription: Subscription) -> bool:
-        """Delivers what a watcher has collected. Returns False, and keeps the response, if the receiver is full."""
+        """Delivers what a watcher has collected. If the receiver is full, rewinds the watcher and returns False."""
         response = subscription.response
         assert response is not None
         if response.count:
@@ -521,6 +531,7 @@ class WatchHub:
             is_accepted = subscription.receiver.deliver(subscription, revision, tuple(response.chunks), response.count)
             subscription.catch_up_revision = 0
             if not is_accepted:
+                self._rewind(subscription)
                 return False
         self._take_response(subscription)
         return True
@@ -536,12 +547,17 @@ class WatchHub:
         return response
 
     def _pause(self, subscription: Subscription) -> None:
-        """Marks an unsynced watcher as full. It will read the collected events again, so they take no memory meanwhile."""
+        """Marks an unsynced watcher as full. It keeps only a small response, because the pause may last for ever."""
         subscription.is_full = True
+        if subscription.response is not None and not subscription.response.is_small:
+            self._rewind(subscription)
+
+    def _rewind(self, subscription: Subscription) -> None:
+        """Drops the collected events of a watcher, which will read them again."""
         response = self._take_response(subscription)
-        if response is not None:
-            self._stop_waiting(subscription)
-            subscription.next_revision = response.start
+        assert response is not None
+        self._stop_waiting(subscription)
+        subscription.next_revision = response.start
 
     def replace_store(self, store: Store) -> None:
         """Switches to `store`, which may be the same object, after the member has loaded a snapshot into it.
@@ -677,7 +693,8 @@ class WatchHub:
         held = [s for hold in self._holds for s in hold.subscriptions if s.hold is hold]
         assert sorted(s.order for s in held) == [s.order for s in self._all if s.hold is not None]
         assert all(s.state is WatcherState.UNSYNCED for s in held) and all(hold.subscriptions for hold in self._holds)
-        assert all(s.response is None for s in [*synced, *self._future, *full])
+        assert all(s.response is None for s in [*synced, *self._future])
+        assert all(s.response is None or s.response.is_small for s in full)
         assert all(s.response is not None for s in self._collectors.values())
         for large in self._large.values():
             assert all(s.state is WatcherState.UNSYNCED and s.next_revision == large.revision for s in large.waiting)

@@ -10,12 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from kvcluster.steps import STEP_BYTES
+
 
 class PartialResponse:
     """The events that were read for one watcher, and are not delivered yet.
 
     Attributes:
-        start: The first revision that was read. The watcher returns to it if its receiver has no room for the response.
+        start: The first revision that was read. The watcher returns to it if the response is dropped.
         store_revision: The store's revision when the first step was read. The response is complete when it gets there.
         chunks: The encoded events. Watchers that were served in the same step share them.
         count: The number of events.
@@ -33,6 +35,11 @@ class PartialResponse:
         self.revisions = 0
         self.size_bytes = 0
 
+    @property
+    def is_small(self) -> bool:
+        """Whether it may be kept while its receiver is full."""
+        return self.size_bytes < STEP_BYTES
+
     def add(self, chunks: tuple[bytes, ...], count: int, revisions: int) -> None:
         self.chunks += chunks
         self.count += count
@@ -47,9 +54,8 @@ class SharedChunks:
 
     def __init__(self) -> None:
         self.size_bytes = 0
-        self._owners: dict[
-            int, int
-        ] = {}  # the number of owners by the chunk's identity, because hashing would read its bytes
+        # The number of owners by the chunk's identity, because hashing would read its bytes.
+        self._owners: dict[int, int] = {}
 
     def add(self, chunks: Iterable[bytes]) -> None:
         """Adds an owner of the chunks. The owner must keep them until it calls `remove`."""

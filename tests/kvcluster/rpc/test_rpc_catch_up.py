@@ -86,4 +86,35 @@ def test_the_watchers_of_a_stream_collect_one_large_response_at_a_time(bench: Be
     hub = bench.member.hub
     while hub.catch_up():
         assert hub.unsent.size_bytes < 7 * MIB
+    assert hub.unsent.size_bytes // MIB == 4, "the watchers that wait have dropped their events"
     assert shapes(list(stream.read())) == [(5, 4)] * 3
+
+
+def start_watch(stream: SlowStream, key: bytes, start_revision: int) -> None:
+    """Creates a watcher without running a turn."""
+    create = pb.WatchCreateRequest(key=key, start_revision=start_revision)
+    stream.handler.on_message(pb.WatchRequest(create_request=create).SerializeToString())
+
+
+def test_a_watcher_of_few_events_does_not_wait_until_its_neighbor_has_caught_up(bench: Bench) -> None:
+    hub = bench.member.hub
+    hub._limits = replace(hub._limits, max_batch_revisions=10)
+    bench.put(b"quiet")
+    put_in_one_turn(bench, b"busy", [200_000] * 60)
+    stream = SlowStream(bench)
+    start_watch(stream, b"quiet", 2)
+    start_watch(stream, b"busy", 3)
+    bench.turn()
+    keys = [response.events[0].kv.key for response in stream.read() if response.events]
+    assert keys == [b"busy", b"quiet", *[b"busy"] * 5]
+
+
+def test_large_events_of_a_synced_watcher_do_not_restart_the_catch_up_of_its_neighbor(bench: Bench) -> None:
+    put_in_one_turn(bench, b"old", [MIB] * 4)
+    stream = SlowStream(bench)
+    start_watch(stream, b"new", 0)
+    start_watch(stream, b"old", 2)
+    bench.member.hub.catch_up()
+    put_in_one_turn(bench, b"new", [1_500_000])
+    responses = [pb.WatchResponse.FromString(b"".join(chunks)) for chunks in stream.call.messages]
+    assert shapes(responses) == [(6, 1), (6, 4)]

@@ -7,6 +7,7 @@ import pytest
 from kvcluster import pb
 from kvcluster.errors import CompactedError, WatchRangeEmptyError
 from kvcluster.mvcc import Event, Store
+from kvcluster.steps import STEP_BYTES
 from kvcluster.watch import CatchUpLimits, Subscription, WatcherState, WatchHub
 
 
@@ -302,14 +303,17 @@ def test_a_round_has_a_size_limit_for_all_watchers_together():
     assert [len(watcher.events) for watcher in watchers] == [6, 6, 2]
 
 
-def test_a_watcher_that_becomes_full_frees_what_it_has_collected_and_reads_it_again():
+@pytest.mark.parametrize(("value_bytes", "is_kept"), [(1000, True), (STEP_BYTES, False)])
+def test_a_watcher_that_becomes_full_keeps_only_a_small_response(value_bytes: int, is_kept: bool):
     db = WatchedStore(max_batch_bytes=1000)
     for _ in range(4):
-        db.put(b"a", b"x" * 1000)
+        db.put(b"a", b"x" * value_bytes)
     watcher = db.watch(b"a", start=2)
     assert db.hub.catch_up() and db.hub.unsent.size_bytes > 1000
     watcher.capacity = 0
-    assert not db.hub.catch_up() and db.hub.unsent.size_bytes == 0
+    while db.hub.catch_up():
+        db.hub.check_invariants()
+    assert (db.hub.unsent.size_bytes > 0) == is_kept
     watcher.capacity = 1
     db.hub.resume(watcher.subscription)
     while db.hub.catch_up():

@@ -66,9 +66,11 @@ class WatchQueue(Generic[T]):
         """Adds a batch. Returns False if the producer must pause until `on_drained`. A no-op after `fail` or `close`."""
         if self.is_finished:
             return True
+        # One response of a catch-up can exceed the limit. A reader that already waits for it is not behind.
+        is_behind = self._waiter is None or bool(self._items)
         self._items.append((item, size_bytes))
         self._size_bytes += size_bytes
-        if self._size_bytes >= self._max_bytes or len(self._items) >= self._max_batches:
+        if is_behind and (self._size_bytes >= self._max_bytes or len(self._items) >= self._max_batches):
             self._is_full = True
         self._wake()
         return not self._is_full

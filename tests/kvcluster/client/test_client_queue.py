@@ -41,6 +41,15 @@ async def test_one_batch_may_exceed_the_limit():
     assert await queue.get() == 1 and not queue.is_full
 
 
+async def test_a_large_batch_for_a_waiting_reader_does_not_pause_the_producer():
+    """A pause would cancel the watch after each response of a large catch-up, and the next one would be sent twice."""
+    queue: WatchQueue[int] = WatchQueue(lambda: None, max_bytes=10)
+    reading = asyncio.ensure_future(queue.get())
+    await asyncio.sleep(0)
+    assert [queue.put(1, 1000), queue.put(2, 1000)] == [True, False]
+    assert await reading == 1
+
+
 async def test_error_is_raised_after_the_queued_batches_and_stays():
     queue: WatchQueue[int] = WatchQueue(lambda: None)
     queue.put(1, 1)

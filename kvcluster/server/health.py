@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 
 from kvcluster import pb
 from kvcluster.errors import EtcdError, NoLeaderError, RequestTimeoutError, StoppedError
@@ -67,12 +66,14 @@ class HealthChecks:
             return _health_response(f"DISK {problem}")
         error = None if serializable else await self._find_read_error()
         if error is None:
-            await self.wait_for_storage()
+            error = await self.wait_for_storage()
+        if error is None:
             return _health_response("")
         return _health_response("RAFT NO LEADER" if isinstance(error, NoLeaderError) else f"RANGE ERROR:{error}")
 
     async def _serve_probe(self, names: Sequence[str], excluded: Sequence[str], is_verbose: bool) -> Response:
-        await self.wait_for_storage()
+        if error := await self.wait_for_storage():
+            return error_response(503, str(error))
         lines = []
         has_failed = False
         for name in names:
@@ -86,10 +87,13 @@ class HealthChecks:
         details = "".join(lines) if is_verbose else ""
         return Response(200, PLAIN_TEXT, f"{details}ok\n".encode())
 
-    async def wait_for_storage(self) -> None:
-        """Waits as the read of etcd's checks does during a defragmentation: without a timeout."""
-        with suppress(StoppedError):
+    async def wait_for_storage(self) -> EtcdError | None:
+        """Waits without a timeout, as etcd's checks do during a defragmentation. Returns an error if the member stops first."""
+        try:
             await self._driver.wait_for_storage()
+        except StoppedError as error:
+            return error
+        return None
 
     async def _find_read_error(self) -> EtcdError | None:
         """Performs a linearizable read, as etcd's own health check does. Returns its error, or None."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import closing
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -111,3 +113,43 @@ async def test_a_request_that_another_fault_releases_meets_the_stall(etcd: Clust
             (request,) = etcd.requests.filter(method="Range")
             assert (request.status, request.faults) == ("none", ["hang", "stall_storage"])
         assert (await read).kv is None
+
+
+@pytest.mark.parametrize("path", ["/health?serializable=true", "/livez"])
+def test_a_probe_that_waits_fails_if_the_member_stops(path: str):
+    async def run(socket_path: str) -> bytes:
+        async with AsyncCluster(intercept_requests=True) as etcd:
+            await etcd.listen(path=socket_path)
+            await etcd.stall_storage("m0")
+            reader, writer = await asyncio.open_unix_connection(socket_path)
+            with closing(writer):
+                writer.write(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+                await asyncio.sleep(1)
+                await etcd.stop_member("m0")
+                return await reader.readline()
+
+    with TemporaryDirectory() as directory:  # tmp_path may be too long for a socket
+        assert in_virtual_time(run(f"{directory}/m0")).startswith(b"HTTP/1.1 503")
+
+
+@pytest.mark.etcd(time="manual")
+def test_a_stalled_member_sends_no_progress_notification(etcd: Cluster):
+    """Clients take these notifications for a sign of life. etcd 3.7.1 sends none during a defragmentation."""
+    with connect(etcd.url) as client, client.watch(b"a", progress_notify=True) as watcher:
+        with etcd.stall_storage("m0"):
+            etcd.advance(hours=1)
+        etcd.advance(minutes=1)
+        etcd.put("a", "1")
+        # Only the notification that has waited for the end of the stall precedes the event, instead of six.
+        assert [len(watcher.next(timeout_s=WAIT_S).events) for _ in range(2)] == [0, 1]
+
+
+@with_three_members
+async def test_an_embedded_watcher_gets_no_progress_notification(etcd: AsyncCluster):
+    async with await etcd.client("m1").watch(b"a", progress_notify=True) as watcher:
+        notification = asyncio.ensure_future(anext(watcher))
+        async with await etcd.stall_storage("m1"):
+            await watcher.request_progress()
+            await asyncio.sleep(1)
+            assert not notification.done()
+        assert not (await notification).events

@@ -124,7 +124,8 @@ async def _serve_while_node_works(request: KubeletRequest, work: Awaitable[web.S
     """
     serving = asyncio.ensure_future(work)
     try:
-        await asyncio.wait({serving, request.node_failure}, return_when=asyncio.FIRST_COMPLETED)
+        ends: list[asyncio.Future[Any]] = [serving, request.node_failure]
+        await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         if serving.done():
             return serving.result()
     finally:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from contextlib import suppress
-from typing import Protocol
+from typing import Any, Protocol
 
 from apiserver.nodes.simulated.pod_run import KILLED
 from kvcluster.support.process.tasks import cancel_tasks
@@ -122,7 +122,8 @@ class SimulatedProcess:
                 return KILLED
             running = asyncio.ensure_future(program.run(self))
             try:
-                await asyncio.wait({running, container_exit}, return_when=asyncio.FIRST_COMPLETED)
+                ends: list[asyncio.Future[Any]] = [running, container_exit]
+                await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
                 return running.result() if running.done() else KILLED
             finally:
                 await cancel_tasks((running,))

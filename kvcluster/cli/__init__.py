@@ -3,7 +3,7 @@
 app.py defines the commands, serving.py runs a member, and clusters.py, snapshots.py and bench.py implement the rest.
 help_sections.py groups the commands and their flags for --help.
 A usage error exits with code 2 and a failure with code 1, each with one line that says what to do. Ctrl-C and SIGTERM
-stop every command within two seconds.
+stop every command within two seconds, except that `serve` first waits for its open calls after SIGTERM.
 
 `serve` bypasses click, because the imports of the other commands (click, rich, cluster) would double a member's
 start-up time. `up` imports the server once, and forks its members (support/process/spares.py).

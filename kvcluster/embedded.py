@@ -598,9 +598,11 @@ class EmbeddedWatcher(Watcher):
             self._host.wake()
             self._send_progress()
 
-    def _is_synced(self) -> bool:
+    def _can_report_progress(self) -> bool:
         subscription, member = self._subscription, self.member
-        return subscription is not None and member is not None and member.hub.is_synced(subscription)
+        if subscription is None or member is None or member.is_storage_stalled:
+            return False
+        return member.hub.is_synced(subscription) and not self._queue.is_full
 
     def _send_progress(self) -> None:
         """Sends a requested progress notification now, or as soon as the watcher has caught up."""
@@ -609,7 +611,7 @@ class EmbeddedWatcher(Watcher):
             self._timer = None
         if self._queue.is_finished or not self._wants_progress:
             return
-        if self._is_synced() and not self._queue.is_full:
+        if self._can_report_progress():
             self._wants_progress = False
             self._put_progress()
             return
@@ -628,7 +630,7 @@ class EmbeddedWatcher(Watcher):
         self._next_revision = max(self._next_revision, revision + 1)
 
     def _notify(self, interval_s: float) -> None:
-        if not self._has_received and self._is_synced() and not self._queue.is_full:
+        if not self._has_received and self._can_report_progress():
             self._put_progress()
         self._has_received = False
         self.start_progress_notifications(interval_s)

@@ -133,23 +133,25 @@ def test_a_probe_that_waits_fails_if_the_member_stops(path: str):
 
 
 @pytest.mark.etcd(time="manual")
-def test_a_stalled_member_sends_no_progress_notification(etcd: Cluster):
+async def test_a_stalled_member_sends_no_progress_notification(etcd: Cluster):
     """Clients take these notifications for a sign of life. etcd 3.7.1 sends none during a defragmentation."""
-    with connect(etcd.url) as client, client.watch(b"a", progress_notify=True) as watcher:
+    async with await connect(etcd.url) as client, await client.watch(b"a", progress_notify=True) as watcher:
         with etcd.stall_storage("m0"):
             etcd.advance(hours=1)
         etcd.advance(minutes=1)
         etcd.put("a", "1")
         # Only the notification that has waited for the end of the stall precedes the event, instead of six.
-        assert [len(watcher.next(timeout_s=WAIT_S).events) for _ in range(2)] == [0, 1]
+        async with asyncio.timeout(WAIT_S):
+            assert [len((await anext(watcher)).events) for _ in range(2)] == [0, 1]
 
 
 @with_three_members
 async def test_an_embedded_watcher_gets_no_progress_notification(etcd: AsyncCluster):
-    async with await etcd.client("m1").watch(b"a", progress_notify=True) as watcher:
+    async with await etcd.client("m1").watch(b"a", start_revision=1) as watcher:
+        await asyncio.sleep(1)
         notification = asyncio.ensure_future(anext(watcher))
         async with await etcd.stall_storage("m1"):
             await watcher.request_progress()
             await asyncio.sleep(1)
             assert not notification.done()
-        assert not (await notification).events
+        assert not (await asyncio.wait_for(notification, 1)).events

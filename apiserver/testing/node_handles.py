@@ -160,6 +160,14 @@ class AsyncPods:
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
+    async def evict(
+        self, resource: str = "memory", seconds: float = 0.0, *, grace_period_s: float = 1.0, optional: bool = False
+    ) -> AsyncRule:
+        """Makes the kubelet evict the pods, as under node pressure. Their replacements are spared. See `Pods.evict`."""
+        rule = self._pods.get().evict(resource, seconds, grace_period_s=grace_period_s, optional=optional)
+        return AsyncRule(self._caller, rule)
+
+    @in_cluster_loop
     async def use(
         self, *, cpu: str = "", memory: str = "", together: bool = False, optional: bool = False
     ) -> AsyncRule:
@@ -372,6 +380,32 @@ class Pods:
             ValueError: The exit code is out of range, or `seconds` is negative.
         """
         rule = self._caller.call(self._pods.handle_term, exit_code, seconds, optional=optional)
+        return Rule(self._caller, rule)
+
+    @checked
+    def evict(
+        self, resource: str = "memory", seconds: float = 0.0, *, grace_period_s: float = 1.0, optional: bool = False
+    ) -> Rule:
+        """Makes the kubelet evict the pods, as under node pressure. Their replacements are spared.
+
+        The containers get SIGTERM, and are not restarted. When they have stopped, the pod is Failed with the reason Evicted,
+        and has the condition DisruptionTarget with the reason TerminationByKubelet. It also gets the Event Evicted, and is
+        not deleted. As on a real kubelet, a pod whose containers all exit with 0 is Succeeded instead, without a reason,
+        and system-critical pods are never evicted. PodDisruptionBudgets have no effect.
+
+        Args:
+            resource: What the node lacks: "memory", "ephemeral-storage", "inodes" or "pids".
+            seconds: How long a container must have run, in seconds of cluster time.
+            grace_period_s: The limit of the pod's grace period. The default is that of a hard eviction threshold.
+            optional: Whether the rule may evict no pod. Otherwise that raises `UnusedFaultError`.
+
+        Returns:
+            The rule. It waits for the first eviction, and ends when it has evicted the pods that were on nodes then.
+
+        Raises:
+            ValueError: The resource is unknown, or a duration is negative.
+        """
+        rule = self._caller.call(self._pods.evict, resource, seconds, grace_period_s=grace_period_s, optional=optional)
         return Rule(self._caller, rule)
 
     @checked

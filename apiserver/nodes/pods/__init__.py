@@ -29,7 +29,7 @@ from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
 from apiserver.nodes.pods.probing import PROBE_ERROR, find_port
 from apiserver.nodes.pods.running_containers import MIN_GRACE_S
-from apiserver.nodes.pods.state_machine import CANCELLABLE, PodStateMachine
+from apiserver.nodes.pods.state_machine import CANCELLABLE, PodStateMachine, is_finished_early
 from apiserver.nodes.pods.status_writer import StatusWriter
 from apiserver.nodes.pods.variable_references import (
     CONFIG_ERROR,

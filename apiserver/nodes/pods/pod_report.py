@@ -11,8 +11,8 @@ from typing import NamedTuple
 from apiserver.client import Object
 from apiserver.features import is_enabled
 from apiserver.nodes.pods.container_tracker import KILLED, POD, ContainerTracker
-from apiserver.nodes.pods.state_machine import PodStateMachine
-from apiserver.nodes.reports.pod_conditions import build_pod_conditions, preserve_timestamps
+from apiserver.nodes.pods.state_machine import EVICTED, PodStateMachine
+from apiserver.nodes.reports.pod_conditions import ConditionStatus, build_pod_conditions, preserve_timestamps
 from apiserver.nodes.reports.resizing import total_resources
 from apiserver.nodes.reports.restarts import restart_conditions
 from apiserver.nodes.runtime import Container
@@ -51,6 +51,12 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
     }
     if machine.reason:
         status |= {"reason": machine.reason, "message": machine.message}
+    disruptions = {}
+    if machine.eviction_message:
+        disruptions["DisruptionTarget"] = ConditionStatus("True", "TerminationByKubelet", machine.eviction_message)
+        # As on kubelet 1.34.3, an evicted pod whose containers all exit with 0 has succeeded, and gets no reason.
+        if phase == "Failed":
+            status |= {"reason": EVICTED, "message": machine.eviction_message}
     if machine.is_rejected:
         return status
     outcome = _phase_for_conditions(machine, phase)
@@ -67,7 +73,8 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
             else _unready_names(machine, "init", "sidecar"),
             unready=_unready_names(machine, "sidecar", "main"),
             others=restart_conditions(pod["spec"], phase, is_restarting=machine.is_restarting)
-            | ({} if machine.is_terminating else machine.size.resizing.conditions()),
+            | ({} if machine.is_terminating else machine.size.resizing.conditions())
+            | disruptions,
         ),
     }
     # A pod that has ended keeps its address, even if no earlier status has reported it.
@@ -87,10 +94,10 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
 
 def phase_of(machine: PodStateMachine) -> str:
     """Returns the pod's phase. It becomes Succeeded or Failed once all containers have stopped."""
+    known = (machine.pod.get("status") or {}).get("phase")
+    if known in ("Succeeded", "Failed"):
+        return str(known)
     if machine.is_over:
-        known = (machine.pod.get("status") or {}).get("phase")
-        if known in ("Succeeded", "Failed"):
-            return str(known)
         all_succeeded = all(tracker.has_succeeded for tracker in machine.of_role("main"))
         return "Succeeded" if all_succeeded and not machine.reason else "Failed"
     has_run = all(tracker.has_run for tracker in machine.of_role("main"))

@@ -39,6 +39,7 @@ SHOW_PULL_FAILURE_S = 2.0
 
 It must be well below the first backoff of 10 s, so that a client sees both, as with a kubelet.
 """
+EVICTED = "Evicted"
 CANCELLABLE: tuple[Verb, ...] = ("mount", "pull")
 """The actions that may be cancelled when the pod terminates. `finish` then gets an ActionFailure."""
 CONTAINER_FIELDS: tuple[tuple[str, Role], ...] = (
@@ -58,12 +59,13 @@ class PodStateMachine:
         events: The pending events, which the caller sends and removes.
         is_terminating: Whether the pod is terminating, so that nothing more is started.
         is_over: Whether all containers have exited and will not be restarted.
-        has_final_status: Whether an earlier kubelet has reported a terminal phase.
+        has_final_status: Whether the status has a terminal phase that this kubelet has nothing to add to.
         is_rejected: Whether the kubelet rejected the pod at admission.
         is_restarting: Whether all containers are being stopped for a restart.
         was_initialized: Whether the pod has been initialized before.
         reason: The status reason if the whole pod has failed.
         message: The status message in that case.
+        eviction_message: Why the kubelet evicts the pod; "" if it does not.
         size: The resources of its containers, and the state of a resize.
     """
 
@@ -76,7 +78,8 @@ class PodStateMachine:
         self.reason: str = status.get("reason") or ""
         self.message: str = status.get("message") or ""
         self.started_s = parse_time(status["startTime"]) if status.get("startTime") else now_s
-        self.is_over = self.has_final_status = is_finished(pod)
+        self.eviction_message = ""
+        self.is_over = self.has_final_status = is_finished(pod) and not is_finished_early(pod)
         self.is_rejected = False
         self.size = PodSize(pod, self.trackers)
         self.is_initialized = is_condition_true(pod, "Initialized")
@@ -114,6 +117,13 @@ class PodStateMachine:
             self.reason, self.message = failure.reason, failure.message
             self._context.record("Warning", failure.reason, failure.message)
             self._terminate(now_s + self._running.grace_s)
+
+    def evict(self, message: str, max_grace_s: float, now_s: float) -> None:
+        """Stops all containers for good, because the node is under pressure. Does nothing if the pod is terminating."""
+        if not self.is_terminating:
+            self.eviction_message = message
+            self._context.record("Warning", EVICTED, message)
+            self._terminate(now_s + min(self._running.grace_s, max_grace_s))
 
     def retry(self) -> None:
         """Cancels all backoffs. Called after a change that may have removed the cause of earlier failures."""
@@ -337,9 +347,16 @@ class PodStateMachine:
     # ------------------------------------------------------------------------------------------------ termination
 
     def _check_termination(self) -> None:
-        """Terminates a pod that is deleted or past its deadline. A second deletion can shorten the grace period."""
+        """Terminates a pod that is deleted, has a terminal phase, or is past its deadline.
+
+        A second deletion can shorten the grace period.
+        """
         if self.is_over:
             return
+        if is_finished(self.pod) and not self.is_terminating:
+            # Another client has set the phase. If it has also written the exits of the containers, those stay.
+            self.has_final_status = not is_finished_early(self.pod)
+            self._terminate(self._context.now_s + self._running.grace_s)
         if self._is_removed:
             self._terminate(self._context.now_s)
         elif self.is_deleted:
@@ -434,6 +451,14 @@ class PodStateMachine:
         if action.verb not in self._busy and self._context.is_due(self._not_before_s.get(action.verb, 0.0)):
             self._busy.add(action.verb)
             yield action
+
+
+def is_finished_early(pod: Object) -> bool:
+    """Returns whether a pod has a terminal phase although a container runs. A kubelet never writes that, but a test may."""
+    if not is_finished(pod):
+        return False
+    statuses = [status for field, _ in CONTAINER_FIELDS for status in pod["status"].get(f"{field[:-1]}Statuses") or ()]
+    return any("running" in (status.get("state") or {}) for status in statuses)
 
 
 def _is_in_sandbox(tracker: ContainerTracker, sandbox: Sandbox) -> bool:

@@ -130,8 +130,9 @@ def build_pod_conditions(
     elif unready:
         message = f"containers with unready status: {go_list(unready)}"
         containers_ready = ConditionStatus("False", "ContainersNotReady", message)
+    first = ("DisruptionTarget", *RESIZE_CONDITIONS)  # the kubelet's order
     conditions = {
-        **{type: others[type] for type in RESIZE_CONDITIONS if type in others},  # the kubelet puts these first
+        **{type: others[type] for type in first if type in others},
         "PodReadyToStartContainers": ConditionStatus(str(has_sandbox)),
         "Initialized": initialized,
         "Ready": readiness_of(pod) if containers_ready.status == "True" else containers_ready,

@@ -45,6 +45,7 @@ from apiserver.nodes.simulated.command_outcomes import (
     find_probe_failure,
     predict_pod,
 )
+from apiserver.nodes.simulated.evictions import Eviction
 from apiserver.nodes.simulated.image_names import is_missing, not_found
 from apiserver.nodes.simulated.shell import SERVER_IMAGES
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN
@@ -68,6 +69,7 @@ class Behavior(NamedTuple):
         assumptions: The guesses on which `end` rests, as clauses. There are none if a rule or an annotation sets `end`.
         predictions: What its command, its probes and its hooks do. See also `_ignore_inputs_in_checks`.
         assumed: The outcome that `end` stands for if it is a guess; None if it is certain, or a rule or an annotation sets it.
+        eviction: When the kubelet evicts its pod; None for never.
     """
 
     end: Exit
@@ -79,6 +81,7 @@ class Behavior(NamedTuple):
     assumptions: tuple[str, ...] = ()
     predictions: Predictions = MappingProxyType({})
     assumed: Outcome | None = None
+    eviction: Eviction | None = None
 
 
 class Override(NamedTuple):

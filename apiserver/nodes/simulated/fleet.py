@@ -158,7 +158,7 @@ class Fleet:
         context = RunContext(
             client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
-            nodes, self._inputs, gate,
+            nodes, self._inputs, self.rules.on_evicted, gate,
         )  # fmt: skip
         self._runs = PodRuns(context, Random(seed).random, self._find_behaviors, self._pods.owned_by)
         self._pods.store.add_index(

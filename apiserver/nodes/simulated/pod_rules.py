@@ -20,6 +20,7 @@ separate thread, so it may block and use the cluster. `write_log` is no rule: it
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -42,6 +43,7 @@ from apiserver.nodes.simulated.behaviors import (
 from apiserver.nodes.simulated.callbacks import ExecFunction, LogFunction
 from apiserver.nodes.simulated.command_outcomes import Exit, Inputs
 from apiserver.nodes.simulated.container_logs import container_names
+from apiserver.nodes.simulated.evictions import HARD_GRACE_S, RESOURCES, Eviction, is_critical
 from apiserver.nodes.simulated.run_log import split_lines
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.support.faults.rules import MAX_NEAREST, FaultRules
@@ -49,8 +51,8 @@ from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.user_files import read_file
 
 RULES = (
-    "crash_loop", "fail", "finish", "handle_term", "hold", "image_pull_error", "keep_running", "not_ready", "out_of_memory",
-    "slow_start", "use",
+    "crash_loop", "evict", "fail", "finish", "handle_term", "hold", "image_pull_error", "keep_running", "not_ready",
+    "out_of_memory", "slow_start", "use",
 )  # fmt: skip
 START_RULES = ("hold", "image_pull_error", "slow_start")
 """The rules that have no effect on a pod whose containers are running."""
@@ -109,6 +111,11 @@ class PodRule:
             return (
                 f"the handler of {self.method} for {self.pods} was never called: no client has {request} "
                 f"{key_of(pods[0])} or another pod that matches, or a newer handler has served the requests."
+            )
+        if self.method == "evict" and pods and self.pods.covers(pods[0]):
+            return (
+                f"{lines[0]} {key_of(pods[0])} matches, but an eviction needs a container that has run for the rule's "
+                "seconds, on a working node, in a pod that is neither terminating nor system-critical."
             )
         if not pods:
             return f"{lines[0]} No pod is on a node."
@@ -234,6 +241,23 @@ class PodSelection:
         on_term = Override({"on_term": Exit(seconds, _validate_exit_code(exit_code))})
         return self._rules.add("handle_term", self, on_term, optional=optional)
 
+    def evict(
+        self,
+        resource: str = "memory",
+        seconds: float = 0.0,
+        *,
+        grace_period_s: float = HARD_GRACE_S,
+        optional: bool = False,
+    ) -> PodRule:
+        """Makes the kubelet evict the pods, as under node pressure. Their replacements are spared. See `Pods.evict`."""
+        if resource not in RESOURCES:
+            raise ValueError(f"resource {resource!r}: it must be one of {', '.join(RESOURCES)}")
+        _check_seconds(seconds)
+        if not grace_period_s >= 0:
+            raise ValueError(f"grace_period_s {grace_period_s}: it must not be negative")
+        eviction = Override({"eviction": Eviction(resource, seconds, grace_period_s)})
+        return self._rules.add("evict", self, eviction, optional=optional)
+
     def use(self, *, cpu: str = "", memory: str = "", together: bool = False, optional: bool = False) -> PodRule:
         """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers. See `Pods.use`."""
         cpu_nanos = milli_value(cpu) * 1_000_000 if cpu else None
@@ -300,6 +324,7 @@ class PodRules:
         self._faults = faults
         self._rules: list[PodRule] = []
         self._callbacks: list[PodRule] = []
+        self._victims: dict[PodRule, set[str]] = {}  # after a rule's first eviction: the UIDs of the pods that are left
 
     def add(self, method: str, pods: PodSelection, action: Override | Callable[..., Any], *, optional: bool) -> PodRule:
         """Adds a rule that overrides the behavior of containers, or has a callback. `method` is that of PodSelection."""
@@ -313,6 +338,7 @@ class PodRules:
 
     def remove(self, rule: PodRule) -> None:
         self._list_of(rule).remove(rule)
+        self._victims.pop(rule, None)
         self._on_change(rule)
 
     def _list_of(self, rule: PodRule) -> list[PodRule]:
@@ -324,6 +350,30 @@ class PodRules:
             faults = rule.original.owner._faults
             if faults is not None and rule.original in faults.unchecked and _affects(rule, pod):
                 self._record_hit(rule)
+
+    def on_evicted(self, pod: Object) -> None:
+        """Notes that the eviction of a pod has begun.
+
+        From its first eviction on, a rule is only for the pods that are on nodes then, and it ends with the last of them.
+        Otherwise a controller and the node would replace and evict pods in a hot loop.
+        """
+        for rule in self._rules:
+            if rule.method != "evict" or not self._applies(rule, pod):
+                continue
+            self._record_hit(rule)
+            if rule not in self._victims:
+                victims = (other for other in self.list_pods() if self._applies(rule, other) and not is_finished(other))
+                self._victims[rule] = {victim["metadata"]["uid"] for victim in victims}
+            self._victims[rule].discard(pod["metadata"]["uid"])
+            if not self._victims[rule]:
+                asyncio.get_running_loop().call_soon(rule.stop)  # the end updates the simulation that has called us
+
+    def _applies(self, rule: PodRule, pod: Object) -> bool:
+        if not rule.pods.covers(pod):
+            return False
+        if rule in self._victims:
+            return pod["metadata"]["uid"] in self._victims[rule]
+        return rule.method != "evict" or not is_critical(pod)
 
     def _record_hit(self, rule: PodRule) -> None:
         faults = rule.original.owner._faults
@@ -366,7 +416,7 @@ class PodRules:
     def find_behaviors(self, pod: Object, done: Container[object], inputs: Mapping[str, Inputs]) -> dict[str, Behavior]:
         """Returns the behavior of each container by name. See `behaviors.find_behaviors` for the arguments."""
         rules = [
-            ScopedOverride(rule, rule.action, rule.pods.container) for rule in self._rules if rule.pods.covers(pod)
+            ScopedOverride(rule, rule.action, rule.pods.container) for rule in self._rules if self._applies(rule, pod)
         ]
         return find_behaviors(pod, rules, done, inputs, assume_success=self._assume_success)
 
@@ -385,6 +435,8 @@ def _validate_exit_code(exit_code: int) -> int:
 def _affects(rule: PodRule, pod: Object) -> bool:
     """Returns whether a rule can change what a pod on a working node does from now on."""
     if rule.method in HANDLERS or not rule.pods.covers(pod):
+        return False
+    if rule.method == "evict":  # only the eviction itself counts
         return False
     if not isinstance(rule.action, Override):  # the rule `use`
         return True

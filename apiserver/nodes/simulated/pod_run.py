@@ -44,6 +44,7 @@ from apiserver.nodes.pods import (
     build_status,
     check_user,
     find_port,
+    is_finished_early,
 )
 from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.assumptions import (
@@ -66,6 +67,7 @@ from apiserver.nodes.simulated.command_outcomes import (
     find_probe_failure,
 )
 from apiserver.nodes.simulated.container_inputs import ContainerInputs
+from apiserver.nodes.simulated.evictions import Eviction
 from apiserver.nodes.simulated.image_names import not_found
 from apiserver.nodes.simulated.node_images import NEVER_PULL, find_image_failure
 from apiserver.nodes.simulated.nodes import SimulatedNode
@@ -108,6 +110,8 @@ class RunContext(NamedTuple):
     assumptions: AssumptionRecord
     nodes: Informer
     inputs: ContainerInputs
+    # Called when the eviction of a pod begins.
+    on_evicted: Callable[[Object], None]
     gate: StateGate | None = None
 
 
@@ -215,7 +219,7 @@ class PodRun:
         is_same = all(before.get(field) == metadata.get(field) for field in RELEVANT_METADATA)
         self.state_machine.update(pod)
         self._status.observe(pod)
-        has_new_status = self._status.is_overwritten or pod["spec"].get("readinessGates")
+        has_new_status = self._status.is_overwritten or pod["spec"].get("readinessGates") or is_finished_early(pod)
         if is_same and behaviors == self._behaviors and not has_new_status and not self._is_held:
             return
         if behaviors != self._behaviors:
@@ -348,13 +352,18 @@ class PodRun:
         if start_errors:
             self._exit_containers(start_errors, now_s)
             return True
-        if (is_paused or exits or probed) and not self._try_leave_state(now_s):
+        evictions = [eviction for at_s, eviction in self._list_evictions() if at_s <= now_s]
+        if (is_paused or exits or probed or evictions) and not self._try_leave_state(now_s):
             return False
         if exits:
             self._exit_containers(exits, now_s)
             return True
         if probed:
             self._pass_probes(probed, now_s)
+            return True
+        if evictions:
+            machine.evict(evictions[0].message, evictions[0].grace_s, now_s)
+            self._context.on_evicted(machine.pod)
             return True
         for name, tracker in machine.trackers.items():
             if not tracker.image and self._find_image_failure(name) is None:
@@ -408,6 +417,8 @@ class PodRun:
                 will_restart = should_restart(tracker.spec, exit_code, tracker.restart_policy)
                 is_service = self._behaviors[container.name].end.after_s >= LONG_S
                 yield Due(at_s, is_routine=container.id not in self._stops and (will_restart or is_service))
+        for at_s, _ in self._list_evictions():
+            yield Due(at_s)
         if machine.due_s is not None:
             yield Due(machine.due_s, is_routine=not machine.is_terminating and machine.due_s - now_s > SHORT_S)
         active_deadline_s = machine.pod["spec"].get("activeDeadlineSeconds")
@@ -442,6 +453,21 @@ class PodRun:
         """Returns the running containers whose exit time has come."""
         running = [container for container in self._containers.values() if container.state == "running"]
         return [container for container in running if self._exit_of(container)[0] <= now_s]
+
+    def _list_evictions(self) -> Iterator[tuple[float, Eviction]]:
+        """Yields the evictions that rules have set for the running containers, each after its time."""
+        machine = self.state_machine
+        if machine.is_terminating or machine.is_deleted:
+            return
+        for container in self._containers.values():
+            eviction = self._behaviors[container.name].eviction
+            # During its postStart hook, clients do not see a container as running yet.
+            if (
+                eviction is not None
+                and container.state == "running"
+                and not machine.trackers[container.name].post_start
+            ):
+                yield container.started_s + eviction.after_s, eviction
 
     def _find_probed(self) -> list[Container]:
         """Returns the containers that can move on to their next stage."""
@@ -774,6 +800,8 @@ class PodRun:
         written = self._status.status
         if self.state_machine.has_final_status:
             return written
+        if self.state_machine.eviction_message and not self.state_machine.is_over:
+            return written  # A kubelet reports an eviction only when the containers have stopped.
         status = build_status(self.state_machine, HostInfo(self._node.address, RUNTIME), self._now_s)
         if self._devices and "containerStatuses" in status and is_enabled("ResourceHealthStatus"):
             statuses = [

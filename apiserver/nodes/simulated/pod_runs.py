@@ -8,6 +8,7 @@ from collections.abc import Callable, Container, Mapping
 from math import inf
 
 from apiserver.client import Object, Objects, TimerClock, TimerHandle, controller_of, is_deleting, is_finished, key_of
+from apiserver.nodes.pods import is_finished_early
 from apiserver.nodes.reports.pod_conditions import is_overwritten, is_stale
 from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.nodes import SimulatedNode
@@ -149,7 +150,7 @@ class PodRuns:
         """Returns whether the pod is in a steady state, in which it does not change on its own."""
         status, spec = pod.get("status") or {}, pod["spec"]
         if is_deleting(pod) or is_finished(pod):
-            return not is_deleting(pod)
+            return not is_deleting(pod) and not is_finished_early(pod)
         if status.get("phase") != "Running" or is_stale(pod) or spec.get("activeDeadlineSeconds") is not None:
             return False
         behaviors = self._find_behaviors(pod, self._done.get(pod["metadata"]["uid"], ()))
@@ -157,6 +158,7 @@ class PodRuns:
         return all(
             container_status["ready"] == behaviors[container_status["name"]].is_ready
             and behaviors[container_status["name"]].end.after_s == inf
+            and behaviors[container_status["name"]].eviction is None
             if "running" in container_status["state"]
             else "terminated" in container_status["state"] and container_status["ready"]
             for container_status in containers

@@ -30,6 +30,7 @@ from tests.waiting import WAIT_S
 
 PODS = "/api/v1/namespaces/default/pods"
 JOBS = "/apis/batch/v1/namespaces/default/jobs"
+JOB = f"{JOBS}/work"
 JSON = "application/json"
 PROTOBUF = "application/vnd.kubernetes.protobuf"
 TABLE = f"{JSON};g=meta.k8s.io;v=v1;as=Table"
@@ -219,7 +220,7 @@ def test_a_watch_of_pods_drives_a_job_to_its_end(kube: LocalCluster):
         kube.wait("job/work", "Complete", timeout_s=WAIT_S)
 
 
-@pytest.mark.parametrize("path", [f"{JOBS}/work", f"{JOBS}/work/status", JOBS])
+@pytest.mark.parametrize("path", [JOB, f"{JOB}/status", JOBS])
 def test_polls_of_a_job_alone_drive_it_to_its_end(kube: LocalCluster, path: str):
     kube.pods().finish()
     kube.apply([job(), pod()])
@@ -233,12 +234,12 @@ def test_polls_of_a_job_alone_drive_it_to_its_end(kube: LocalCluster, path: str)
 )
 def test_polls_of_a_job_release_no_pod_if_the_client_also_looks_at_pods(kube: LocalCluster, between: str):
     kube.apply(job())
-    poll(kube, f"{JOBS}/work")
+    poll(kube, JOB)
     with ExitStack() as stack:
         if between == "watch":
             stack.enter_context(send(kube, f"{PODS}?watch=true&labelSelector=app=other"))
         for _ in range(2 * POLLS):
-            poll(kube, f"{JOBS}/work", times=POLLS - 1)
+            poll(kube, JOB, times=POLLS - 1)
             if between != "watch":
                 with suppress(HTTPError):
                     poll(kube, between, times=1)

@@ -186,6 +186,7 @@ CALLS: dict[str, Call] = {
     "Pods.crash_loop": lambda kube: kube.pods().crash_loop(optional=True),
     "Pods.fail": lambda kube: kube.pods().fail(optional=True),
     "Pods.finish": lambda kube: kube.pods().finish(optional=True),
+    "Pods.evict": lambda kube: kube.pods().evict(seconds=1, optional=True),
     "Pods.handle_term": lambda kube: kube.pods().handle_term(seconds=1, optional=True),
     "Pods.hold": lambda kube: kube.pods().hold(optional=True),
     "Pods.image_pull_error": lambda kube: kube.pods().image_pull_error(optional=True),

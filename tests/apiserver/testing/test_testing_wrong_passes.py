@@ -14,6 +14,7 @@ from tests.builders import pod
 
 RULES: dict[str, dict[str, Any]] = {
     "crash_loop": {},
+    "evict": {},
     "fail": {},
     "finish": {},
     "handle_term": {},

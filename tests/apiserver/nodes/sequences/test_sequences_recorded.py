@@ -123,6 +123,10 @@ def check_sequence(name: str, actual: list[str], effect: str) -> None:
         assert actual == expected
     elif effect == "exit_code":
         assert without_outcome(actual) == without_outcome(expected)
+    elif effect == "evict":
+        before, after = split_after(actual, READY)
+        assert before == until_ready
+        assert "DisruptionTarget=True" in after[0] or actual == expected  # a container that exits at once is first
     elif effect == "keep_running":
         assert [state for state in actual if "deleting" not in state and state != "gone"] == until_ready
     elif effect == "not_ready" or (effect in ("crash_loop", "out_of_memory") and name.endswith("-probe")):

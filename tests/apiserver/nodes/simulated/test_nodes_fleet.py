@@ -276,10 +276,14 @@ async def test_a_node_keeps_foreign_conditions_and_a_terminal_phase(fleet, clien
     await fleet(1)
     await create_pod(client, "p", spec={"activeDeadlineSeconds": 3600})
     await eventually(lambda: phase(api, "p") == "Running")
-    for change in ({"conditions": [{"type": "example.com/Own", "status": "True"}]}, {"phase": "Failed"}):
-        changed = await client.patch_status("pods", "p", {"status": change}, "default")
-        await settle()
-        assert api.one("pods", "p")["status"] == changed["status"]
+    own = {"type": "example.com/Own", "status": "True"}
+    changed = await client.patch_status("pods", "p", {"status": {"conditions": [own]}}, "default")
+    await settle()
+    assert api.one("pods", "p")["status"] == changed["status"]
+    await client.patch_status("pods", "p", {"status": {"phase": "Failed"}}, "default")
+    await settle()
+    assert phase(api, "p") == "Failed"
+    assert any(own.items() <= condition.items() for condition in api.one("pods", "p")["status"]["conditions"])
 
 
 async def test_a_restarted_node_repairs_the_readiness_of_its_pods(fleet, client, api, eventually):

@@ -1,0 +1,121 @@
+"""The kubelet evicts a pod under node pressure. The expected states are those of kubelet 1.34.3."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+from urllib.request import urlopen
+
+import pytest
+
+from apiserver import LocalCluster
+from kvcluster.errors import UnusedFaultError
+from tests.builders import deployment, pod
+from tests.waiting import WAIT_S
+
+MESSAGE = "The node was low on resource: memory. "
+
+
+@pytest.fixture
+def kube() -> Iterator[LocalCluster]:
+    with LocalCluster(nodes=1, time="manual") as cluster:
+        yield cluster
+
+
+def start(kube: LocalCluster, **spec: Any) -> None:
+    kube.create(pod(**spec))
+    kube.wait("pod/p", "Ready")
+
+
+def status_of(kube: LocalCluster) -> dict[str, Any]:
+    kube.settle()
+    status: dict[str, Any] = kube.get("pod/p")["status"]
+    return status
+
+
+def conditions_of(status: dict[str, Any]) -> dict[str, tuple[str, str | None]]:
+    return {condition["type"]: (condition["status"], condition.get("reason")) for condition in status["conditions"]}
+
+
+def exit_code_of(status: dict[str, Any]) -> int:
+    code: int = status["containerStatuses"][0]["state"]["terminated"]["exitCode"]
+    return code
+
+
+def test_a_running_pod_fails_in_one_step_and_stays(kube: LocalCluster):
+    start(kube)
+    with urlopen(f"{kube.url}/api/v1/namespaces/default/pods?watch=true", timeout=WAIT_S) as watch:
+        watch.readline()
+        with kube.pods(name="p").evict():
+            kube.settle()
+        status = json.loads(watch.readline())["object"]["status"]
+    assert (status["phase"], status["reason"], status["message"]) == ("Failed", "Evicted", MESSAGE)
+    assert conditions_of(status)["DisruptionTarget"] == ("True", "TerminationByKubelet")
+    assert conditions_of(status)["Ready"] == ("False", "PodFailed")
+    assert exit_code_of(status) == 143
+    kube.advance(minutes=10)
+    assert status_of(kube) == status  # although its restartPolicy is Always
+    events = [(event["type"], event["reason"], event["message"]) for event in kube.events("pod/p")]
+    assert ("Warning", "Evicted", MESSAGE) in events
+
+
+def test_a_pod_that_exits_with_0_has_succeeded(kube: LocalCluster):
+    start(kube)
+    kube.pods().handle_term()
+    kube.pods().evict()
+    status = status_of(kube)
+    assert (status["phase"], status.get("reason")) == ("Succeeded", None)
+    assert conditions_of(status)["DisruptionTarget"] == ("True", "TerminationByKubelet")
+
+
+@pytest.mark.parametrize(("arguments", "exit_code"), [({}, 137), ({"grace_period_s": 20}, 3)])
+def test_the_grace_period_is_that_of_the_eviction(kube: LocalCluster, arguments: dict[str, Any], exit_code: int):
+    start(kube)
+    kube.pods().handle_term(exit_code=3, seconds=10)
+    kube.pods().evict(**arguments)
+    kube.advance(30)
+    assert exit_code_of(status_of(kube)) == exit_code
+
+
+def test_a_future_pod_is_evicted_after_it_has_run(kube: LocalCluster):
+    kube.pods().evict("ephemeral-storage", seconds=60)
+    start(kube)
+    kube.advance(58)
+    assert status_of(kube)["phase"] == "Running"
+    kube.advance(3)
+    assert status_of(kube)["message"] == "The node was low on resource: ephemeral-storage. "
+
+
+def test_the_replacements_are_spared(kube: LocalCluster):
+    kube.apply(deployment(replicas=2))
+    kube.wait("deploy/web", "Available")
+    rule = kube.pods().evict()
+    kube.advance(minutes=1)
+    assert sorted(each["status"]["phase"] for each in kube.list("pods")) == ["Failed", "Failed", "Running", "Running"]
+    assert rule.is_over
+
+
+@pytest.mark.parametrize("reason", ["critical", "exits first", "not yet due"])
+def test_a_rule_that_evicts_nothing_is_reported(kube: LocalCluster, reason: str):
+    kube.pods().finish(seconds=5 if reason == "exits first" else 1000)
+    start(kube, restartPolicy="Never", priorityClassName="system-node-critical" if reason == "critical" else "")
+    with pytest.raises(UnusedFaultError, match="an eviction needs"), kube.pods().evict(seconds=10):
+        kube.advance(5 if reason == "not yet due" else 20)
+
+
+@pytest.mark.parametrize("arguments", [{"resource": "cpu"}, {"seconds": -1}, {"grace_period_s": -1}])
+def test_invalid_arguments_are_rejected(kube: LocalCluster, arguments: dict[str, Any]):
+    with pytest.raises(ValueError, match=next(iter(arguments))):
+        kube.pods().evict(**arguments)
+
+
+@pytest.mark.parametrize("phase", ["Failed", "Succeeded"])
+@pytest.mark.parametrize("spec", [{}, {"activeDeadlineSeconds": 1000}], ids=["idle", "with a pending step"])
+def test_the_containers_stop_if_a_test_sets_a_terminal_phase(kube: LocalCluster, phase: str, spec: dict[str, Any]):
+    start(kube, **spec)
+    kube.set_status("pod/p", {"phase": phase, "reason": "Staged"})
+    status = status_of(kube)
+    assert (status["phase"], status["reason"]) == (phase, "Staged")
+    assert conditions_of(status)["Ready"][0] == "False"
+    assert exit_code_of(status) == 143

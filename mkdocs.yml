@@ -55,6 +55,7 @@ nav:
   - Tutorials: [testing.md, explore.md, explore-kubebuilder.md, explore-kopf.md, store.md, bench.md, load.md, teaching.md]
   - How-to guides:
       - faults.md
+      - launching-pods.md
       - etcd-incidents.md
       - versions.md
       - real-cluster.md

@@ -68,6 +68,11 @@ class _Upgraded(asyncio.StreamReaderProtocol):
         self._previous = previous
         self._handler = asyncio.current_task()
 
+    def eof_received(self) -> bool:
+        """Keeps the connection half open, unless its handler has ended and so will not close it."""
+        assert self._handler is not None
+        return bool(super().eof_received()) and not self._handler.done()
+
     def connection_lost(self, error: Exception | None) -> None:
         super().connection_lost(None)  # passing the error would discard buffered data
         assert self._handler is not None

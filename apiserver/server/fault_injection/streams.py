@@ -121,6 +121,10 @@ class DelayingSink:
     def has_events(self) -> bool:
         return bool(self._held)
 
+    def redirect(self, sink: StreamSink) -> None:
+        """Passes events on to another sink from now on, including those that are already delayed."""
+        self._sink = sink
+
     def deliver(self, lines: EncodedLines) -> bool:
         if self._bytes + len(lines.data) > MAX_HELD_BYTES:
             return False
@@ -180,12 +184,19 @@ class DelayingSink:
 class OpenStream:
     """The BodyStream of a watch, a followed log or an upgraded connection, which faults can terminate or delay.
 
+        source ──▶ DelayingSink of `hold` ──▶ DelayingSink of `silence` ──▶ client
+
     Without a fault, events go directly to the client. For a stream that is no watch, each chunk counts as an event.
     `on_close` is called when the stream closes. `on_delivery`, if set before `attach`, is called when events are sent.
     """
 
     def __init__(
-        self, request: Request, response: Response, stream: BodyStream, on_close: Callable[[OpenStream], None]
+        self,
+        request: Request,
+        response: Response,
+        stream: BodyStream,
+        clock: TimerClock,
+        on_close: Callable[[OpenStream], None],
     ) -> None:
         self.request = request
         self.is_watch = request.info.verb == "watch"
@@ -194,16 +205,19 @@ class OpenStream:
         media = PROTOBUF if response.headers.get("Content-Type", "").startswith(PROTOBUF) else "application/json"
         self._format = ResponseFormat(media=media)
         self._stream = stream
+        self._clock = clock
         self._on_close = on_close
         self._sink: StreamSink | None = None
         self._hold: Callable[[StreamSink], DelayingSink] | None = None
         self._held: DelayingSink | None = None
+        self._silences = 0
+        self._silenced: DelayingSink | None = None
         self._terminate: Callable[[StreamSink], None] | None = None
 
     @property
     def has_held_events(self) -> bool:
         """Whether a fault is holding back events of this stream."""
-        return self._held is not None and self._held.has_events
+        return any(sink is not None and sink.has_events for sink in (self._held, self._silenced))
 
     def initial(self) -> AsyncIterator[EncodedLines]:
         # A log has no initial state that faults would have to spare, so they reach all of it.
@@ -217,18 +231,45 @@ class OpenStream:
             self._terminate(sink)
 
     def _connect(self) -> None:
-        """Sends the events through a DelayingSink, or directly to the client."""
-        if self._sink is not None:
-            self._held = None if self._hold is None else self._hold(self._sink)
-            self._stream.attach(self._held or self._sink)
+        """Sends the events through the DelayingSinks of the current faults, or directly to the client."""
+        sink = self._sink
+        if sink is None or self._terminate is not None:
+            return
+        if self._silences:
+            sink = self._silenced = self._silenced or DelayingSink(sink, self._clock, None, lambda _count: None)
+        if self._hold is not None:
+            self._held = self._held or self._hold(sink)
+            self._held.redirect(sink)
+        self._stream.attach(self._held or sink)
 
     def hold(self, hold: Callable[[StreamSink], DelayingSink] | None) -> None:
         """Delays events from now on. `hold` builds the DelayingSink; None means no delay. Held events are sent first."""
         self._hold = hold
-        if self._terminate is None:
-            if self._held is not None:
-                self._held.release()
-            self._connect()
+        if self._held is not None:
+            self._held.release()
+            self._held = None
+        self._connect()
+
+    def silence(self) -> Callable[[], None]:
+        """Silences an HTTP/1 connection, which carries only this stream. Returns the function that ends the silence."""
+        self._silences += 1
+        self._connect()
+        transport = self.request.transport
+        if transport is not None and not transport.is_closing():
+            transport.pause_reading()  # so that the server responds to no ping either
+        return self._end_silence
+
+    def _end_silence(self) -> None:
+        self._silences -= 1
+        if self._silences:
+            return
+        if self._silenced is not None:
+            self._silenced.release()
+            self._silenced = None
+        self._connect()
+        transport = self.request.transport
+        if transport is not None and not transport.is_closing():
+            transport.resume_reading()
 
     def cut(self) -> None:
         """Closes the connection."""
@@ -259,8 +300,9 @@ class OpenStream:
 
     def close(self) -> None:
         self._stream.close()
-        if self._held is not None:
-            self._held.drop()
+        for sink in (self._held, self._silenced):
+            if sink is not None:
+                sink.drop()
         self._on_close(self)
 
 

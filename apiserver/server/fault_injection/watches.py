@@ -10,9 +10,7 @@ reaches them only if it names their subresource, as in `resource="pods/log"`.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterator
-from functools import partial
 from typing import Any, Unpack
 
 from apiserver.errors import expired
@@ -57,7 +55,6 @@ class WatchFaults:
         self._running: dict[OpenStream, None] = {}
         self._holding: dict[WatchRule, float | None] = {}  # with the delay in seconds
         self._silences: dict[WatchRule, list[Callable[[], None]]] = {}  # the functions that end them
-        self._silenced: dict[OpenStream, WatchRule] = {}  # the streams that have a connection to themselves
         self._expired: dict[WatchRule, int] = {}  # with the oldest resourceVersion that is still valid
         self._lagging: dict[WatchRule, tuple[RequestMatcher, int]] = {}  # with its watches, and the resourceVersion
         self._rules = rules
@@ -70,7 +67,7 @@ class WatchFaults:
         """Wraps the response to a long-running request, so that faults can terminate or delay its stream."""
         if response.stream is None or response.is_lost or isinstance(response.stream, CutBody):
             return response  # it ends at once, so no further fault can have an effect
-        watch = OpenStream(request, response, response.stream, self._untrack)
+        watch = OpenStream(request, response, response.stream, self._clock, self._untrack)
         self._running[watch] = None
         self._hold(watch)
         for rule, oldest in self._expired.items():
@@ -84,7 +81,6 @@ class WatchFaults:
 
     def _untrack(self, watch: OpenStream) -> None:
         self._running.pop(watch, None)
-        self._silenced.pop(watch, None)
 
     def add(self, title: str, miss: str, match: WatchMatch, verb: str = "") -> WatchRule:
         """Returns a new rule, which has no effect yet. `miss` says what it means that the rule has no hit.
@@ -105,7 +101,6 @@ class WatchFaults:
         for rules in (self._holding, self._expired, self._lagging):
             rules.pop(rule, None)
         for watch in held:
-            self._silenced.pop(watch, None)
             self._hold(watch)
         for end_silence in self._silences.pop(rule, ()):
             end_silence()
@@ -149,16 +144,8 @@ class WatchFaults:
         rule = self.add("silence_connections", _describe_miss(match), match)
         ends = self._silences[rule] = []
         for stream in self._matching(rule):
-            request = stream.request
-            if request.http2_connection is not None:
-                ends.append(request.http2_connection.silence())
-            elif stream not in self._silenced:
-                # The stream is all that its connection sends. Without reading, the server responds to no ping either.
-                self._silenced[stream] = rule
-                self._hold(stream)
-                if request.transport is not None:
-                    request.transport.pause_reading()
-                    ends.append(partial(_resume_reading, request.transport))
+            shared = stream.request.http2_connection
+            ends.append(stream.silence() if shared is None else shared.silence())
         if not rule.hits:
             rule.end()  # later watches would not be affected, so the error need not wait
         return rule
@@ -174,8 +161,6 @@ class WatchFaults:
         return rule
 
     def _find_hold(self, watch: OpenStream) -> WatchRule | None:
-        if watch in self._silenced:
-            return self._silenced[watch]
         for rule in self._holding:
             if self._follows_old_list(rule, watch) if rule in self._lagging else _covers(rule, watch):
                 return rule
@@ -185,9 +170,6 @@ class WatchFaults:
         rule = self._find_hold(watch)
         if rule is None:
             watch.hold(None)
-            return
-        if watch in self._silenced:  # its hit is the stream, however many events follow
-            watch.hold(lambda sink: DelayingSink(sink, self._clock, None, lambda _count: None))
             return
         watch.request.faults.append(rule.title)
 
@@ -234,11 +216,6 @@ def _describe_miss(match: WatchMatch) -> str:
     if "/" in match.get("resource", ""):
         return "matched no open stream"
     return "matched no open watch"
-
-
-def _resume_reading(transport: asyncio.Transport) -> None:
-    if not transport.is_closing():
-        transport.resume_reading()
 
 
 def _covers(rule: WatchRule, watch: OpenStream) -> bool:

@@ -258,3 +258,44 @@ async def test_the_log_of_a_pod_without_a_node_can_be_cut(kube: AsyncLocalCluste
     await kube.cut(resource="pods/log")
     async with Call(kube, KINDS["log"], "pending") as seen:
         assert seen.end == "broken"
+
+
+@pytest.mark.parametrize("kind", ["watch", "followed log", "exec"])
+@pytest.mark.parametrize("ends_first", [0, 1], ids=["older ends first", "newer ends first"])
+@pytest.mark.parametrize(
+    "names",
+    [
+        ("silence_connections", "silence_connections"),
+        ("silence_connections", "hold_events"),
+        ("hold_events", "silence_connections"),
+    ],
+    ids="+".join,
+)
+@in_cluster_loop
+async def test_a_silence_and_another_fault_do_not_end_each_other(
+    kube: AsyncLocalCluster, kind: str, names: tuple[str, str], ends_first: int
+):
+    async with Call(kube, KINDS[kind], await start_pod(kube)) as seen:
+        before, faults = seen.body, []
+        for name, seconds in zip(names, (5, 15), strict=True):
+            faults.append(await getattr(kube, name)(resource=KINDS[kind].resource))
+            await kube.advance(seconds)
+        await faults.pop(ends_first).end()
+        await kube.settle()
+        assert (seen.body, seen.end) == (before, "")
+        await faults.pop().end()
+        await kube.settle()
+        assert (b"terminated" if kind == "watch" else b"second") in seen.body
+
+
+@pytest.mark.parametrize("kind", ["followed log", "exec"])
+@in_cluster_loop
+async def test_a_stream_of_a_failed_node_is_closed_when_its_client_leaves(kube: AsyncLocalCluster, kind: str):
+    pod = await start_pod(kube)
+    node = kube.node((await kube.get(f"pod/{pod}"))["spec"]["nodeName"])
+    async with Call(kube, KINDS[kind], pod):
+        await node.fail()
+        await kube.settle()
+    await kube.settle()
+    with pytest.raises(UnusedFaultError):
+        await kube.drop_watches(resource=KINDS[kind].resource)

@@ -15,6 +15,7 @@ from apiserver.nodes.pods.state_machine import EVICTED, PodStateMachine
 from apiserver.nodes.reports.pod_conditions import ConditionStatus, build_pod_conditions, preserve_timestamps
 from apiserver.nodes.reports.resizing import total_resources
 from apiserver.nodes.reports.restarts import restart_conditions
+from apiserver.nodes.reports.termination_messages import limit_to_share
 from apiserver.nodes.runtime import Container
 from apiserver.objects.meta import format_time
 
@@ -84,6 +85,8 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
         status |= {"podIP": address, "podIPs": [{"ip": address}]}
     for field, roles in FIELDS:
         trackers = machine.of_role(*roles)
+        if "init" not in roles:  # A kubelet keeps the order of the spec only for init containers.
+            trackers.sort(key=lambda tracker: tracker.name)
         if trackers:
             status[field] = [_container_status(machine, tracker, host.runtime) for tracker in trackers]
     if is_enabled("InPlacePodLevelResourcesVerticalScaling"):
@@ -171,9 +174,9 @@ def _mount(mount: Object) -> Object:
 def _states(machine: PodStateMachine, tracker: ContainerTracker, runtime: str) -> tuple[Object, Object]:
     """Returns the container's `state` and `lastState`."""
     current, before = tracker.current, tracker.previous
-    last = {"terminated": _terminated(before, runtime)} if before is not None else {}
+    last = {"terminated": _terminated(machine, before, runtime)} if before is not None else {}
     if current is not None and current.state == "exited":
-        exited = {"terminated": _terminated(current, runtime)}
+        exited = {"terminated": _terminated(machine, current, runtime)}
         if tracker.waiting is None or machine.is_terminating:
             return exited, last
         last = exited
@@ -188,7 +191,7 @@ def _states(machine: PodStateMachine, tracker: ContainerTracker, runtime: str) -
     return {"waiting": {"reason": "PodInitializing" if is_initializing else "ContainerCreating"}}, last
 
 
-def _terminated(exited: Container, runtime: str) -> Object:
+def _terminated(machine: PodStateMachine, exited: Container, runtime: str) -> Object:
     state: Object = {
         "exitCode": exited.exit_code,
         "reason": exited.reason or ("Error" if exited.exit_code else "Completed"),
@@ -196,7 +199,7 @@ def _terminated(exited: Container, runtime: str) -> Object:
         "finishedAt": format_time(exited.finished_s) if exited.finished_s else None,
     }
     if exited.message:
-        state["message"] = exited.message
+        state["message"] = limit_to_share(exited.message, len(machine.trackers))
     if exited.id:
         state["containerID"] = f"{runtime}://{exited.id}"
     return state

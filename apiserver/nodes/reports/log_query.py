@@ -28,6 +28,16 @@ def waiting_error(pod: str, container: str, reason: str) -> RejectedError:
     return RejectedError(400, f'container "{container}" in pod "{pod}" is waiting to start: {cause}')
 
 
+def unavailable_error(pod: str, container: str) -> RejectedError:
+    """Returns the error for a log request for a pod that the kubelet has rejected."""
+    return RejectedError(400, f'container "{container}" in pod "{pod}" is not available')
+
+
+def terminated_error(pod: str, container: str) -> RejectedError:
+    """Returns the error for a log request for a container whose pod has ended before the container could start."""
+    return RejectedError(400, f'container "{container}" in pod "{pod}" is terminated')
+
+
 class LogQuery(NamedTuple):
     """The fields of PodLogOptions.
 

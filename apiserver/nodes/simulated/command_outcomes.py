@@ -52,6 +52,8 @@ MAX_ALTERNATIVES = 8
 """How many unknown conditions of a failing script are tried with the opposite status. Each try interprets the script."""
 MAX_EPHEMERAL_COST = MAX_COST // 4
 """The budget of a pod's ephemeral containers. It is separate, so that adding one changes no other prediction."""
+ROUNDING_S = 1e-6
+"""More than the error of a float that holds the seconds since the epoch."""
 
 COMMAND = "command"
 PROBES = ("startupProbe", "readinessProbe", "livenessProbe")
@@ -97,6 +99,7 @@ class Prediction(NamedTuple):
         cost: What the prediction has spent of its budget.
         abandoned_s: The time after its start at which a limit has ended the interpretation; inf if none has.
         hosts: The host names that it looks up.
+        writes_message: Whether it writes to the container's terminationMessagePath.
     """
 
     end: Exit
@@ -106,6 +109,7 @@ class Prediction(NamedTuple):
     cost: int = 0
     abandoned_s: float = inf
     hosts: tuple[str, ...] = ()
+    writes_message: bool = False
 
 
 Predictions = Mapping[str, Prediction]
@@ -156,6 +160,7 @@ class _ContainerFacts(NamedTuple):
     max_expansion: int
     inputs: Inputs
     has_secrets: bool
+    message_path: str | None
 
 
 # What the spec tells --------------------------------------------------------------------------------------------------
@@ -186,6 +191,8 @@ def environment_of(
     Raises RuntimeFailure if the expansion of the variables is too large.
     """
     facts = _read_facts(pod, container, inputs)
+    if command:
+        facts = facts._replace(message_path=None)  # Only the container's own command leaves a termination message.
     return _build_environment(facts._replace(commands=(*facts.commands, ("exec", tuple(command)))), started_s)
 
 
@@ -227,6 +234,7 @@ def _read_facts(pod: Object, container: Object, inputs: Inputs) -> _ContainerFac
         max_expansion=max_expansion_of(pod),
         inputs=inputs,
         has_secrets=_has_secrets(container, inputs),
+        message_path=container.get("terminationMessagePath"),
     )
 
 
@@ -250,7 +258,9 @@ def _expand_spec_variables(facts: _ContainerFacts) -> dict[str, str]:
 def _build_environment(facts: _ContainerFacts, started_s: float | None = None) -> Environment:
     inputs = facts.inputs
     variables = _expand_spec_variables(facts) if inputs.variables is None else dict(inputs.variables)
-    environment = Environment(facts.image, variables, facts.has_other_variables, facts.hostname, started_s)
+    environment = Environment(
+        facts.image, variables, facts.has_other_variables, facts.hostname, started_s, message_path=facts.message_path
+    )
     if facts.has_secrets:
         texts = [word for _, words in facts.commands for word in words]
         texts += [variable.value for variable in facts.variables]
@@ -360,7 +370,7 @@ def _predict_within_budget(containers: tuple[_ContainerFacts, ...], max_cost: in
             environment = since_start if role in (COMMAND, "postStart") else at_present
             if role in HOOKS:  # The kubelet expands no references in a hook.
                 predictions[role] = predict(words, environment, budget)
-            elif _is_command_line(words[0]) and not (role == COMMAND and facts.has_entrypoint):
+            elif is_command_line(words[0]) and not (role == COMMAND and facts.has_entrypoint):
                 predictions[role] = Prediction(START_ERROR)
             else:
                 if role in PROBES:
@@ -376,7 +386,7 @@ def _predict_within_budget(containers: tuple[_ContainerFacts, ...], max_cost: in
     return tuple(all_predictions)
 
 
-def _is_command_line(program: str) -> bool:
+def is_command_line(program: str) -> bool:
     """Returns whether the name of a program includes its arguments, as in the mistake `command: ["sleep 5"]`."""
     words = program.split(maxsplit=1)
     is_windows_path = "\\" in program.partition(" ")[0]  # such as C:\Program Files\app.exe
@@ -403,7 +413,8 @@ def predict(words: Sequence[str], environment: Environment, budget: Budget | Non
                 break
     end = Exit(result.after_s, result.exit_code)
     may_serve = result.may_serve and not result.exit_code
-    return Prediction(end, tuple(result.assumptions), may_serve, failing, budget.spent, result.abandoned_s, hosts)
+    assumptions, writes_message = tuple(result.assumptions), bool(result.message_outputs)
+    return Prediction(end, assumptions, may_serve, failing, budget.spent, result.abandoned_s, hosts, writes_message)
 
 
 def find_probe_failure(container: Object, predictions: Predictions, kind: str) -> Exit | None:
@@ -431,6 +442,20 @@ def predict_output(
     except RuntimeFailure:
         return []
     return _run(words, environment, budget, prediction.failing).outputs
+
+
+def predict_message(
+    pod: Object, container: Object, prediction: Prediction, inputs: Inputs, started_s: float, finished_s: float
+) -> str:
+    """Returns what a container's command has written to its terminationMessagePath between these times."""
+    try:
+        environment = environment_of(pod, container, started_s, inputs)
+        words = expand_command(pod, container, environment.variables)
+    except RuntimeFailure:
+        return ""
+    result = _run(words, environment, Budget(), prediction.failing)
+    # Times since the epoch are rounded, and the last write often has the very time of the exit.
+    return result.message_at(finished_s - started_s + ROUNDING_S).replace(UNKNOWN, "<unknown>")
 
 
 def _run(words: Sequence[str], environment: Environment, budget: Budget, failing: str = "") -> Result:

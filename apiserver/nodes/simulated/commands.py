@@ -35,6 +35,7 @@ from apiserver.nodes.simulated.callbacks import (
     call_in_thread,
     reject_awaitable,
 )
+from apiserver.nodes.simulated.command_outcomes import is_command_line
 from apiserver.nodes.simulated.container_logs import check_started, find_container
 from apiserver.nodes.simulated.processes import MAX_STDIN_BYTES, Program, SimulatedProcess, Stdin
 from apiserver.nodes.streaming import serve_command
@@ -82,28 +83,37 @@ async def run_command(
         return await serve_command(request, call)
 
     if not command:
-        raise RejectedError(400, "you must specify at least one command for the container")
+        return await _serve_start_error(request, "args must not be empty")
     spec, has_terminal = find_container(pod, container), request.query.get("tty") == "1"
+    lacks_programs = _IMAGES_WITHOUT_PROGRAMS.search(spec.get("image", ""))
+    if is_command_line(command[0]) or (lacks_programs and command[0] != "/pause"):
+        return await _serve_start_error(request, f'exec: "{command[0]}": executable file not found in $PATH')
     try:
         environment = await build_environment(pod, spec, command, has_stdin)
     except RuntimeFailure as error:
         raise RejectedError(400, error.message) from None
     budget = shell.Budget(MAX_PARTIAL_INPUT_COST if has_stdin else shell.MAX_COST)
     result = shell.run_command(command, environment, shell.Input(is_complete=not has_stdin), budget=budget)
-    has_programs = not _IMAGES_WITHOUT_PROGRAMS.search(spec.get("image", ""))
     is_postponed = has_stdin and budget.is_used_up
-    if has_programs and not is_postponed and (problem := _find_problem(result)):
+    if not lacks_programs and not is_postponed and (problem := _find_problem(result)):
         raise RejectedError(400, problem)
     if has_terminal and has_stdin and result.after_s == inf:
         raise RejectedError(400, f"simulated pods have no interactive terminal; {REAL_PODS_HINT}")
 
     async def interpret() -> SimulatedProcess:
-        if not has_programs and command[0] != "/pause":
-            raise RuntimeFailure("", f'exec: "{command[0]}": executable file not found in $PATH')
         program = InterpretedCommand(command, environment, None if is_postponed else result, budget, clock)
         return SimulatedProcess(program, container_exit, has_stdin=has_stdin, has_terminal=has_terminal)
 
     return await serve_command(request, interpret)
+
+
+async def _serve_start_error(request: web.BaseRequest, message: str) -> web.StreamResponse:
+    """A runtime starts a command only after the upgrade, so the error arrives in the stream."""
+
+    async def fail() -> SimulatedProcess:
+        raise RuntimeFailure("", message)
+
+    return await serve_command(request, fail)
 
 
 def _find_problem(result: shell.Result) -> str:

@@ -21,9 +21,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from math import inf
 from typing import NamedTuple
 
-from apiserver.client import Object, TimerClock
+from apiserver.client import Object, TimerClock, is_finished
 from apiserver.nodes.reports.assumptions import Outcome, build_assumption
-from apiserver.nodes.reports.log_query import RejectedError, waiting_error
+from apiserver.nodes.reports.log_query import RejectedError, terminated_error, unavailable_error, waiting_error
 from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE
 from apiserver.nodes.simulated.behaviors import Behavior, explain_unknown_outcome
 from apiserver.nodes.simulated.callbacks import LogCall, LogFunction
@@ -170,6 +170,12 @@ class ContainerLogs:
         run.log.has_test_lines = True
         run.log.write(lines, self._clock.now_s(), Writer.TEST)
         return True
+
+    def read_running(self, pod: Object, container: str) -> bytes:
+        """Returns what a running container has written so far. It calls no callback, because no client has asked."""
+        run_id = find_running(pod, container)
+        run = None if run_id is None else self._find_run(pod, container, run_id)
+        return b"" if run is None else b"".join(line.encode(timestamps=False) for line in run.log.lines)
 
     def _find_run(self, pod: Object, name: str, run_id: RunId) -> _Run | None:
         """Returns a run in the pod's status, and builds its log if necessary. None if a later status lacks the run."""
@@ -318,12 +324,17 @@ def check_started(pod: Object, container: str, *, previous: bool) -> Object:
     status = _find_status(pod, container)
     if container not in container_names(pod):
         raise RejectedError(404, f"container not found: {container}")
+    name = pod["metadata"]["name"]
+    if status is None and is_finished(pod):
+        raise unavailable_error(name, container)
     waiting = ((status or {}).get("state") or {}).get("waiting")
     if status is None or (waiting is not None and not previous and not (status.get("lastState") or {})):
-        raise waiting_error(pod["metadata"]["name"], container, (waiting or {}).get("reason") or "")
+        raise waiting_error(name, container, (waiting or {}).get("reason") or "")
     if previous and not (status.get("lastState") or {}).get("terminated"):
-        name = pod["metadata"]["name"]
         raise RejectedError(400, f'previous terminated container "{container}" in pod "{name}" not found')
+    terminated = (status.get("state") or {}).get("terminated") or {}
+    if terminated.get("reason") == "ContainerStatusUnknown" and not status.get("lastState"):
+        raise terminated_error(name, container)
     return status
 
 

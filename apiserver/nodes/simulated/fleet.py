@@ -155,10 +155,11 @@ class Fleet:
             self._informers, self._pods, self._sources, references, self._clock, self._nodes.allocatable_of,
             self._inputs_changed,
         )  # fmt: skip
+        self._logs = ContainerLogs(self._clock, self._find_behaviors, self._inputs.find)
         context = RunContext(
             client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
-            nodes, self._inputs, self.rules.on_evicted, gate,
+            nodes, self._inputs, self._logs.read_running, self.rules.on_evicted, gate,
         )  # fmt: skip
         self._runs = PodRuns(context, Random(seed).random, self._find_behaviors, self._pods.owned_by)
         self._pods.store.add_index(
@@ -166,7 +167,6 @@ class Fleet:
         )
         self._node_objects = nodes
         nodes.add_handler(on_add=self._node_added, on_update=self._node_updated)
-        self._logs = ContainerLogs(self._clock, self._find_behaviors, self._inputs.find)
         self.save_logs, self.restore_logs = self._logs.save, self._logs.restore
         self._requests = KubeletRequests()
         self._socket = socket or KubeletSocket()
@@ -337,15 +337,20 @@ class Fleet:
             self._runs.restore(pod, node)  # The pod may look steady, although its liveness probe now fails.
 
     def _find_rejection(self, pod: Object) -> ActionFailure | None:
-        """Kubelet admission: rejects an unsafe sysctl, a taken host port, or an unscheduled pod that does not fit."""
+        """Kubelet admission. A pod that has been admitted stays so, even if the labels of its node change."""
+        name = pod["spec"]["nodeName"]
+        node = self._node_objects.get(name)
+        if node is None or (pod.get("status") or {}).get("startTime"):
+            return None
         if forbidden := find_forbidden_sysctl(pod):
             return ActionFailure(*forbidden)
-        if find_condition(pod, "PodScheduled") is not None and not host_ports(pod["spec"]):
-            return None
-        node = pod["spec"]["nodeName"]
-        allocatable = self._nodes.allocatable_of(node)
-        earlier = [other for other in self._pods_on(node) if _takes_precedence(other, pod)]
-        rejection = find_rejection(pod, earlier, allocatable) if allocatable else None
+        is_scheduled = find_condition(pod, "PodScheduled") is not None
+        if is_scheduled and pod["spec"].get("schedulerName") == "default-scheduler" and not host_ports(pod["spec"]):
+            # The scheduler has checked the resources. To add them up again would cost a pass over the node's pods.
+            rejection = find_rejection(pod, node, (), {})
+        else:
+            earlier = [other for other in self._pods_on(name) if _takes_precedence(other, pod)]
+            rejection = find_rejection(pod, node, earlier, self._nodes.allocatable_of(name))
         return None if rejection is None else ActionFailure(*rejection)
 
     def _check_running(self) -> None:

@@ -54,17 +54,21 @@ from apiserver.nodes.reports.assumptions import (
     build_assumption,
 )
 from apiserver.nodes.reports.pod_conditions import preserve_timestamps
+from apiserver.nodes.reports.termination_messages import build_termination_message
 from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
 from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, explain_unknown_outcome, validate_annotations
 from apiserver.nodes.simulated.command_outcomes import (
+    COMMAND,
+    NO_INPUTS,
     START_ERROR,
     Exit,
     Predictions,
     environment_of,
     expand_command,
     find_probe_failure,
+    predict_message,
 )
 from apiserver.nodes.simulated.container_inputs import ContainerInputs
 from apiserver.nodes.simulated.evictions import Eviction
@@ -110,6 +114,8 @@ class RunContext(NamedTuple):
     assumptions: AssumptionRecord
     nodes: Informer
     inputs: ContainerInputs
+    # Returns the log of a running container, given its pod and its name.
+    read_log: Callable[[Object, str], bytes]
     # Called when the eviction of a pod begins.
     on_evicted: Callable[[Object], None]
     gate: StateGate | None = None
@@ -493,9 +499,10 @@ class PodRun:
         for container in containers:
             _, exit_code, reason = self._exit_of(container)
             self._stages.pop(container.id, None)
-            message = annotation_of(self.state_machine.pod, TERMINATION_MESSAGE)
             if reason == START_ERROR.reason:
                 message = _describe_missing_program(self.state_machine.trackers[container.name].spec["command"])
+            else:
+                message = self._build_termination_message(container, exit_code, now_s)
             assumed = self._behaviors[container.name].assumed
             has_exited_by_itself = now_s >= container.started_s + self._behaviors[container.name].end.after_s
             if assumed is not None and has_exited_by_itself:
@@ -517,6 +524,21 @@ class PodRun:
             visible_s = max(visible_s, EXIT_VISIBLE_S)
         if visible_s and not was_terminating:
             self._pace.enter_state(now_s + visible_s, pauses=True)
+
+    def _build_termination_message(self, container: Container, exit_code: int, now_s: float) -> str:
+        """Returns the message of a container that exits now. The annotation replaces what its command has written."""
+        pod, name = self.state_machine.pod, container.name
+        spec, prediction = self.state_machine.trackers[name].spec, self._behaviors[name].predictions.get(COMMAND)
+        written = annotation_of(pod, TERMINATION_MESSAGE)
+        if not written and prediction is not None and prediction.writes_message:
+            inputs = self._context.inputs.find(pod).get(name, NO_INPUTS)
+            written = predict_message(pod, spec, prediction, inputs, container.started_s, now_s)
+
+        def read_log() -> bytes:
+            # The informer may not have the status yet in which the container runs.
+            return self._context.read_log({**pod, "status": self._status.status}, name)
+
+        return build_termination_message(spec, exit_code, "", written.encode("utf-8", "replace"), read_log)
 
     def _report_containers(self, now_s: float) -> None:
         """Reports the containers and their probe results to the state machine."""

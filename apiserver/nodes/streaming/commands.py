@@ -56,15 +56,16 @@ async def serve_command(request: web.BaseRequest, start: Start) -> web.StreamRes
 
     If the client disconnects, the command gets the input that has arrived and keeps running. Its output is discarded.
     """
-    return await _serve(request, start, is_command=True)
+    return await _serve(request, start, request.query.getall("command", []))
 
 
 async def serve_attached(request: web.BaseRequest, start: Start) -> web.StreamResponse:
     """Serves an attach request for a running process. Input that arrived before a disconnect is still delivered."""
-    return await _serve(request, start, is_command=False)
+    return await _serve(request, start, None)
 
 
-async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) -> web.StreamResponse:
+async def _serve(request: web.BaseRequest, start: Start, command: list[str] | None) -> web.StreamResponse:
+    """Serves exec for a `command`, and attach for None."""
     wanted = _requested_streams(request.query)
     if not wanted - {"error", "resize"}:
         return web.Response(status=400, text="you must specify at least 1 of stdin, stdout, stderr")
@@ -77,7 +78,7 @@ async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) ->
             await channels.send_ready(min(CHANNELS.index(name) for name in wanted & {"stdout", "stderr", "error"}))
             streams = {name: stream for name, stream in zip(CHANNELS, channels.streams, strict=True) if name in wanted}
             encode = encode_status if protocol.startswith("v") else encode_message
-            await run_while_reading(channels, _connect(streams, start, encode, is_command=is_command))
+            await run_while_reading(channels, _connect(streams, start, encode, command))
             await socket.close()
             return socket.response
         case "spdy/3.1":
@@ -85,7 +86,7 @@ async def _serve(request: web.BaseRequest, start: Start, *, is_command: bool) ->
                 return reject_protocol(request, SPDY_PROTOCOLS)
             connection = await upgrade_to_spdy(request, protocol)
             session = SpdySession(connection)
-            await run_while_reading(session, _accept_and_connect_streams(wanted, session, start, is_command=is_command))
+            await run_while_reading(session, _accept_and_connect_streams(wanted, session, start, command))
             await connection.close_gracefully()
             return connection.response
     return web.Response(status=400, text="the client has to upgrade the connection to a WebSocket or to SPDY/3.1")
@@ -98,7 +99,7 @@ def _requested_streams(query: Mapping[str, str]) -> set[str]:
 
 
 async def _accept_and_connect_streams(
-    wanted: set[str], session: SpdySession, start: Start, *, is_command: bool
+    wanted: set[str], session: SpdySession, start: Start, command: list[str] | None
 ) -> None:
     """Waits until the client has opened its streams, and connects them to the process."""
     streams: dict[str, Stream] = {}
@@ -107,24 +108,25 @@ async def _accept_and_connect_streams(
             if (stream := await session.accept()) is None:
                 return
             streams[stream.headers.get("streamtype", "")] = stream
-    await _connect(streams, start, encode_status, is_command=is_command)
+    await _connect(streams, start, encode_status, command)
 
 
 async def _connect(
-    streams: Mapping[str, Stream], start: Start, encode: Callable[[Status], bytes], *, is_command: bool
+    streams: Mapping[str, Stream], start: Start, encode: Callable[[Status], bytes], command: list[str] | None
 ) -> None:
     """Connects the streams to the process. `encode` serializes the result for the client."""
     status: Status = {"metadata": {}, "status": "Success"}
     try:
         process = await start()
         try:
-            code = await _copy(streams, process, stops_on_disconnect=not is_command)
+            code = await _copy(streams, process, stops_on_disconnect=command is None)
         finally:
             await process.close()
-        if code and is_command:
-            status = _exit_status(code)
+        if code and command is not None:
+            status = _exit_status(command, code)
     except RuntimeFailure as failure:
-        status |= {"status": "Failure", "reason": "InternalError", "message": failure.message, "code": 500}
+        action = "attaching to" if command is None else "executing command in"
+        status = _error_status(f"error {action} container: {failure.message}")
     await streams["error"].write(encode(status))
     for stream in streams.values():
         await stream.close()
@@ -204,11 +206,24 @@ def encode_message(status: Status) -> bytes:
     return str(status.get("message", "")).encode()
 
 
-def _exit_status(code: int) -> Status:
+def _error_status(cause: str) -> Status:
+    return {
+        "metadata": {},
+        "status": "Failure",
+        "reason": "InternalError",
+        "message": f"Internal error occurred: {cause}",
+        "details": {"causes": [{"message": cause}]},
+        "code": 500,
+    }
+
+
+def _exit_status(command: list[str], code: int) -> Status:
+    """The message has the words of containerd."""
+    cause = f"error executing command [{' '.join(command)}], exit code {code}"
     return {
         "metadata": {},
         "status": "Failure",
         "reason": "NonZeroExitCode",
-        "message": f"command terminated with non-zero exit code: exit status {code}",
+        "message": f"command terminated with non-zero exit code: {cause}",
         "details": {"causes": [{"reason": "ExitCode", "message": str(code)}]},
     }

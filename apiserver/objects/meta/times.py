@@ -14,6 +14,10 @@ from functools import lru_cache
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _RFC3339 = re.compile(r"\d{4}-\d{2}-\d{2}T(\d\d?:\d{2}:\d{2})(?:[.,](\d+))?(?:(Z)|([+-])(\d{2}):(\d{2}))", re.ASCII)
+_LAYOUT_ELEMENTS = (
+    ("2006", r"\d{4}"), ("-", "-"), ("01", r"\d\d"), ("-", "-"), ("02", r"\d\d"), ("T", "T"),
+    ("15", r"\d\d?"), (":", ":"), ("04", r"\d\d"), (":", ":"), ("05", r"\d\d(?:[.,]\d+)?"),
+)  # fmt: skip
 
 _MICROS = re.compile(r"[.,]\d{6}", re.ASCII)
 _CANONICAL_MICROS = re.compile(r"\.\d{6}Z", re.ASCII)
@@ -62,7 +66,8 @@ def parse_time(text: str, layout: str = "2006-01-02T15:04:05Z07:00") -> float:
         valid = _RFC3339.match(text)
         if valid is not None:
             raise ValueError(f'parsing time "{text}": extra text: "{text[valid.end() :]}"')
-        raise ValueError(f'parsing time "{text}" as "{layout}": cannot parse "{text}" as "2006"')
+        rest, element = _find_mismatch(text)
+        raise ValueError(f'parsing time "{text}" as "{layout}": cannot parse "{rest}" as "{element}"')
     if len(text) == 20 and text[-1] == "Z":  # hot path: the canonical form, whose age each row of a table shows
         try:
             return datetime.fromisoformat(text).timestamp()
@@ -78,6 +83,16 @@ def parse_time(text: str, layout: str = "2006-01-02T15:04:05Z07:00") -> float:
         raise ValueError(f'parsing time "{text}": {error}') from None
     micros = int(fraction.ljust(9, "0")[:6]) if fraction else 0
     return (moment - _EPOCH).total_seconds() + micros / 1_000_000
+
+
+def _find_mismatch(text: str) -> tuple[str, str]:
+    """Returns the rest of an invalid timestamp from its first error, and the element of Go's layout that is expected there."""
+    for element, pattern in _LAYOUT_ELEMENTS:
+        match = re.match(pattern, text, re.ASCII)
+        if match is None:
+            return text, element
+        text = text[match.end() :]
+    return text, "Z07:00"
 
 
 @lru_cache(maxsize=4096)

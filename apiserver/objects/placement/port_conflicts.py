@@ -12,8 +12,6 @@ from apiserver.objects.meta import Object
 HostPort = tuple[str, str, int]
 """A host port: (address, protocol, port)."""
 ANY_ADDRESS = "0.0.0.0"
-PORT_CONFLICT = ("NodePorts", "Predicate NodePorts failed: node(s) didn't have free ports for the requested pod ports")
-"""Reason and message in the status of a pod that the kubelet rejects. Upstream: pkg/kubelet/lifecycle/predicate.go."""
 
 
 def host_ports(spec: Object) -> tuple[HostPort, ...]:

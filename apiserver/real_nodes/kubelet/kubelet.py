@@ -103,6 +103,7 @@ class Kubelet:
         self._max_log_bytes = max_log_bytes
         self._assumptions = assumptions or AssumptionRecord()
         self._list_network_pods = list_network_pods
+        self._node: Object = {"metadata": {"name": identity.name, "labels": dict(identity.labels)}}  # as last seen
         self._contents: dict[str, PodContents] = {}
         self._mirrors: set[str] = set()  # The UIDs of mirror pods, which never run, even if they lose their annotation.
 
@@ -159,6 +160,8 @@ class Kubelet:
         self.registered.set()
         informers = InformerFactory(self._client, self._clock)
         self._pods = informers.informer("pods", field_selector=f"spec.nodeName={self._identity.name}")
+        nodes = informers.informer("nodes", field_selector=f"metadata.name={self._identity.name}")
+        nodes.add_handler(on_change=self._node_changed)
         services = informers.informer("services")
         view = RuntimeView(self.runtime, self._clock, self._runtime_changed)
         runtime_name, _ = await self.runtime.version()
@@ -192,6 +195,9 @@ class Kubelet:
 
     # ------------------------------------------------------------------------------------------------ changes
 
+    def _node_changed(self, node: Object) -> None:
+        self._node = node
+
     def _pod_changed(self, pod: Object) -> None:
         uid = pod["metadata"]["uid"]
         worker = self.workers.get(uid)
@@ -207,7 +213,8 @@ class Kubelet:
         if uid in self._contents:
             self._check_resize(worker, pod)
         elif not worker.state_machine.is_over:
-            rejection = find_unsupported(pod) or find_rejection(pod, self._other_pods(uid), self._allocatable())
+            others = self._other_pods(uid)
+            rejection = find_unsupported(pod) or find_rejection(pod, self._node, others, self._allocatable())
             if rejection is not None:
                 worker.state_machine.reject(ActionFailure(*rejection))
             else:

@@ -14,16 +14,10 @@ from pathlib import Path
 from typing import BinaryIO
 
 from apiserver.client import Object, TimerClock
+from apiserver.nodes.reports import termination_messages
 from apiserver.nodes.reports.log_query import LogQuery
+from apiserver.nodes.runtime import Container
 from apiserver.objects.meta import parse_time
-
-MAX_MESSAGE = 4096
-MAX_LOG = 2048
-MAX_LOG_LINES = 80
-"""The kubelet's MaxContainerTerminationMessageLength, …LogLength and …LogLines.
-
-Only the end of a longer message is kept.
-"""
 
 CHUNK_BYTES = 256 * 1024
 """How much of a log is read and parsed at once. It bounds how long the event loop is blocked."""
@@ -135,21 +129,27 @@ def rotate(path: Path, now: str, max_bytes: int = MAX_FILE_BYTES) -> bool:
     return True
 
 
-def read_termination_message(path: Path, log_file: Path, spec: Object, exit_code: int) -> str:
-    """Returns the termination message from the file at `path`, or ""."""
-    message = _read_last_bytes(path, MAX_MESSAGE)
-    if message or not exit_code or spec.get("terminationMessagePolicy") != "FallbackToLogsOnError":
-        return message
-    # A line of the log is `TIME STREAM F|P TEXT`; the first line that was read may be incomplete.
-    lines = [line.split(" ", 3) for line in _read_last_bytes(log_file, 2 * MAX_LOG).splitlines()]
-    contents = [fields[3] + ("\n" if fields[2] == "F" else "") for fields in lines if len(fields) == 4]
-    return "".join(contents[-MAX_LOG_LINES:])[-MAX_LOG:]
+def read_termination_message(path: Path, log_file: Path, spec: Object, exited: Container) -> str:
+    """Returns the message of a container that has exited, or "". `path` is the file that was mounted for it."""
+
+    def read_end_of_log() -> bytes:
+        try:
+            with log_file.open("rb") as file:
+                file.seek(_find_tail(file, termination_messages.MAX_LOG_LINES, CHUNK_BYTES))
+                return _Formatter(LogQuery()).format(file.read())
+        except OSError:
+            return b""
+
+    from_file = _read_last_bytes(path, termination_messages.MAX_FILE_BYTES)
+    return termination_messages.build_termination_message(
+        spec, exited.exit_code, exited.message, from_file, read_end_of_log
+    )
 
 
-def _read_last_bytes(path: Path, size: int) -> str:
+def _read_last_bytes(path: Path, size: int) -> bytes:
     try:
         with path.open("rb") as file:
             file.seek(max(path.stat().st_size - size, 0))
-            return file.read(size).decode("utf-8", "replace")
+            return file.read(size)
     except OSError:
-        return ""
+        return b""

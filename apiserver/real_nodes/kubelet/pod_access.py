@@ -15,7 +15,13 @@ from typing import NamedTuple
 from aiohttp import web
 
 from apiserver.client import TimerClock
-from apiserver.nodes.reports.log_query import RejectedError, read_log_query, waiting_error
+from apiserver.nodes.reports.log_query import (
+    RejectedError,
+    read_log_query,
+    terminated_error,
+    unavailable_error,
+    waiting_error,
+)
 from apiserver.nodes.runtime import AttachedStreams, ResourceUsage, Runtime, RuntimeFailure
 from apiserver.nodes.streaming import send_text, serve_attached, serve_command, serve_ports
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
@@ -142,8 +148,12 @@ def _find_log(pod: PodWorker, container: str, *, previous: bool = False) -> Path
         raise RejectedError(404, f"container not found: {container}")
     run = pod.find_run(container, previous=previous)
     name = pod.state_machine.pod["metadata"]["name"]
+    if pod.state_machine.is_rejected:
+        raise unavailable_error(name, container)
     if run is None and previous:
         raise RejectedError(400, f'previous terminated container "{container}" in pod "{name}" not found')
+    if run is None and pod.state_machine.is_over and not pod.state_machine.of_role("init", "sidecar"):
+        raise terminated_error(name, container)  # With init containers, the status goes on to say PodInitializing.
     if run is None:
         waiting = pod.state_machine.trackers[container].waiting
         raise waiting_error(name, container, waiting.reason if waiting is not None else "")

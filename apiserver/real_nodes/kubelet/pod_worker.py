@@ -446,4 +446,4 @@ class PodWorker:
         if exited.id in self._messages or tracker is None:
             return self._messages.get(exited.id, "")
         path, log_file = self._message_file(exited.name, exited.attempt), self._log_file(exited.name, exited.attempt)
-        return read_termination_message(path, log_file, tracker.spec, exited.exit_code)
+        return read_termination_message(path, log_file, tracker.spec, exited)

@@ -45,24 +45,15 @@ MAX_REJECTION_BYTES = 64 * 1024
 def choose_container(pod: Object, requested: str) -> str:
     """Returns `requested`, or the pod's only container if `requested` is "". Raises BadRequest if it is missing or ambiguous."""
     spec, name = pod["spec"], pod["metadata"]["name"]
-    containers = [c["name"] for c in spec.get("containers") or ()]
-    other_containers = {
-        "init containers": [c["name"] for c in spec.get("initContainers") or ()],
-        "ephemeral containers": [c["name"] for c in spec.get("ephemeralContainers") or ()],
-    }
+    fields = ("initContainers", "containers", "ephemeralContainers")
+    names = [container["name"] for field in fields for container in spec.get(field) or ()]
     if requested:
-        if requested in containers or any(requested in names for names in other_containers.values()):
+        if requested in names:
             return requested
         raise bad_request(f"container {requested} is not valid for pod {name}")
-    if len(containers) == 1:
-        return str(containers[0])
-    message = f"a container name must be specified for pod {name}"
-    if containers:
-        message += f", choose one of: [{' '.join(containers)}]"
-        for container_type, names in other_containers.items():
-            if names:
-                message += f" or one of the {container_type}: [{' '.join(names)}]"
-    raise bad_request(message)
+    if len(spec["containers"]) == 1:
+        return str(spec["containers"][0]["name"])
+    raise bad_request(f"a container name must be specified for pod {name}, choose one of: [{' '.join(names)}]")
 
 
 def kubelet_socket_path(node: Object) -> str:

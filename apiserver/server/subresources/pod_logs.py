@@ -12,10 +12,10 @@ from __future__ import annotations
 from functools import partial
 from urllib.parse import quote, urlencode
 
-from apiserver.errors import Cause, StatusError, bad_request, invalid
+from apiserver.errors import Cause, bad_request, invalid
 from apiserver.objects.meta import forbidden, parse_time
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.server.http import Handlers, Request, RequestTarget, Response, parse_number
+from apiserver.server.http import Handlers, Request, RequestTarget, Response, parse_bool, parse_number
 from apiserver.server.registry import Registry
 from apiserver.server.subresources.kubelets import Kubelets, choose_container
 
@@ -28,14 +28,13 @@ _FORWARDED_PARAMETERS = (
     "sinceTime",
     "tailLines",
     "limitBytes",
-    "stream",
 )
 _PLAIN_TEXT_HEADERS = {"Content-Type": "text/plain", "X-Content-Type-Options": "nosniff"}
 
 
 async def get_log(kubelets: Kubelets, registry: Registry, request: Request, target: RequestTarget) -> Response:
     query = dict(request.query)
-    _check_options(query)
+    _check_options(query, target.name)
     stored = await registry.get(target.resource, target.namespace, target.name)
     container = choose_container(stored.obj, query.get("container", ""))
     node = stored.obj["spec"].get("nodeName")
@@ -43,7 +42,7 @@ async def get_log(kubelets: Kubelets, registry: Registry, request: Request, targ
         return Response(204, {})
     path = f"/containerLogs/{quote(target.namespace)}/{quote(target.name)}/{quote(container)}"
     for name in _FLAGS:
-        query[name] = "true" if query.get(name, "").lower() in ("true", "1", "t") else ""
+        query[name] = "true" if parse_bool(query, name) else ""
     parameters = urlencode([(name, query[name]) for name in _FORWARDED_PARAMETERS if query.get(name)])
     kubelet = await kubelets.find(node)
     url = f"{kubelet.url}{path}?{parameters}" if parameters else f"{kubelet.url}{path}"
@@ -61,10 +60,10 @@ async def get_log(kubelets: Kubelets, registry: Registry, request: Request, targ
 # Options --------------------------------------------------------------------------------------------------------------
 
 
-def _check_options(query: dict[str, str]) -> None:
+def _check_options(query: dict[str, str], pod: str) -> None:
     """Raises BadRequest for a value that is not a number, Invalid for numbers that are out of range."""
     numbers = {
-        field: parse_number(query, field) for field in ("sinceSeconds", "tailLines", "limitBytes") if query.get(field)
+        field: parse_number(query, field) for field in ("sinceSeconds", "tailLines", "limitBytes") if field in query
     }
     causes: list[Cause] = []
     if numbers.get("tailLines", 0) < 0:
@@ -72,17 +71,18 @@ def _check_options(query: dict[str, str]) -> None:
     if numbers.get("limitBytes", 1) < 1:
         causes.append(invalid_value("limitBytes", numbers["limitBytes"], "must be greater than 0"))
     if query.get("sinceSeconds") and query.get("sinceTime"):
-        causes.append(forbidden("", "at most one of `sinceTime` or `sinceSeconds` may be specified"))
+        causes.append(forbidden("[]", "at most one of `sinceTime` or `sinceSeconds` may be specified"))
     elif numbers.get("sinceSeconds", 1) < 1:
         causes.append(invalid_value("sinceSeconds", numbers["sinceSeconds"], "must be greater than 0"))
     if query.get("sinceTime"):
         try:
             parse_time(query["sinceTime"])
-        except (ValueError, StatusError):
-            message = f'parsing time "{query["sinceTime"]}" as "2006-01-02T15:04:05Z07:00": cannot parse it'
-            raise bad_request(message) from None
+        except ValueError as error:
+            raise bad_request(str(error)) from None
+    if "stream" in query:  # It needs the alpha gate PodLogsQuerySplitStreams, which is not supported.
+        causes.append(forbidden("stream", "may not be specified"))
     if causes:
-        raise invalid("", "PodLogOptions", "", causes)
+        raise invalid("", "PodLogOptions", pod, causes)
 
 
 def build_handlers(kubelets: Kubelets) -> Handlers:

@@ -19,6 +19,7 @@ from apiserver.nodes.simulated.shell.arithmetic import INTEGER
 from apiserver.nodes.simulated.shell.budget import Budget, LimitError
 from apiserver.nodes.simulated.shell.expansion import Expander
 from apiserver.nodes.simulated.shell.process import (
+    MESSAGE_FILE,
     STDERR,
     STDIN,
     STDOUT,
@@ -106,7 +107,19 @@ def run_command(
     outputs.sort(key=lambda output: output.after_s)
     exit_code = 0 if process.now_s == inf else process.status
     assumptions, hosts = list(run.assumptions), tuple(run.hosts)
-    return Result(process.now_s, exit_code, outputs, assumptions, run.guesses, run.may_serve, run.abandoned_s, hosts)
+    to_streams = [output for output in outputs if output.descriptor != MESSAGE_FILE]
+    to_message = tuple(output for output in outputs if output.descriptor == MESSAGE_FILE)
+    return Result(
+        process.now_s,
+        exit_code,
+        to_streams,
+        assumptions,
+        run.guesses,
+        run.may_serve,
+        run.abandoned_s,
+        hosts,
+        to_message,
+    )
 
 
 # Processes ------------------------------------------------------------------------------------------------------------
@@ -485,6 +498,8 @@ def _redirect(shell: Process, redirections: list[syntax.Redirection]) -> None:
             shell.files[descriptor] = shell.files[_DEVICES[target]]
         elif target == "/dev/null":
             shell.files[descriptor] = Input()
+        elif target == shell.run.environment.message_path and "<" not in operator:
+            shell.open_message_file(descriptor, appends=operator.endswith(">>"))
         elif operator == "<" and (text := shell.read_file(target)) is not None:
             shell.files[descriptor] = Input(text)
         else:

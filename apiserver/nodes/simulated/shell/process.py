@@ -18,6 +18,8 @@ from apiserver.nodes.simulated.shell.syntax import NAME, Command
 UNKNOWN = "\ud800"
 """Stands for text that is not known, such as the output of `./migrate`. No valid string has this lone surrogate."""
 STDIN, STDOUT, STDERR = 0, 1, 2
+MESSAGE_FILE = -1
+"""Stands for the file at the container's terminationMessagePath. An Output to it without text truncates the file."""
 MAX_COMMAND_CHARACTERS = 60
 """A longer command is truncated in a message."""
 MAX_HOST_CHARACTERS = 253
@@ -48,6 +50,7 @@ class Environment(NamedTuple):
         changes_s: The times at which a host or a file changes, in ascending order.
         public_texts: None, unless a variable or a file may hold the value of a Secret. Then an assumption shows only words
             that occur in these texts, such as the command as it is written in the pod's spec.
+        message_path: The container's terminationMessagePath, or None if what is written there would be lost.
     """
 
     image: str
@@ -59,6 +62,7 @@ class Environment(NamedTuple):
     files: History[Files] = ()
     changes_s: tuple[float, ...] = ()
     public_texts: tuple[str, ...] | None = None
+    message_path: str | None = None
 
 
 class Output(NamedTuple):
@@ -79,6 +83,7 @@ class Result(NamedTuple):
         may_serve: Whether an unknown program has run, which could also be a server that never exits.
         abandoned_s: The time at which a limit has ended the interpretation, so that the rest is unknown; else inf.
         hosts: The host names that a client has looked up.
+        message_outputs: What it writes to MESSAGE_FILE, in the order of time.
     """
 
     after_s: float
@@ -89,6 +94,19 @@ class Result(NamedTuple):
     may_serve: bool
     abandoned_s: float = inf
     hosts: tuple[str, ...] = ()
+    message_outputs: tuple[Output, ...] = ()
+
+    def message_at(self, after_s: float) -> str:
+        """Returns the content of MESSAGE_FILE at a time since the start."""
+        pieces: list[str] = []
+        for output in self.message_outputs:
+            if output.after_s > after_s:
+                break
+            if output.text:
+                pieces.append(output.text)
+            else:
+                pieces.clear()
+        return "".join(pieces)
 
 
 @dataclass
@@ -178,7 +196,7 @@ class Run:
 
 
 File = Input | int | list[str] | None
-"""An open file: an input, STDOUT or STDERR of the container, a pipe, or None for /dev/null."""
+"""An open file: an input, STDOUT, STDERR or MESSAGE_FILE of the container, a pipe, or None for /dev/null."""
 
 
 class Process:
@@ -277,6 +295,12 @@ class Process:
         elif isinstance(file, int) and text:
             self.run.budget.spend(items=1 + text.count("\n"))  # A log handles each line on its own.
             self.run.outputs.append(Output(self.now_s, file, text))
+
+    def open_message_file(self, descriptor: int, *, appends: bool) -> None:
+        self.files[descriptor] = MESSAGE_FILE
+        if not appends:
+            self.run.budget.spend(items=1)
+            self.run.outputs.append(Output(self.now_s, MESSAGE_FILE, ""))
 
     def write_unknown_output(self) -> None:
         """Tells a pipe or a command substitution that a command may have written to it. The log gets nothing."""

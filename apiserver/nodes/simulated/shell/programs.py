@@ -19,6 +19,7 @@ from apiserver.nodes.simulated.shell.network_clients import NETWORK_CLIENTS
 from apiserver.nodes.simulated.shell.process import (
     STDERR,
     STDIN,
+    STDOUT,
     UNKNOWN,
     Dialect,
     Input,
@@ -249,6 +250,21 @@ def _cat(process: Process, arguments: list[str]) -> int | None:
     return status
 
 
+def _tee(process: Process, arguments: list[str]) -> int | None:
+    """Copies a known input to the termination message, the only file whose content matters after a command."""
+    stdin, path = process.files.get(STDIN), process.run.environment.message_path
+    if arguments not in ([path], ["-a", path]) or not isinstance(stdin, Input) or not stdin.is_complete:
+        return None
+    if UNKNOWN in stdin.text:
+        return None
+    text, stdin.text = stdin.text, ""
+    process.write(text)
+    child = process.fork()
+    child.open_message_file(STDOUT, appends="-a" in arguments)
+    child.write(text)
+    return 0
+
+
 def _grep(process: Process, arguments: list[str]) -> int | None:
     """Searches a known text for a literal string. An empty text, as after a failed `curl`, matches no pattern at all."""
     options = list(takewhile(_GREP_FLAGS.fullmatch, arguments))
@@ -351,6 +367,7 @@ _PROGRAMS: dict[str, Callable[[Process, list[str]], int | None]] = {
     "printenv": _printenv,
     "date": _date,
     "seq": _seq,
+    "tee": _tee,
     "grep": _grep,
     **NETWORK_CLIENTS,
 }

@@ -24,7 +24,8 @@ from apiserver.protocols.upgrading import UpgradedConnection
 from apiserver.protocols.web_sockets import WebSocket
 from tests.waiting import WAIT_S
 
-FAILURE = "command terminated with non-zero exit code: exit status 3"
+SCRIPT = "head -c 5; echo oh >&2; exit 3"
+FAILURE = f"command terminated with non-zero exit code: error executing command [sh -c {SCRIPT}], exit code 3"
 
 
 class Messages(NamedTuple):
@@ -70,7 +71,7 @@ PORTS = ["", "v4.channel.k8s.io", "v4.base64.channel.k8s.io"]
 @pytest.mark.parametrize("messages", [*map(Messages, COMMANDS)], ids=lambda messages: messages.protocol or "none")
 def test_commands(kube, messages):
     """The first message is empty. Since version 4, the last one is a Status; before, it is the error message, if any."""
-    query = f"stdin=1&stdout=1&stderr=1&command=sh&command=-c&command={quote('head -c 5; echo oh >&2; exit 3')}"
+    query = f"stdin=1&stdout=1&stderr=1&command=sh&command=-c&command={quote(SCRIPT)}"
     received = {1: b"", 2: b"", 3: b""}
     with messages.connect(f"{kube.url}/api/v1/namespaces/default/pods/web/exec?{query}") as connection:
         messages.send(connection, 0, b"\xff\0abc")

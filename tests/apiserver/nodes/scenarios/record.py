@@ -1,0 +1,67 @@
+"""Records the responses of a real kubelet, behind a real kube-apiserver, in the scenarios of scenarios.py.
+
+    python -m tests.apiserver.nodes.scenarios.record KUBECONFIG [SCENARIO ...]
+
+It takes about five minutes, and needs a cluster to throw away: one node with the image `busybox:1` and without pods.
+With names of scenarios, it keeps the rest of the recording.
+"""
+
+from __future__ import annotations
+
+import json
+import ssl
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import kubernetes
+
+from tests.apiserver.nodes.scenarios.player import Player, Target
+from tests.apiserver.nodes.scenarios.scenarios import EXCLUSIVE_SCENARIOS, RECORDING, SCENARIOS
+
+CONCURRENT_SCENARIOS = 6
+"""A kubelet that is overloaded reports a state too late."""
+
+
+def record(target: Target, name: str) -> dict[str, Any]:
+    player = Player(target, name)
+    try:
+        (SCENARIOS | EXCLUSIVE_SCENARIOS)[name](player)
+    finally:
+        player.clean_up()
+    print(name, flush=True)
+    return player.observations
+
+
+def main(kubeconfig: str, *names: str) -> None:
+    client = kubernetes.config.new_client_from_config(kubeconfig)
+    api, settings = kubernetes.client.CoreV1Api(client), client.configuration
+    (node,) = api.list_node().items
+    tls = ssl.create_default_context(cafile=settings.ssl_ca_cert)
+    if settings.cert_file:
+        tls.load_cert_chain(settings.cert_file, settings.key_file)
+    headers = {"Authorization": next(iter(settings.api_key.values()))} if settings.api_key else {}
+    target = Target(settings.host, node.metadata.name, time.sleep, headers, tls)
+
+    scenarios = json.loads(RECORDING.read_text())["scenarios"] if names else {}
+    for group, concurrency in ((SCENARIOS, CONCURRENT_SCENARIOS), (EXCLUSIVE_SCENARIOS, 1)):
+        with ThreadPoolExecutor(concurrency) as pool:
+            results = {name: pool.submit(record, target, name) for name in group if name in names or not names}
+        for name, result in results.items():
+            api.delete_namespace(name)
+            if result.exception() is None:
+                scenarios[name] = result.result()
+            else:
+                print(f"{name} is not recorded: {result.exception()!r}", file=sys.stderr)
+        versions = node.status.node_info
+        recording = {
+            "kubelet": versions.kubelet_version,
+            "runtime": versions.container_runtime_version,
+            "scenarios": scenarios,
+        }
+        RECORDING.write_text(json.dumps(recording, indent=1) + "\n")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

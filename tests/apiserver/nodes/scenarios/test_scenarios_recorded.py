@@ -1,0 +1,47 @@
+"""A simulated node responds as a real kubelet did (record.py): logs, exec, the ends of a pod, and rejections."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from apiserver import LocalCluster
+from tests.apiserver.nodes.scenarios.player import Player, Target
+from tests.apiserver.nodes.scenarios.scenarios import EXCLUSIVE_SCENARIOS, RECORDING, SCENARIOS
+
+# docs/limits.md names these two differences.
+WORDS_OF_CONTAINERD = (
+    r"failed to (create containerd task|exec in container).*?failed: (unable to start container process: )?(?=exec:|args)"
+    r'|: unknown(?=")'
+)
+"""What containerd and runc write around the reason why a program cannot start."""
+UNKNOWN_PROGRAM = "running: exec?stdout=true&stderr=true nosuch"
+"""A simulated node does not know the programs of an image, so it rejects the request and invents no result."""
+
+RECORDED: dict[str, dict[str, Any]] = json.loads(re.sub(WORDS_OF_CONTAINERD, "", RECORDING.read_text()))["scenarios"]
+
+
+@pytest.fixture(scope="module")
+def target() -> Iterator[Target]:
+    with LocalCluster(nodes=1, time="manual", delays="realistic", version="1.34") as kube:
+        (node,) = kube.list("nodes")
+        target = Target(kube.url, node["metadata"]["name"], kube.advance)
+        Player(target, "setup").patch_node({"status": {"allocatable": {"pods": "3"}}}, "/status")  # quickly filled
+        yield target
+
+
+@pytest.mark.parametrize("name", SCENARIOS | EXCLUSIVE_SCENARIOS)
+def test_a_simulated_node_responds_as_recorded(target: Target, name: str):
+    player = Player(target, name)
+    try:
+        (SCENARIOS | EXCLUSIVE_SCENARIOS)[name](player)
+    finally:
+        player.clean_up()
+    expected = dict(RECORDED[name])
+    if expected.pop(UNKNOWN_PROGRAM, None):
+        assert player.observations.pop(UNKNOWN_PROGRAM).startswith("400 a simulated pod cannot run this command")
+    assert player.observations == expected

@@ -400,7 +400,7 @@ class Pods:
             optional: Whether the rule may evict no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
-            The rule. It waits for the first eviction, and ends when it has evicted the pods that were on nodes then.
+            The rule. It waits for the first eviction, and ends when the selected pods that were on nodes then have ended.
 
         Raises:
             ValueError: The resource is unknown, or a duration is negative.

@@ -382,6 +382,7 @@ class Fleet:
         uid = pod["metadata"]["uid"]
         address = (pod.get("status") or {}).get("podIP")
         if is_finished(pod):
+            self.rules.on_pod_ended(pod)
             node.pods.mark_reusable(uid)
             self._sizes.remove(pod)
             self._attachments.release(pod)
@@ -399,6 +400,7 @@ class Fleet:
     def _pod_deleted(self, pod: Object) -> None:
         self._logs.on_pod_deleted(pod)
         self._requests.on_pod_deleted(pod)
+        self.rules.on_pod_ended(pod)
         self._runs.remove(pod)
         self._inputs.remove(pod)
         self._sizes.remove(pod)

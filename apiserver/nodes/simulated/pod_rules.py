@@ -351,22 +351,30 @@ class PodRules:
             if faults is not None and rule.original in faults.unchecked and _affects(rule, pod):
                 self._record_hit(rule)
 
-    def on_evicted(self, pod: Object) -> None:
+    def on_evicted(self, pod: Object, eviction: Eviction) -> None:
         """Notes that the eviction of a pod has begun.
 
         From its first eviction on, a rule is only for the pods that are on nodes then, and it ends with the last of them.
         Otherwise a controller and the node would replace and evict pods in a hot loop.
         """
-        for rule in self._rules:
-            if rule.method != "evict" or not self._applies(rule, pod):
+        for rule in reversed(self._rules):
+            if rule.method != "evict" or rule.action.fields["eviction"] != eviction or not self._applies(rule, pod):
                 continue
             self._record_hit(rule)
             if rule not in self._victims:
                 victims = (other for other in self.list_pods() if self._applies(rule, other) and not is_finished(other))
                 self._victims[rule] = {victim["metadata"]["uid"] for victim in victims}
-            self._victims[rule].discard(pod["metadata"]["uid"])
-            if not self._victims[rule]:
-                asyncio.get_running_loop().call_soon(rule.stop)  # the end updates the simulation that has called us
+            return
+
+    def on_pod_ended(self, pod: Object) -> None:
+        """Notes that a pod has a terminal phase, or is gone.
+
+        Until then, its rule must last: no status shows an eviction in progress, so a node that recovers must begin it again.
+        """
+        for rule, victims in self._victims.items():
+            victims.discard(pod["metadata"]["uid"])
+            if not victims:
+                asyncio.get_running_loop().call_soon(rule.stop)  # the end updates the fleet that has called us
 
     def _applies(self, rule: PodRule, pod: Object) -> bool:
         if not rule.pods.covers(pod):

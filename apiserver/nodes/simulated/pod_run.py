@@ -117,7 +117,7 @@ class RunContext(NamedTuple):
     # Returns the log of a running container, given its pod and its name.
     read_log: Callable[[Object, str], bytes]
     # Called when the eviction of a pod begins.
-    on_evicted: Callable[[Object], None]
+    on_evicted: Callable[[Object, Eviction], None]
     gate: StateGate | None = None
 
 
@@ -369,7 +369,7 @@ class PodRun:
             return True
         if evictions:
             machine.evict(evictions[0].message, evictions[0].grace_s, now_s)
-            self._context.on_evicted(machine.pod)
+            self._context.on_evicted(machine.pod, evictions[0])
             return True
         for name, tracker in machine.trackers.items():
             if not tracker.image and self._find_image_failure(name) is None:

@@ -96,6 +96,37 @@ def test_the_replacements_are_spared(kube: LocalCluster):
     assert rule.is_over
 
 
+def test_an_eviction_begins_again_after_a_failure_of_the_node(kube: LocalCluster):
+    start(kube)
+    kube.pods().handle_term(exit_code=3, seconds=10)
+    rule = kube.pods().evict(grace_period_s=20)
+    kube.advance(2)
+    kube.node("node-0").fail()
+    kube.node("node-0").recover()
+    kube.advance(30)
+    assert status_of(kube).get("reason") == "Evicted"
+    assert rule.is_over
+
+
+def test_a_rule_ends_if_its_last_pod_is_deleted_instead(kube: LocalCluster):
+    start(kube)
+    kube.advance(20)
+    kube.create(pod("young"))
+    kube.wait("pod/young", "Ready")
+    rule = kube.pods().evict(seconds=10)
+    kube.advance(2)
+    assert not rule.is_over
+    kube.delete("pod/young")
+    kube.advance(2)
+    assert rule.is_over
+
+
+def test_an_eviction_counts_only_for_the_rule_that_has_caused_it(kube: LocalCluster):
+    start(kube)
+    with pytest.raises(UnusedFaultError), kube.pods().evict(seconds=1000), kube.pods().evict():
+        assert status_of(kube)["reason"] == "Evicted"
+
+
 @pytest.mark.parametrize("reason", ["critical", "exits first", "not yet due"])
 def test_a_rule_that_evicts_nothing_is_reported(kube: LocalCluster, reason: str):
     kube.pods().finish(seconds=5 if reason == "exits first" else 1000)

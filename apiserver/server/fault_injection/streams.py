@@ -18,6 +18,11 @@ MAX_HELD_BYTES = 64 * 1024 * 1024
 Beyond it the watch is terminated, as for a slow client. It is 16 times WATCH_BUFFER_BYTES, because a test holds events
 on purpose.
 """
+PAUSE_BYTES = 1024 * 1024
+"""With this much held back, the source of a log or an exec has to wait, as it would for a full TCP window.
+
+Such a stream cannot be resumed, so what is released at once must stay well below WATCH_BUFFER_BYTES.
+"""
 
 
 class CutBody:
@@ -116,6 +121,8 @@ class DelayingSink:
         self._held: deque[EncodedLines | None] = deque()  # None stands for the end of the stream
         self._bytes = 0
         self._timers: deque[TimerHandle] = deque()
+        self._has_room = asyncio.Event()
+        self._has_room.set()
 
     @property
     def has_events(self) -> bool:
@@ -129,11 +136,14 @@ class DelayingSink:
         if self._bytes + len(lines.data) > MAX_HELD_BYTES:
             return False
         self._bytes += len(lines.data)
+        if lines.is_fragment and self._bytes >= PAUSE_BYTES:
+            self._has_room.clear()
         self._count(lines.count)
         self._enqueue(lines)
         return True
 
     async def drain(self) -> None:
+        await self._has_room.wait()
         await self._sink.drain()
 
     def finish(self) -> None:
@@ -154,6 +164,8 @@ class DelayingSink:
             self._sink.finish()
             return
         self._bytes -= len(lines.data)
+        if self._bytes < PAUSE_BYTES:
+            self._has_room.set()
         if self._sink.deliver(lines):
             return
         if lines.is_fragment:  # the client may have received only a part of an event
@@ -179,6 +191,7 @@ class DelayingSink:
         self._timers.clear()
         self._held.clear()
         self._bytes = 0
+        self._has_room.set()
 
 
 class OpenStream:
@@ -201,7 +214,7 @@ class OpenStream:
         self.request = request
         self.is_watch = request.info.verb == "watch"
         self.on_delivery: Callable[[], None] | None = None
-        self._farewell = b"" if response.tunnel is None else response.tunnel.farewell
+        self._tunnel = response.tunnel
         media = PROTOBUF if response.headers.get("Content-Type", "").startswith(PROTOBUF) else "application/json"
         self._format = ResponseFormat(media=media)
         self._stream = stream
@@ -277,7 +290,20 @@ class OpenStream:
 
     def end(self) -> None:
         """Terminates the stream without an error."""
-        self._finish_with(self._farewell)
+        if self._tunnel is None:
+            self._finish_with(b"")
+        elif self._tunnel.farewell:
+            self._finish_with(self._tunnel.farewell)
+        else:
+            self._finish(self._disconnect)
+
+    def _disconnect(self, sink: StreamSink) -> None:
+        """Ends an upgraded connection whose client learns of the end only from the connection itself, as with SPDY."""
+        sink.finish()
+        # TLS cannot be half closed. So the relay would wait for the client to disconnect, and the client for more output.
+        transport = self.request.transport
+        if transport is not None and not transport.can_write_eof():
+            transport.close()
 
     def fail(self, error: StatusError) -> None:
         """Terminates the watch with an ERROR event."""

@@ -166,6 +166,9 @@ class Call:
         await self._kube.settle()
         return self.seen
 
+    async def wait_for_end(self) -> None:
+        await self._task
+
     async def __aexit__(self, *_: object) -> None:
         self._task.cancel()
         with suppress(asyncio.CancelledError):
@@ -299,3 +302,17 @@ async def test_a_stream_of_a_failed_node_is_closed_when_its_client_leaves(kube: 
     await kube.settle()
     with pytest.raises(UnusedFaultError):
         await kube.drop_watches(resource=KINDS[kind].resource)
+
+
+@in_cluster_loop
+async def test_a_silent_log_loses_nothing_of_a_large_output(kube: AsyncLocalCluster):
+    pod = await start_pod(kube)
+    lines = ["x" * 1_000_000] * 9  # more than the server buffers for a client
+    call = Call(kube, KINDS["followed log"], pod)
+    async with call as seen:
+        async with await kube.silence_connections(resource="pods/log"):
+            await kube.pods(name=pod, container="writer").write_log(lines)
+            await kube.advance(20)
+            await kube.settle()
+        await call.wait_for_end()
+        assert (len(seen.body.splitlines()), seen.end) == (len(["first", *lines, "second"]), "complete")

@@ -395,7 +395,8 @@ class Pods:
 
         Args:
             resource: What the node lacks: "memory", "ephemeral-storage", "inodes" or "pids".
-            seconds: How long a container must have run, in seconds of cluster time.
+            seconds: How long a container must have run, in seconds of cluster time. An init container counts only if
+                the selection names it with `container`.
             grace_period_s: The limit of the pod's grace period. The default is that of a hard eviction threshold.
             optional: Whether the rule may evict no pod. Otherwise that raises `UnusedFaultError`.
 
@@ -467,7 +468,8 @@ class Pods:
             function: Called as `function(pod, container, command, stdin)`. A plain function gets all input as a string.
                 It returns stdout as a string, or a tuple of exit code, stdout and stderr. A generator function holds a
                 dialogue: `stdin` is a text file from which it reads while the client writes. It yields stdout, or a
-                tuple of stdout and stderr, and may return an exit code. A failed `assert` in either fails the test.
+                tuple of stdout and stderr, and may return an exit code. Exit codes range from 0 to 255. A failed `assert`
+                in either fails the test.
             optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -492,7 +494,7 @@ class Pods:
         """Appends lines to the logs of the containers that are running. Clients that follow a log get them at once.
 
         Each line gets the time of the cluster's clock, but at least a microsecond more than the line before it. A log
-        keeps its last 10,000 lines, and at most 10 MiB.
+        keeps its last 10,000 lines, and at most 10 MiB. If one call writes more, even followers miss the first lines.
 
         Args:
             lines: A string with one or more lines, or a list of such strings. The last newline is optional.

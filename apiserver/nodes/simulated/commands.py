@@ -15,7 +15,7 @@ import io
 import logging
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
 from copy import deepcopy
 from math import inf
@@ -236,8 +236,12 @@ class CallbackCommand:
         match result:
             case str():
                 return 0, result, ""
-            case (int(), str(), str()):
-                return result
+            case (int(code), str(out), str(err)):
+                return _validate_exit_code(code), out, err
+            case Generator():
+                raise TypeError(
+                    "to hold a dialogue, it must be a generator function itself, and not only return a generator"
+                )
         raise TypeError(f"it must return a string or (exit code, stdout, stderr), not {result!r}")
 
 
@@ -276,7 +280,14 @@ class Dialogue:
         code = self._relay.run(self._callback(pod, self._container, self._command, stdin), _encode_output)
         if not isinstance(code, int | None):
             raise TypeError(f"a generator must return an exit code or None, not {code!r}")
-        return code or 0
+        return 0 if code is None else _validate_exit_code(code)
+
+
+def _validate_exit_code(code: int) -> int:
+    """Rejects what no process can return. A client would fail to parse `True`, and a shell would take 256 for success."""
+    if isinstance(code, bool) or not 0 <= code <= 255:
+        raise ValueError(f"exit code {code!r}: it must be a number between 0 and 255")
+    return code
 
 
 def _encode_output(output: object) -> tuple[bytes, bytes]:

@@ -115,7 +115,8 @@ class PodRule:
         if self.method == "evict" and pods and self.pods.covers(pods[0]):
             return (
                 f"{lines[0]} {key_of(pods[0])} matches, but an eviction needs a container that has run for the rule's "
-                "seconds, on a working node, in a pod that is neither terminating nor system-critical."
+                "seconds, on a working node, in a pod that is neither terminating nor system-critical. "
+                "An init container counts only if `container` names it."
             )
         if not pods:
             return f"{lines[0]} No pod is on a node."

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Mapping
 from enum import Enum, auto
 from itertools import islice
 from math import inf
@@ -204,7 +204,7 @@ def split_lines(text: str | Iterable[str]) -> list[str]:
     """Returns the lines of a string, or of several. A final newline is optional. Raises TypeError for other values."""
     if isinstance(text, str):
         text = [text] if text else []
-    if not isinstance(text, Iterable) or isinstance(text, bytes):
+    if not isinstance(text, Iterable) or isinstance(text, bytes | Mapping):
         raise TypeError(f"the log must consist of strings, not {text!r}")
     lines = []
     for chunk in text:

@@ -94,6 +94,8 @@ def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
     assert "the on_logs callback raised KeyError('nothing')" in kubectl("logs", "db").stderr
     kube.pods(name="db").on_logs(lambda pod, container: [5])
     assert "the log must consist of strings, not 5" in kubectl("logs", "db").stderr
+    kube.pods(name="db").on_logs(lambda pod, container: {container: "text"})
+    assert "the log must consist of strings, not {" in kubectl("logs", "db").stderr
     with pytest.raises(TypeError, match="function 'text': expected a function"):
         kube.pods().on_logs("text")
 

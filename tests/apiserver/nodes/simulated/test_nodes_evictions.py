@@ -135,6 +135,15 @@ def test_a_rule_that_evicts_nothing_is_reported(kube: LocalCluster, reason: str)
         kube.advance(5 if reason == "not yet due" else 20)
 
 
+def test_a_pod_that_initializes_is_evicted_only_if_the_rule_names_its_init_container(kube: LocalCluster):
+    kube.create(pod(initContainers=[{"name": "setup", "image": "busybox", "command": ["sleep", "100"]}]))
+    with pytest.raises(UnusedFaultError, match="An init container counts only if"), kube.pods().evict():
+        kube.advance(10)
+    with kube.pods(container="setup").evict():
+        kube.advance(10)
+    assert status_of(kube)["reason"] == "Evicted"
+
+
 @pytest.mark.parametrize("arguments", [{"resource": "cpu"}, {"seconds": -1}, {"grace_period_s": -1}])
 def test_invalid_arguments_are_rejected(kube: LocalCluster, arguments: dict[str, Any]):
     with pytest.raises(ValueError, match=next(iter(arguments))):

@@ -5,15 +5,19 @@ from __future__ import annotations
 import json
 import os
 import queue
+import socket
+import ssl
 import subprocess
 import threading
+from base64 import b64decode
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from datetime import datetime
 from http.client import HTTPConnection, HTTPResponse
 from itertools import count
-from urllib.parse import urlencode
+from pathlib import Path
+from urllib.parse import urlencode, urlsplit
 from urllib.request import urlopen
 
 import pytest
@@ -22,12 +26,14 @@ from websocket import ABNF, WebSocket, WebSocketConnectionClosedException, WebSo
 from apiserver import LocalCluster, StatusError
 from apiserver.client import Object
 from apiserver.nodes.simulated import callbacks, container_logs, run_log
+from apiserver.protocols import upgrading
 from tests import builders
 from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 
 PODS = "/api/v1/namespaces/default/pods"
 STDIN, STDOUT, STDERR, STATUS = range(4)
+CLOSE = 255
 
 
 @pytest.fixture(scope="module")
@@ -338,7 +344,7 @@ def test_a_generator_responds_to_each_line_before_it_gets_the_next(kube):
         assert receive(session) == (STDOUT, "/bin/sh read cat return.json\n")
         send(session, "kill 1\n")
         assert receive(session) == (STDERR, "cannot kill 1\n")
-        session.send_binary(bytes([255, STDIN]))  # closes stdin
+        session.send_binary(bytes([CLOSE, STDIN]))
         assert receive_exit_code(session) == 3
 
 
@@ -363,6 +369,27 @@ def test_an_endless_generator_is_closed_with_its_container(kube):
             pass
 
 
+@pytest.mark.parametrize("code", [256, -1, True, False])
+def test_an_exit_code_that_no_process_has_fails_the_command(kube, code: int):
+    def shell(pod, container, command, stdin):
+        yield ""
+        return code
+
+    start_pod(kube)
+    for callback in (shell, lambda *_: (code, "", "")):
+        with kube.pods().on_exec(callback), open_exec(kube, "true") as session:
+            session.send_binary(bytes([CLOSE, STDIN]))
+            assert f"exit code {code}: it must be a number between 0 and 255" in receive(session)[1]
+
+
+def test_a_function_that_returns_a_generator_is_told_how_to_hold_a_dialogue(kube):
+    kube.pods().on_exec(lambda pod, container, command, stdin: (line for line in stdin))
+    start_pod(kube)
+    with open_exec(kube, "sh") as session:
+        session.send_binary(bytes([CLOSE, STDIN]))
+        assert "it must be a generator function itself" in receive(session)[1]
+
+
 def test_a_generator_that_yields_another_type_fails_the_command(kube):
     def shell(pod, container, command, stdin):
         yield b"bytes"
@@ -371,3 +398,27 @@ def test_a_generator_that_yields_another_type_fails_the_command(kube):
     start_pod(kube)
     with open_exec(kube, "sh") as session:
         assert "it must yield a string or (stdout, stderr)" in receive(session)[1]
+
+
+def test_end_watches_ends_a_spdy_exec_over_tls_without_waiting_for_the_client(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+):
+    monkeypatch.setattr(upgrading, "LINGER_S", 10 * WAIT_S)
+    request = (
+        f"POST {PODS}/p/exec?command=sleep&command=3000&stdout=true HTTP/1.1\r\nHost: kubernetes\r\n"
+        "Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: v4.channel.k8s.io\r\n\r\n"
+    )
+    with LocalCluster(nodes=1, time="manual", tls=True) as kube:
+        start_pod(kube)
+        config, url = kube.kubeconfig(), urlsplit(kube.url)
+        cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
+        context = ssl.create_default_context(cadata=b64decode(cluster["certificate-authority-data"]).decode())
+        pair = tmp_path / "client.pem"
+        pair.write_bytes(b64decode(user["client-certificate-data"]) + b64decode(user["client-key-data"]))
+        context.load_cert_chain(pair)
+        plain = socket.create_connection((url.hostname, url.port), WAIT_S)
+        with context.wrap_socket(plain, server_hostname=url.hostname, suppress_ragged_eofs=False) as connection:
+            connection.sendall(request.encode())
+            assert connection.recv(4096).startswith(b"HTTP/1.1 101")
+            kube.end_watches(resource="pods/exec")
+            assert connection.recv(4096) == b""

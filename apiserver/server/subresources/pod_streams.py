@@ -26,11 +26,8 @@ from apiserver.server.subresources.shared import admit_connection
 
 _FLAGS = {"stdin": "input", "stdout": "output", "stderr": "error", "tty": "tty"}
 """The kubelet's name for each query parameter of the API server."""
-_KUBECTL_PROTOCOLS = re.compile(r"v5\.channel\.k8s\.io|SPDY/3\.1", re.IGNORECASE)
-"""Their clients get the kubelet's rejection as a Status, because kubectl shows nothing of a plain text with a colon.
-
-Any other client gets the plain text, as from kube-apiserver.
-"""
+_KUBECTL_PROTOCOLS = re.compile(r"v5\.channel\.k8s\.io|SPDY/3\.1\+")
+"""The WebSocket protocols of kubectl, which shows nothing of a rejection in plain text if that contains a colon."""
 _FORWARDED_HEADERS = (
     "connection", "upgrade", "sec-websocket-key", "sec-websocket-version", "sec-websocket-protocol", "x-stream-protocol-version"
 )  # fmt: skip
@@ -64,12 +61,12 @@ async def open_stream(kubelets: Kubelets, registry: Registry, request: Request, 
     except (OSError, TimeoutError, ValueError) as error:
         raise internal_error(f"error dialing backend: {str(error) or 'dial unix: i/o timeout'}") from error
     if response.streams is None:
-        if any(
-            _KUBECTL_PROTOCOLS.search(request.headers.get(name, "")) for name in ("upgrade", "sec-websocket-protocol")
-        ):
-            message = response.body.decode("utf-8", "replace")
-            raise build_rejection(response.status, message, target.name, f"pods/{target.subresource}")
-        return Response(response.status, {"Content-Type": "text/plain; charset=utf-8"}, response.body)
+        is_websocket = request.headers.get("upgrade", "").lower() == "websocket"
+        if is_websocket and not _KUBECTL_PROTOCOLS.search(request.headers.get("sec-websocket-protocol", "")):
+            # kube-apiserver relays the kubelet's text.
+            return Response(response.status, {"Content-Type": "text/plain; charset=utf-8"}, response.body)
+        message = response.body.decode("utf-8", "replace")
+        raise build_rejection(response.status, message, target.name, f"pods/{target.subresource}")
     from apiserver.server.http.tunnels import upgraded_response  # noqa: PLC0415 - aiohttp is slow to load
 
     return upgraded_response(dict(response.headers.items()), *response.streams, is_kubelet=True)

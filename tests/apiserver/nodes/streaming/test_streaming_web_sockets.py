@@ -9,7 +9,9 @@ import socket
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, closing
 from typing import NamedTuple
+from urllib.error import HTTPError
 from urllib.parse import quote
+from urllib.request import urlopen
 
 import pytest
 import wsproto
@@ -66,6 +68,13 @@ COMMANDS = [
     "v5.channel.k8s.io",
 ]
 PORTS = ["", "v4.channel.k8s.io", "v4.base64.channel.k8s.io"]
+
+
+def test_a_request_without_an_upgrade_gets_a_status(kube):
+    with pytest.raises(HTTPError) as rejection:
+        urlopen(f"{kube.url}/api/v1/namespaces/default/pods/web/exec?stdout=1&command=true", timeout=WAIT_S)
+    with rejection.value as response:
+        assert json.load(response)["reason"] == "BadRequest"
 
 
 @pytest.mark.parametrize("messages", [*map(Messages, COMMANDS)], ids=lambda messages: messages.protocol or "none")

@@ -30,7 +30,7 @@ async def test_pods_follow_the_rules_in_a_file(fleet, client, pod, eventually, c
     ("text", "message"),
     [
         ("a: [", "not YAML"),
-        ("crash: {}", "a document must map one rule name to its arguments; the rules are crash_loop, fail"),
+        ("crash: {}", "a document must map one rule name to its arguments; the rules are crash_loop, evict"),
         ("hold: {}\nfail: {}", "a document must map one rule name"),
         ("hold: 3", "hold: the arguments must be a mapping, not 3"),
         ("hold: {selector: 3}", "hold: selector: a string is required"),

@@ -1,4 +1,4 @@
-"""Fixtures for the end-to-end tests of the API server: clusters, an etcd process and kubectl.
+"""Fixtures for the end-to-end tests of the API server: clusters, an etcd process, kubectl and third-party packages.
 
 A cluster runs in the event loop of its test and listens on real sockets of 127.0.0.1. kubectl and etcd are the real
 binaries.
@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import os
 import subprocess
-from collections.abc import AsyncIterator
+import sys
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -19,10 +20,12 @@ import pytest
 from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.server import Credentials
 from apiserver.testing.aio import LocalBackend
+from tests.conformance import fetch
 from tests.processes import etcd_command, find_binary
 from tests.waiting import WAIT_S
 
 NO_CREDENTIALS = Credentials()
+CONSTRAINTS = Path(__file__).with_name("operator_constraints.txt")
 
 
 class Output(NamedTuple):
@@ -124,3 +127,19 @@ async def cluster(tmp_path: Path) -> AsyncIterator[LocalBackend]:
 @pytest.fixture
 async def kubectl(cluster: LocalBackend, tmp_path: Path) -> Kubectl:
     return Kubectl(tmp_path, cluster.url)
+
+
+@pytest.fixture
+def install(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., None]:
+    """Installs packages, and puts their commands on the PATH of this test and of its pods."""
+
+    def install(name: str, *requirements: str, constraints: Path = CONSTRAINTS) -> None:
+        try:
+            commands = fetch.install(name, requirements, constraints)
+        except fetch.NotFetched as error:
+            pytest.skip(f"{name} cannot be installed: {error}")
+        monkeypatch.setenv("PATH", f"{commands}:{Path(sys.executable).parent}:{os.environ['PATH']}")
+        monkeypatch.setenv("HOME", str(tmp_path))
+        monkeypatch.delenv("PYTHONPATH", raising=False)
+
+    return install

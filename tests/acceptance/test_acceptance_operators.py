@@ -9,8 +9,7 @@ import json
 import os
 import shutil
 import subprocess
-import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from urllib.request import Request, urlopen
 
@@ -25,23 +24,6 @@ from tests.waiting import WAIT_S
 pytestmark = [pytest.mark.integration, pytest.mark.third_party, pytest.mark.timeout(1800)]
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples" / "third_party"
-CONSTRAINTS = Path(__file__).with_name("operator_constraints.txt")
-
-
-@pytest.fixture
-def install(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., None]:
-    """Installs packages, and puts their commands on the PATH of this test and of its pods."""
-
-    def install(name: str, *requirements: str) -> None:
-        try:
-            commands = fetch.install(name, requirements, CONSTRAINTS)
-        except fetch.NotFetched as error:
-            pytest.skip(f"{name} cannot be installed: {error}")
-        monkeypatch.setenv("PATH", f"{commands}:{Path(sys.executable).parent}:{os.environ['PATH']}")
-        monkeypatch.setenv("HOME", str(tmp_path))
-        monkeypatch.delenv("PYTHONPATH", raising=False)
-
-    return install
 
 
 @pytest.fixture

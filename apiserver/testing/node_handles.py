@@ -440,7 +440,8 @@ class Pods:
         Args:
             function: Called as `function(pod, container)`. It returns the log as a string or as lines. If it yields
                 lines, `kubectl logs -f` shows each one at once, and the generator is closed when the container has
-                exited. If it raises before its first line, requests fail with 500. A failed `assert` in it fails the test.
+                exited. If it raises before its first line, requests fail with 500. A failed `assert` in it, or a result of
+                another type, fails the test.
             optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -469,7 +470,7 @@ class Pods:
                 It returns stdout as a string, or a tuple of exit code, stdout and stderr. A generator function holds a
                 dialogue: `stdin` is a text file from which it reads while the client writes. It yields stdout, or a
                 tuple of stdout and stderr, and may return an exit code. Exit codes range from 0 to 255. A failed `assert`
-                in either fails the test.
+                in either, or any other result, fails the test.
             optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
 
         Returns:

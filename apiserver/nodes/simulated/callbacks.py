@@ -15,7 +15,7 @@ from typing import Any, TextIO, TypeVar
 from apiserver.client import Object, TimerClock, key_of
 from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.nodes.simulated.run_log import RunLog, split_lines
-from kvcluster.support.process.failed_checks import report_failed_check
+from kvcluster.support.process.failed_checks import InvalidResultError, report_failed_check
 
 logger = logging.getLogger(__name__)
 
@@ -68,11 +68,11 @@ def _as_ordinary_error(error: BaseException) -> Exception:
 
 
 def reject_awaitable(result: object) -> None:
-    """Raises TypeError for the result of a callback such as `lambda *_: read()`, where `read` is a coroutine function."""
+    """Raises InvalidResultError for a callback such as `lambda *_: read()`, where `read` is a coroutine function."""
     if inspect.isawaitable(result) or inspect.isasyncgen(result):
         if inspect.iscoroutine(result):
             result.close()  # otherwise Python would also warn that it was never awaited
-        raise TypeError("it must not be asynchronous: it is called, but never awaited")
+        raise InvalidResultError("it must not be asynchronous: it is called, but never awaited")
 
 
 class Relay:
@@ -175,9 +175,9 @@ class LogCall:
         reject_awaitable(result)
         if isinstance(result, Iterator):
             self._loop.call_soon_threadsafe(self._loop.call_later, GENERATOR_WAIT_S, self._start_streaming)
-            self._relay.run(result, lambda chunk: split_lines([chunk]))
+            self._relay.run(result, lambda chunk: _split_result([chunk]))
         else:
-            self._relay.run(iter([result]), split_lines)
+            self._relay.run(iter([result]), _split_result)
 
     def _start_streaming(self) -> None:
         self._is_streaming = True
@@ -188,3 +188,10 @@ class LogCall:
         if not self._is_over:
             self._has_lines = True
             self._log.write(lines, self._clock.now_s())
+
+
+def _split_result(result: str | Iterable[str]) -> list[str]:
+    try:
+        return split_lines(result)
+    except TypeError as error:
+        raise InvalidResultError(f"on_logs: {error}") from None

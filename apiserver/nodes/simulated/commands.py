@@ -40,6 +40,7 @@ from apiserver.nodes.simulated.container_logs import check_started, find_contain
 from apiserver.nodes.simulated.processes import MAX_STDIN_BYTES, Program, SimulatedProcess, Stdin
 from apiserver.nodes.streaming import serve_command
 from kvcluster.support.predicates import is_generator_function
+from kvcluster.support.process.failed_checks import InvalidResultError
 
 log = logging.getLogger(__name__)
 
@@ -239,10 +240,10 @@ class CallbackCommand:
             case (int(code), str(out), str(err)):
                 return _validate_exit_code(code), out, err
             case Generator():
-                raise TypeError(
+                raise InvalidResultError(
                     "to hold a dialogue, it must be a generator function itself, and not only return a generator"
                 )
-        raise TypeError(f"it must return a string or (exit code, stdout, stderr), not {result!r}")
+        raise InvalidResultError(f"it must return a string or (exit code, stdout, stderr), not {result!r}")
 
 
 class Dialogue:
@@ -279,14 +280,14 @@ class Dialogue:
         stdin = io.TextIOWrapper(io.BufferedReader(pipe), "utf-8", "surrogateescape", newline="\n")
         code = self._relay.run(self._callback(pod, self._container, self._command, stdin), _encode_output)
         if not isinstance(code, int | None):
-            raise TypeError(f"a generator must return an exit code or None, not {code!r}")
+            raise InvalidResultError(f"a generator must return an exit code or None, not {code!r}")
         return 0 if code is None else _validate_exit_code(code)
 
 
 def _validate_exit_code(code: int) -> int:
     """Rejects what no process can return. A client would fail to parse `True`, and a shell would take 256 for success."""
     if isinstance(code, bool) or not 0 <= code <= 255:
-        raise ValueError(f"exit code {code!r}: it must be a number between 0 and 255")
+        raise InvalidResultError(f"exit code {code!r}: it must be a number between 0 and 255")
     return code
 
 
@@ -294,7 +295,7 @@ def _encode_output(output: object) -> tuple[bytes, bytes]:
     match (output, "") if isinstance(output, str) else output:
         case (str(out), str(err)):
             return out.encode("utf-8", "surrogateescape"), err.encode("utf-8", "surrogateescape")
-    raise TypeError(f"it must yield a string or (stdout, stderr), not {output!r}")
+    raise InvalidResultError(f"it must yield a string or (stdout, stderr), not {output!r}")
 
 
 class _Pipe(io.RawIOBase):

@@ -25,6 +25,14 @@ from typing import Any, cast
 from kvcluster.support.process.user_code import is_user_frame
 
 
+class InvalidResultError(AssertionError):
+    """A test's callback has returned something that the cluster cannot use. It fails the test like a failed `assert`.
+
+    Otherwise only a client would get an error. For example, a test of a command that fails would pass although its handler
+    has never sent an exit code.
+    """
+
+
 def _check_errors() -> tuple[type[BaseException], ...]:
     pytest = sys.modules.get("pytest")
     return (AssertionError,) if pytest is None else (AssertionError, pytest.fail.Exception)
@@ -54,6 +62,8 @@ def sync_callback_errors() -> tuple[type[Exception], ...]:
 
 def _is_failed_check(error: BaseException) -> bool:
     """Returns whether the error is that of a check in code that is not the cluster's own."""
+    if isinstance(error, InvalidResultError):  # the callback has already returned, so the traceback lacks its frame
+        return True
     frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
     return isinstance(error, _check_errors()) and any(map(is_user_frame, frames))
 

@@ -14,6 +14,7 @@ import pytest
 from kubernetes.stream import stream
 
 from apiserver import LocalCluster
+from kvcluster.support.faults.checks import find_checks
 from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
 
@@ -96,6 +97,8 @@ def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
     assert "the log must consist of strings, not 5" in kubectl("logs", "db").stderr
     kube.pods(name="db").on_logs(lambda pod, container: {container: "text"})
     assert "the log must consist of strings, not {" in kubectl("logs", "db").stderr
+    with pytest.raises(AssertionError, match="must consist of strings"):
+        find_checks(kube).failed_checks.check()  # as the end of the test would
     with pytest.raises(TypeError, match="function 'text': expected a function"):
         kube.pods().on_logs("text")
 
@@ -157,6 +160,8 @@ def test_a_command_without_a_callback_is_rejected(kube, kubectl):
     assert (
         "it must return a string or (exit code, stdout, stderr), not None" in kubectl("exec", "db", "--", "ls").stderr
     )
+    with pytest.raises(AssertionError, match="it must return a string"):
+        find_checks(kube).failed_checks.check()  # as the end of the test would
 
 
 ROLE = """

@@ -12,7 +12,7 @@ import threading
 from base64 import b64decode
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from datetime import datetime
 from http.client import HTTPConnection, HTTPResponse
 from itertools import count
@@ -27,6 +27,7 @@ from apiserver import LocalCluster, StatusError
 from apiserver.client import Object
 from apiserver.nodes.simulated import callbacks, container_logs, run_log
 from apiserver.protocols import upgrading
+from kvcluster.support.faults.checks import find_checks
 from tests import builders
 from tests.processes import kubectl_command, run_process
 from tests.waiting import WAIT_S
@@ -40,6 +41,12 @@ CLOSE = 255
 def cluster() -> Iterator[LocalCluster]:
     with LocalCluster(nodes=1, time="manual") as cluster:
         yield cluster
+
+
+def expect_failed_test(kube: LocalCluster, message: str) -> None:
+    """Makes the check that the end of a test would make."""
+    with pytest.raises(AssertionError, match=message):
+        find_checks(kube).failed_checks.check()
 
 
 @pytest.fixture
@@ -215,6 +222,8 @@ def test_a_callback_that_fails_is_not_called_again(kube, supply, message):
             with pytest.raises(StatusError, match=message):
                 kube.logs("p")
     assert (calls, kube.logs("p")) == (["c"], "own\n")
+    if supply is read_asynchronously:
+        expect_failed_test(kube, message)
 
 
 def test_writing_needs_a_running_container(kube):
@@ -380,6 +389,24 @@ def test_an_exit_code_that_no_process_has_fails_the_command(kube, code: int):
         with kube.pods().on_exec(callback), open_exec(kube, "true") as session:
             session.send_binary(bytes([CLOSE, STDIN]))
             assert f"exit code {code}: it must be a number between 0 and 255" in receive(session)[1]
+        expect_failed_test(kube, "between 0 and 255")
+
+
+@pytest.mark.parametrize("handler", ["on_exec", "on_logs"])
+def test_a_malformed_result_fails_the_test_and_not_only_the_request(handler: str):
+    with (
+        pytest.raises(AssertionError, match="it must return|must consist of strings"),
+        LocalCluster(time="manual") as kube,
+    ):
+        getattr(kube.pods(), handler)(lambda *_: (1, "error"))
+        start_pod(kube)
+        if handler == "on_exec":
+            with open_exec(kube, "true") as session:
+                session.send_binary(bytes([CLOSE, STDIN]))
+                receive(session)
+        else:
+            with suppress(StatusError):
+                kube.logs("p")
 
 
 def test_a_function_that_returns_a_generator_is_told_how_to_hold_a_dialogue(kube):
@@ -388,6 +415,7 @@ def test_a_function_that_returns_a_generator_is_told_how_to_hold_a_dialogue(kube
     with open_exec(kube, "sh") as session:
         session.send_binary(bytes([CLOSE, STDIN]))
         assert "it must be a generator function itself" in receive(session)[1]
+    expect_failed_test(kube, "a generator function itself")
 
 
 def test_a_generator_that_yields_another_type_fails_the_command(kube):
@@ -398,6 +426,7 @@ def test_a_generator_that_yields_another_type_fails_the_command(kube):
     start_pod(kube)
     with open_exec(kube, "sh") as session:
         assert "it must yield a string or (stdout, stderr)" in receive(session)[1]
+    expect_failed_test(kube, "it must yield")
 
 
 def test_end_watches_ends_a_spdy_exec_over_tls_without_waiting_for_the_client(

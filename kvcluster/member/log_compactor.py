@@ -165,18 +165,13 @@ class LogCompactor:
         if is_requested or self._storage.wants_snapshot:
             if self.applied_index > self.snapshot_index and not self.is_write_paused:
                 self._begin()
-        elif self.snapshot_index and self._is_snapshot_old(now_tick) and not self._leadership.is_snapshot_awaited():
-            self._release_snapshot()
-
-    def _is_snapshot_old(self, now_tick: int) -> bool:
-        """Returns whether the held snapshot should no longer keep the log after it from being dropped.
-
-        Entries count as well as time. Otherwise, the speed of the writes would decide whether a follower needs a snapshot.
-        """
-        config = self._config
-        if self.applied_index - self.snapshot_index > config.catch_up_entries:
-            return True
-        return now_tick - self._snapshot_tick >= config.snapshot_hold_ticks
+        elif self.snapshot_index:
+            # An old snapshot no longer keeps the log after it. Entries count as well as time. Otherwise, the speed of
+            # the writes would decide whether a follower needs a snapshot.
+            is_old_by_entries = self.applied_index - self.snapshot_index > self._config.catch_up_entries
+            is_old_by_time = now_tick - self._snapshot_tick >= self._config.snapshot_hold_ticks
+            if (is_old_by_entries or is_old_by_time) and not self._leadership.is_snapshot_awaited():
+                self._release_snapshot()
 
     def _begin(self) -> None:
         self._encoder = begin_snapshot(self._state)

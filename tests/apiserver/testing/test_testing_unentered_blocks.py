@@ -28,7 +28,13 @@ from tests.apiserver.pytest_plugin.runs import run_pytest
 import_module("apiserver.testing.node_handles")
 import_module("apiserver.testing.operator.handles")
 
-VALUES: dict[str, Any] = {"command": ["false"], "seconds": 1, "resource_version": 1, "function": lambda *arguments: ""}
+VALUES: dict[str, Any] = {
+    "member": 0,
+    "command": ["false"],
+    "seconds": 1,
+    "resource_version": 1,
+    "function": lambda *arguments: "",
+}
 """A value for each required parameter of the methods that are found."""
 OPTIONS: dict[str, dict[str, Any]] = {"fence": {"user": "*:operator"}, "use": {"cpu": "1"}}
 """The optional arguments without which a method rejects the call."""

@@ -292,8 +292,8 @@ class OpenStream:
         """Terminates the stream without an error."""
         if self._tunnel is None:
             self._finish_with(b"")
-        elif self._tunnel.farewell:
-            self._finish_with(self._tunnel.farewell)
+        elif self._tunnel.close_frame:
+            self._finish_with(self._tunnel.close_frame)
         else:
             self._finish(self._disconnect)
 

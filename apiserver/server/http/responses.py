@@ -149,12 +149,12 @@ class Tunnel(NamedTuple):
     Attributes:
         writer: Sends to the backend. What the backend sends is the `stream` of the response.
         waits: As in `upgrade_and_proxy`.
-        farewell: The bytes with which the protocol of the connection announces a normal end; b"" if they are unknown.
+        close_frame: The WebSocket Close frame that ends the connection normally; b"" for other protocols.
     """
 
     writer: asyncio.StreamWriter
     waits: bool
-    farewell: bytes
+    close_frame: bytes
 
 
 class Response(NamedTuple):

@@ -101,7 +101,7 @@ def upgraded_response(
     """
     protocol = next((value for name, value in headers.items() if name.lower() == "upgrade"), "")
     has_frames = is_kubelet and protocol.lower() == "websocket"
-    tunnel = Tunnel(writer, waits=is_kubelet, farewell=_NORMAL_CLOSURE if has_frames else b"")
+    tunnel = Tunnel(writer, waits=is_kubelet, close_frame=_NORMAL_CLOSURE if has_frames else b"")
     return Response(101, headers, stream=TunnelBody(reader, has_frames=has_frames), tunnel=tunnel)
 
 

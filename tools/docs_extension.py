@@ -39,6 +39,7 @@ INTERNAL = (
     "apiserver.server.fault_injection.request_log.LoggedRequest.summary",
     "apiserver.server.fault_injection.request_log.RequestLog.find_number",
     "apiserver.server.fault_injection.request_log.RequestLog.summary",
+    "kvcluster.support.timing.virtual_clock.VirtualClock.remaining_advance_s",
     "kvcluster.support.timing.virtual_clock.VirtualClock.set_rate",
     "kvcluster.client.remote.RemoteClient.__init__",
     "kvcluster.client.sync.SyncClient.__init__",

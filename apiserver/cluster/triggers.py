@@ -120,8 +120,8 @@ TRIGGERS: dict[str, tuple[Trigger, ...]] = {
 
 MAX_OWNERS = 10_000
 """The objects that `Ownership` remembers, in about 3 MB. A reference to a further one wakes the garbage collector."""
-_UNCOLLECTED = (b"/registry/events/", b"/registry/ranges/")
-"""The keys that the garbage collector does not watch: Events, and the API server's bitmap of node ports."""
+_UNCOLLECTED = (b"/registry/events/", b"/registry/ranges/", b"/registry/touched")
+"""The keys that the garbage collector does not watch: Events, the bitmap of node ports, and that of `bump_revision`."""
 
 
 class Ownership:

@@ -8,7 +8,6 @@ from apiserver.server.auth.user import MASTERS, User
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults, FaultMatch, LoggedRequest
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
 from apiserver.server.fault_injection.contents import object_name, read_body, sent_name
-from apiserver.server.fault_injection.matching import is_builtin_component
 from apiserver.server.http import (
     BodyStream,
     Request,
@@ -18,6 +17,7 @@ from apiserver.server.http import (
     StreamSink,
     decode_content,
     error_response,
+    is_builtin_component,
     parse_bool,
     parse_number,
     parse_selection,

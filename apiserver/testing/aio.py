@@ -67,8 +67,7 @@ from apiserver.server import Credentials, InProcessTransport, Listener
 from apiserver.server.auth import LOOPBACK_USER, MASTERS, User
 from apiserver.server.auth.user import ANONYMOUS
 from apiserver.server.fault_injection import ApiFaultInjector
-from apiserver.server.fault_injection.matching import is_builtin_component
-from apiserver.server.http import Request
+from apiserver.server.http import Request, is_builtin_component
 from apiserver.testing.applied import AppliedObjects, load_applied, read_crds, store_crds
 from apiserver.testing.backend import check_user
 from apiserver.testing.client_files import ClientFiles

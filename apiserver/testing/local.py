@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import TYPE_CHECKING, Any, Literal, Unpack
 
 from apiserver.applications import load_hook
 from apiserver.client import Manifests
@@ -215,6 +215,7 @@ class LocalCluster(KubeCluster):
         reason: str = "",
         message: str = "",
         retry_after: int | None = None,
+        cause: Literal["ResourceVersionTooLarge"] | None = None,
         **requests: Unpack[FaultMatch],
     ) -> Fault:
         """Makes matching requests fail with an error response, without serving them.
@@ -226,6 +227,8 @@ class LocalCluster(KubeCluster):
             reason: The reason in the Status object. By default, the one that Kubernetes sends.
             message: The message in the Status object. By default, the one that Kubernetes sends.
             retry_after: The Retry-After header, in seconds.
+            cause: With status 504, "ResourceVersionTooLarge" gives the error of a watch cache that has not reached the
+                requested resourceVersion.
             **requests: The `FaultMatch` fields, which select the requests.
 
         Returns:
@@ -235,7 +238,7 @@ class LocalCluster(KubeCluster):
             ValueError: An argument is invalid.
         """
         fault = self._caller.call(
-            self.aio.fail, status, reason=reason, message=message, retry_after=retry_after, **requests
+            self.aio.fail, status, reason=reason, message=message, retry_after=retry_after, cause=cause, **requests
         )
         return Fault(self._caller, fault)
 
@@ -519,6 +522,8 @@ class LocalCluster(KubeCluster):
 
         Every timer on the way runs at its own time, and the next one runs when the cluster is idle. The cluster keeps serving
         requests meanwhile. If this call is cancelled, the clock stays at the time that it has reached.
+
+        A client's watch whose timeout passes ends at the end of the call, after all its events and a bookmark.
 
         Args:
             seconds: The seconds to add.

@@ -9,7 +9,7 @@ import asyncio
 import os
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import TYPE_CHECKING, Any, Literal, Unpack
 
 from apiserver.client import Client
 from apiserver.cluster.snapshots import ClusterSnapshot
@@ -243,11 +243,12 @@ class AsyncLocalCluster(AsyncKubeCluster):
         reason: str = "",
         message: str = "",
         retry_after: int | None = None,
+        cause: Literal["ResourceVersionTooLarge"] | None = None,
         **requests: Unpack[FaultMatch],
     ) -> AsyncFault:
         """Makes matching requests fail with an error response, without serving them. See `LocalCluster.fail`."""
         faults = await self._prepare_faults(requests)
-        rule = faults.fail(status, reason=reason, message=message, retry_after=retry_after, **requests)
+        rule = faults.fail(status, reason=reason, message=message, retry_after=retry_after, cause=cause, **requests)
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop

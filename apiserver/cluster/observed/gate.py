@@ -21,9 +21,9 @@ from apiserver.cluster.observed.reads import Read, ReportingBody, Watch, find_wa
 from apiserver.cluster.observed.states import Hold, JobPolls, Timeline, describe_timelines, is_container_running
 from apiserver.features import using_features
 from apiserver.server import ApiServer
-from apiserver.server.fault_injection.matching import RequestMatcher, is_builtin_component
+from apiserver.server.fault_injection.matching import RequestMatcher
 from apiserver.server.fault_injection.streams import CutBody
-from apiserver.server.http import Request, Response, parse_bool
+from apiserver.server.http import Request, Response, is_builtin_component, parse_bool
 from apiserver.server.storage import Page
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing.virtual_clock import VirtualClock

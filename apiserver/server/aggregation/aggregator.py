@@ -40,7 +40,7 @@ from apiserver.server.http import Request, Response, Serve, object_response, ope
 from apiserver.server.registry import Registry, Write, as_change
 from apiserver.server.upstreams import ServiceAddresses, tls_context
 from kvcluster.support.process.tasks import cancel_tasks
-from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.virtual_clock import sleep_period
 
 log = logging.getLogger(__name__)
 
@@ -179,7 +179,7 @@ class ApiAggregator:
             except Exception:
                 log.exception("API service %s", name)
             is_available_now = remote.availability is not None and remote.availability.is_available
-            await unpatched.sleep(CHECK_S if is_available_now else RETRY_S)
+            await sleep_period(self._registry.clock, CHECK_S if is_available_now else RETRY_S)
 
     async def _read_openapi(self, remote: _Remote) -> None:
         """Reads the server's OpenAPI documents, which most small servers do not have."""

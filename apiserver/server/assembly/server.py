@@ -67,6 +67,7 @@ from kvcluster.client import Client, TlsConfig
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing.timers import LoopClock, TimerClock
+from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
     from apiserver.server.audit import Auditor, AuditPolicy
@@ -277,6 +278,8 @@ class ApiServer:
         if config.compaction_interval_s:
             on_compacted = self.registry.evict_changes
             self._start_task(compact_periodically(self._kv, config.compaction_interval_s, on_compacted), "compaction")
+            if isinstance(self.registry.clock, VirtualClock):
+                self._start_task(self.registry.expiry.run(self.registry.clock, config.compaction_interval_s), "expiry")
         self._start_task(enforce_limit_periodically(self.registry, self._kv, config.max_events), "old events")
         self._start_task(self._repair.run(objects), "repair")
 

@@ -19,7 +19,7 @@ from typing import Unpack
 from apiserver.errors import StatusError, service_unavailable
 from apiserver.server.fault_injection.contents import read_body
 from apiserver.server.fault_injection.matching import FaultMatch, RequestMatcher
-from apiserver.server.fault_injection.rejections import build_rejection
+from apiserver.server.fault_injection.rejections import FailureCause, build_rejection
 from apiserver.server.fault_injection.replay import FaultCalls, recorded
 from apiserver.server.fault_injection.streams import cut_response, lost_response
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
@@ -125,10 +125,11 @@ class ApiFaults:
         reason: str = "",
         message: str = "",
         retry_after: int | None = None,
+        cause: FailureCause | None = None,
         **requests: Unpack[FaultMatch],
     ) -> FaultRule[RequestMatcher]:
         """Makes matching requests fail with an error response, without serving them. See `LocalCluster.fail`."""
-        make_error = build_rejection(status, reason, message, retry_after)
+        make_error = build_rejection(status, reason, message, retry_after, cause)
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
             await read_body(request)

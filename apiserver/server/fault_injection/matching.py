@@ -21,14 +21,12 @@ from typing import Literal, Protocol, TypedDict, get_args
 
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.server.fault_injection.contents import sent_name
-from apiserver.server.http import Request, RequestInfo
+from apiserver.server.http import Request, RequestInfo, is_builtin_component
 from kvcluster.support.faults.request_log import compile_pattern, describe_difference
 from kvcluster.support.faults.rules import FaultFrequency
 
 Verb = Literal["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"]
 VERBS = get_args(Verb)
-OWN_VERSION = "/kvcluster/"
-"""The marker in the user agents of built-in components, such as "kube-controller-manager/kvcluster/job-controller"."""
 
 
 class Match(TypedDict, total=False):
@@ -73,11 +71,6 @@ class Logged(Protocol):
 
     @property
     def name(self) -> str: ...
-
-
-def is_builtin_component(user_agent: str) -> bool:
-    """Returns whether a request comes from the cluster's own scheduler, controllers or nodes."""
-    return OWN_VERSION in f"{user_agent}/"
 
 
 class RequestMatcher:

@@ -6,6 +6,8 @@ Upstream: the errors in apimachinery/pkg/api/errors.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
+from typing import Literal
 
 from apiserver.errors import (
     Cause,
@@ -22,6 +24,7 @@ from apiserver.errors import (
     service_unavailable,
     timeout,
     too_large,
+    too_large_resource_version,
     unauthorized,
 )
 from apiserver.objects.kinds.catalogs import Catalog
@@ -29,7 +32,9 @@ from apiserver.objects.meta import MAX_BODY_BYTES
 from apiserver.server.auth import rejection
 from apiserver.server.fault_injection.contents import sent_name
 from apiserver.server.http import Request, authorization_request
+from apiserver.server.storage import decode_continue, expired_list, parse_revision
 
+FailureCause = Literal["ResourceVersionTooLarge"]
 INJECTED = "injected fault"
 """The placeholder for the cause in Kubernetes' error messages."""
 RETRY_AFTER_S = 1
@@ -62,8 +67,20 @@ def _invalid(request: Request, catalog: Catalog) -> StatusError:
 
 
 def _expired(request: Request, catalog: Catalog) -> StatusError:
-    operation = "watch" if request.info.verb == "watch" else "list"
-    return expired(f"The resourceVersion for the provided {operation} is too old.")
+    if request.info.verb == "watch":
+        return expired("The resourceVersion for the provided watch is too old.")
+    position = None
+    with suppress(StatusError):  # the request has no valid continue token
+        position = decode_continue(request.query.get("continue", ""))
+    return expired_list(position)
+
+
+def _too_large_version(request: Request, catalog: Catalog) -> StatusError:
+    """Returns the error of a watch cache that is one revision behind the requested resourceVersion."""
+    requested = 1
+    with suppress(ValueError):
+        requested = parse_revision(request.query.get("resourceVersion", "")) or requested
+    return too_large_resource_version(requested, requested - 1)
 
 
 _TIMEOUT = "Timeout: request did not complete within requested timeout - context deadline exceeded"
@@ -87,7 +104,9 @@ ERRORS: dict[int, MakeError] = {
 }
 
 
-def build_rejection(status: int, reason: str, message: str, retry_after_s: int | None) -> MakeError:
+def build_rejection(
+    status: int, reason: str, message: str, retry_after_s: int | None, cause: FailureCause | None
+) -> MakeError:
     """Returns a function that builds the error for a request. Raises ValueError for an invalid argument.
 
     An empty `reason` or `message` means the one that Kubernetes sends. `retry_after_s` is the Retry-After header, which
@@ -97,11 +116,18 @@ def build_rejection(status: int, reason: str, message: str, retry_after_s: int |
         raise ValueError(f"status {status!r}: it must be one of {', '.join(map(str, ERRORS))}")
     if retry_after_s is not None and (not isinstance(retry_after_s, int) or retry_after_s < 1):
         raise ValueError(f"retry_after {retry_after_s!r}: it must be in whole seconds, at least 1")
+    make_error = ERRORS[status]
+    if cause is not None:
+        if (status, cause) != (504, "ResourceVersionTooLarge"):
+            raise ValueError(f"cause {cause!r} with status {status}: only 504 has a cause, 'ResourceVersionTooLarge'")
+        make_error = _too_large_version
     retry_s = retry_after_s or (RETRY_AFTER_S if status == 429 else None)
 
     def make(request: Request, catalog: Catalog) -> StatusError:
-        error = ERRORS[status](request, catalog)
+        error = make_error(request, catalog)
         details = {**(error.details or {}), "retryAfterSeconds": retry_s} if retry_s else error.details
-        return StatusError(error.code, reason or error.reason, message or error.message, details)
+        injected = StatusError(error.code, reason or error.reason, message or error.message, details)
+        injected.continue_token = error.continue_token
+        return injected
 
     return make

@@ -19,8 +19,8 @@ from typing import Any, Unpack
 from apiserver.features import FeatureSet, using_features
 from apiserver.objects.meta import format_local_time, format_micro_time
 from apiserver.server.fault_injection.contents import find_metadata, object_name
-from apiserver.server.fault_injection.matching import Match, RequestMatcher, is_builtin_component
-from apiserver.server.http import Request, Response, Serve, decode_content
+from apiserver.server.fault_injection.matching import Match, RequestMatcher
+from apiserver.server.http import Request, Response, Serve, decode_content, is_builtin_component
 from apiserver.server.registry import Registry
 from kvcluster.support.faults.request_log import BODY_DROPPED, MAX_REQUESTS, RequestBuffer, in_order, summarize_log
 from kvcluster.support.reprs import format_repr

@@ -19,6 +19,7 @@ objects                  the handlers of stored objects
 query, bodies            query parameters and request bodies
 media                    content negotiation
 watching, watch_events   watches, and the encoding of their events
+watch_timers             the bookmarks and the timeout of a watch
 messages                 watches and logs over WebSocket
 converted_watch          watches of custom resources that need a conversion webhook
 reverse_proxy            proxies requests to other servers
@@ -59,7 +60,14 @@ from apiserver.server.http.query import (
     parse_selection,
     requested_revision,
 )
-from apiserver.server.http.requests import OTHER_VERB, Request, RequestInfo, RequestTarget, request_timeout_s
+from apiserver.server.http.requests import (
+    OTHER_VERB,
+    Request,
+    RequestInfo,
+    RequestTarget,
+    is_builtin_component,
+    request_timeout_s,
+)
 from apiserver.server.http.responses import (
     BodyStream,
     Responder,

@@ -23,6 +23,7 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, parse_json
 from apiserver.server.http.media import JSON, OBJECT, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, requested_revision
+from apiserver.server.http.requests import Request
 from apiserver.server.http.responses import BodyStream, Response, StreamSink
 from apiserver.server.http.watch_events import INITIAL_EVENTS_END, build_renderer, encode_bookmark, encode_error
 from apiserver.server.http.watching import open_watch, read_changes
@@ -36,24 +37,24 @@ async def open_converted_watch(
     registry: Registry,
     resource: Resource,
     selection: SelectionPredicate,
-    query: Mapping[str, str],
+    request: Request,
     format: ResponseFormat,
 ) -> Response:
     """Works like `open_watch`, for a version that needs a conversion webhook."""
+    query = request.query
     accepts, known = selection.accepts_view, []
     revision = requested_revision(query)
     if accepts is not None and revision and not parse_bool(query, "sendInitialEvents"):
-        request = PageRequest(revision, is_exact=True)
         page = await registry.list(
             resource,
             selection.key[0],
-            request,
+            PageRequest(revision, is_exact=True),
             accepts=selection.namespace_filter,
             accepts_view=accepts,
             terms=selection.terms,
         )
         known = page.items
-    response = await open_watch(registry, resource.stored, selection, query, ResponseFormat(OBJECT, JSON))
+    response = await open_watch(registry, resource.stored, selection, request, ResponseFormat(OBJECT, JSON))
     translate = _Translator(registry, resource, query, format, accepts, known)
     headers = {"Content-Type": watch_content_type(format)}
     if response.stream is None:

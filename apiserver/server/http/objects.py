@@ -91,8 +91,10 @@ async def list_objects(registry: Registry, request: Request, target: RequestTarg
     check_list_options(query)
     responder = Responder(registry, request, target.resource)
     selection = parse_selection(target.resource, target.namespace, "", query)
+    page_request = _page_request(target, selection, query)
+    await registry.check_expiry(target.resource, page_request)
     page = await registry.list(
-        target.resource, target.namespace, _page_request(target, selection, query),
+        target.resource, target.namespace, page_request,
         accepts=selection.namespace_filter, accepts_view=selection.accepts_view, terms=selection.terms,
     )  # fmt: skip
     request.served = page
@@ -115,9 +117,9 @@ async def watch(registry: Registry, request: Request, target: RequestTarget) -> 
     requested_revision(query)
     responder = Responder(registry, request, resource, is_watch=True)
     if resource.conversion is not None:
-        return await open_converted_watch(registry, resource, selection, query, responder.format)
+        return await open_converted_watch(registry, resource, selection, request, responder.format)
     return await open_watch(
-        registry, resource, selection, query, responder.format, shares_objects=request.shares_objects
+        registry, resource, selection, request, responder.format, shares_objects=request.shares_objects
     )
 
 
@@ -273,12 +275,14 @@ async def delete_collection(registry: Registry, request: Request, target: Reques
     request.warnings.extend(delete_warnings(resource, options))
     if query.get("resourceVersion") and not parse_number(query, "limit"):
         query = {**query, "limit": str(MAX_REVISION)}  # upstream lists in pages, which makes the revision exact
+    page_request = _page_request(target, selection, query)
+    await registry.check_expiry(resource, page_request)
     page = await registry.delete_collection(
         resource,
         target.namespace,
         options,
         selection.namespace_filter,
-        _page_request(target, selection, query),
+        page_request,
         selection.accepts_view,
         selection.terms,
     )

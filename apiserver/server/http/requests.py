@@ -34,6 +34,13 @@ _NAMESPACE_SUBRESOURCES = ("status", "finalize")
 _PREFIXES = ("proxy", "watch")
 _LONG_RUNNING_VERBS = ("proxy", "watch")
 LONG_RUNNING_SUBRESOURCES = ("attach", "exec", "log", "portforward", "proxy")
+OWN_VERSION = "/kvcluster/"
+"""The marker in the user agents of built-in components, such as "kube-controller-manager/kvcluster/job-controller"."""
+
+
+def is_builtin_component(user_agent: str) -> bool:
+    """Returns whether a request comes from the cluster's own scheduler, controllers or nodes, or from a command of `kube`."""
+    return OWN_VERSION in f"{user_agent}/"
 
 
 class RequestInfo(NamedTuple):

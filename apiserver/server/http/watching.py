@@ -22,18 +22,19 @@ Upstream: apiserver/pkg/endpoints/handlers/watch.go.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from http import HTTPStatus
-from random import Random
 
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.features import current_features, using_features
 from apiserver.objects.kinds.resource import Resource
 from apiserver.server.http.media import OBJECT, PARTIAL, PARTIAL_LIST, ResponseFormat, watch_content_type
-from apiserver.server.http.query import SelectionPredicate, parse_bool, parse_number, requested_revision
+from apiserver.server.http.query import SelectionPredicate, parse_bool, requested_revision
+from apiserver.server.http.requests import Request, is_builtin_component
 from apiserver.server.http.responses import BodyStream, Response, StreamSink
 from apiserver.server.http.watch_events import build_renderer, encode_bookmark, encode_error
+from apiserver.server.http.watch_timers import WatchTimer, choose_timeout_s
 from apiserver.server.registry import Registry
 from apiserver.server.storage import (
     ADDED,
@@ -51,25 +52,14 @@ from apiserver.server.storage import (
     join_lines,
 )
 from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.timers import LoopClock, TimerClock
+from kvcluster.support.timing.virtual_clock import find_period_clocks
 
-MIN_TIMEOUT_S, MAX_TIMEOUT_S = 1800, 86_400
-"""The default of kube-apiserver's --min-request-timeout, and our cap on timeoutSeconds.
-
-A watch without a timeout lasts one to two times the former. Then the client starts another.
-"""
-BOOKMARK_S = 60.0
-"""The interval of upstream's bookmarks (defaultBookmarkFrequency)."""
-LAST_BOOKMARK_S = 2.0
-"""The time between the last bookmark and the timeout.
-
-The client's next watch resumes from that bookmark. The value is upstream's (cacheWatcher.nextBookmarkTime).
-"""
 MAX_QUEUED_BYTES, MAX_QUEUED_EVENTS = 16 * 1024 * 1024, 20_000
 """The maximum bytes, or shared events, queued for an in-process caller.
 
 Beyond it, the watch is closed. They hold one event for each pod of the largest cluster that we aim at (decision 0032).
 """
-_random = Random()
 
 
 @dataclass(eq=False)
@@ -83,8 +73,7 @@ class WatchBodyStream:
         subscriber: The subscription to the changes.
         page: The objects to send first, or None.
         sends_initial_events_end: Whether a bookmark follows the initial objects.
-        wants_bookmarks: Whether the client receives bookmarks between the events.
-        timeout_s: The timeout of the watch, in seconds.
+        timers: The timers of the bookmarks and of the timeout, one for each clock.
     """
 
     cache: WatchCache
@@ -94,16 +83,13 @@ class WatchBodyStream:
     _: KW_ONLY
     page: Page | None
     sends_initial_events_end: bool
-    wants_bookmarks: bool
-    timeout_s: float
+    timers: Sequence[WatchTimer]
     _sink: StreamSink | None = field(default=None, init=False)
     _backlog_task: asyncio.Task[None] | None = field(default=None, init=False)
-    _timer: asyncio.TimerHandle | None = field(default=None, init=False)
     _is_closed: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
         self._features = current_features()  # for `_finish`, which the task that ends the watch calls
-        self._deadline_s = asyncio.get_running_loop().time() + self.timeout_s
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
         """Yields the existing objects. An object that cannot be converted ends the watch with an ERROR event."""
@@ -153,7 +139,8 @@ class WatchBodyStream:
             sink.finish()
             return
         if self._sink is None:
-            self._set_timer()
+            for timer in self.timers:
+                timer.start(self._send_bookmark, self._time_out)
         self._sink = sink
         if self._backlog_task is not None:
             return  # the task sends its next chunk to the new sink
@@ -185,41 +172,32 @@ class WatchBodyStream:
 
     # ---- bookmarks and timeout ----
 
-    def _set_timer(self) -> None:
-        loop = asyncio.get_running_loop()
-        now_s = loop.time()
-        next_s = self._deadline_s
-        if self.wants_bookmarks:
-            last_s = self._deadline_s - LAST_BOOKMARK_S
-            next_s = min(now_s + BOOKMARK_S, last_s) if last_s > now_s else self._deadline_s
-        self._timer = loop.call_at(next_s, self._tick)
-
-    def _tick(self) -> None:
-        sink = self._sink
-        if sink is None or self._is_closed:
-            return
-        if asyncio.get_running_loop().time() >= self._deadline_s - 0.001:
-            self.close()
-            sink.finish()
-            return
+    def _send_bookmark(self) -> None:
         # A bookmark says that the client has all changes up to its revision, so it must not overtake any of them.
         self.subscriber.group.flush()
-        if self._is_closed:  # the client was too slow for these changes
+        if self._is_closed or self._backlog_task is not None:
             return
-        if self._backlog_task is None:
-            revision = max(self.subscriber.after, self.cache.revision)
-            line = encode_bookmark(self.resource, revision, self.format, ends_initial_events=False)
-            if not sink.deliver(EncodedLines(revision, line, 1)):
-                self.close()
-                sink.finish()
-                return
-        self._set_timer()
+        assert self._sink is not None
+        revision = max(self.subscriber.after, self.cache.revision)
+        line = encode_bookmark(self.resource, revision, self.format, ends_initial_events=False)
+        # It counts as no event, so that a fault which has delayed only bookmarks is reported as unused.
+        if not self._sink.deliver(EncodedLines(revision, line, 0)):
+            self._end()
+
+    def _time_out(self) -> None:
+        self.subscriber.group.flush()  # the changes that wait for the group's batching delay
+        if not self._is_closed:  # the client may have been too slow for them
+            self._end()
+
+    def _end(self) -> None:
+        assert self._sink is not None
+        self.close()
+        self._sink.finish()
 
     def _mark_closed(self) -> None:
         self._is_closed = True
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        for timer in self.timers:
+            timer.cancel()
         if self._backlog_task is not None:
             self._backlog_task.cancel()
             self._backlog_task = None
@@ -310,19 +288,18 @@ class _Queue:
         return queued
 
 
-def _timeout_s(query: Mapping[str, str]) -> float:
-    """Returns the watch timeout in seconds. The default is jittered, so that clients do not all reconnect at the same time."""
-    timeout_s = parse_number(query, "timeoutSeconds")
-    if timeout_s == 0:
-        return MIN_TIMEOUT_S * (1 + _random.random())
-    return float(min(max(timeout_s, 0), MAX_TIMEOUT_S))
+def _choose_clocks(registry: Registry, request: Request) -> Sequence[TimerClock]:
+    """Returns the clocks that time a watch. An `advance` does not disturb the cluster's components, nor `kube.wait`."""
+    if request.is_from_component or is_builtin_component(request.headers.get("user-agent", "")):
+        return (LoopClock(),)
+    return find_period_clocks(registry.clock)
 
 
 async def open_watch(
     registry: Registry,
     resource: Resource,
     selection: SelectionPredicate,
-    query: Mapping[str, str],
+    request: Request,
     format: ResponseFormat,
     *,
     shares_objects: bool = False,
@@ -331,9 +308,10 @@ async def open_watch(
 
     Raises an error for an invalid request. A revision that is too old or too new instead becomes an ERROR event.
     """
+    query = request.query
     cache = await registry.cache(resource)
     revision = requested_revision(query)
-    timeout_s = _timeout_s(query)
+    timeout_s = choose_timeout_s(query, registry.jitter)
     wants_bookmarks = parse_bool(query, "allowWatchBookmarks")
     wants_initial = parse_bool(query, "sendInitialEvents")
     # With the gate WatchList, which is always on here, upstream takes a watch without a revision for one with sendInitialEvents.
@@ -350,9 +328,9 @@ async def open_watch(
 
     page = None
     if wants_initial or (revision == 0 and "sendInitialEvents" not in query):
-        request = PageRequest(revision if query.get("resourceVersion") else None)
+        page_request = PageRequest(revision if query.get("resourceVersion") else None)
         try:
-            page = await cache.read_page(selection.key[0], selection.accepts, request, selection.terms)
+            page = await cache.read_page(selection.key[0], selection.accepts, page_request, selection.terms)
         except StatusError as error:
             if error.code != HTTPStatus.GATEWAY_TIMEOUT:
                 raise
@@ -372,8 +350,10 @@ async def open_watch(
         )
     except StatusError as error:
         return Response(200, headers, encode_error(error, format), is_upgradable=True)
+    clocks = _choose_clocks(registry, request)
+    timers = [WatchTimer(clock, timeout_s, wants_bookmarks=wants_bookmarks) for clock in clocks]
     watch = WatchBodyStream(
         cache, resource, format, subscriber, page=page, sends_initial_events_end=marks_end and wants_bookmarks,
-        wants_bookmarks=wants_bookmarks, timeout_s=timeout_s,
+        timers=timers,
     )  # fmt: skip
     return Response(200, headers, stream=watch, is_upgradable=True)

@@ -23,6 +23,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
+from random import Random
 from weakref import WeakValueDictionary
 
 from apiserver.errors import (
@@ -91,7 +92,7 @@ Complete = Callable[[Object], Awaitable[None]]
 
 
 class Registry(Persistence):
-    """Reads and writes the objects of one store. A `seed` makes UIDs and generated names reproducible."""
+    """Reads and writes the objects of one store. A `seed` makes UIDs, generated names and jitter reproducible."""
 
     def __init__(
         self,
@@ -104,6 +105,8 @@ class Registry(Persistence):
         lifetime_s: int = 0,
     ) -> None:
         self.identities = IdentityGenerator(seed)
+        self.jitter = Random(seed)
+        """Chooses the default timeouts of watches."""
         self._chain = Chain(())
         self._update_locks: WeakValueDictionary[tuple[str, str, str], asyncio.Lock] = WeakValueDictionary()  # by object
         super().__init__(catalog, kv, clock, features, lifetime_s)

@@ -25,6 +25,7 @@ from apiserver.server.storage import (
     ObjectStore,
     Page,
     PageRequest,
+    RevisionExpiry,
     Stored,
     StoreWatch,
     Term,
@@ -32,6 +33,7 @@ from apiserver.server.storage import (
     clear_interned,
     decode_continue,
     encode_value,
+    expired_list,
     find_prefix,
 )
 from kvcluster.client import Client, Event
@@ -41,6 +43,7 @@ Objects = list[Object]  # because in ServedResources, `list` is a method
 StoredObjects = list[Stored]
 
 _TOUCHED = b"/registry/touched"
+"""The key that `bump_revision` writes and deletes. It belongs to no object."""
 
 
 class ServedResources:
@@ -50,6 +53,7 @@ class ServedResources:
         self._kv = kv
         self._store_watch = StoreWatch(kv, self._on_unclaimed)
         self._initial_lists = InitialLists(self._store_watch)
+        self.expiry = RevisionExpiry(self._store_watch, self.bump_revision)
         self.writers = Writers(clock)
         # By storage prefix, because a custom resource whose CRD changes becomes another Resource with the same objects.
         self._stored: Mapping[str, Resource] = {}
@@ -198,6 +202,14 @@ class ServedResources:
         cache = None if resource.hub is not None else self._caches.get(resource.storage_prefix)
         stored = None if cache is None else cache.find(namespace, name)
         return None if stored is None else stored.obj
+
+    async def check_expiry(self, resource: Resource, request: PageRequest) -> None:
+        """Raises 410 if a client's continue token or exact revision has expired, even if the watch cache has that state."""
+        revision = request.exact_revision
+        if not revision:
+            return
+        if self.expiry.has_expired(revision) or await self.store(resource).is_compacted(revision):
+            raise expired_list(request.position)
 
     async def list(
         self,

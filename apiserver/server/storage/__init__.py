@@ -11,12 +11,14 @@ stored           one stored object: its bytes and its revision
 pagination       pages of lists, shared chunks of encoded lists, and continue tokens
 interning        deduplicates equal subtrees of decoded objects
 compaction       compacts the store's history
+expiry           expires old revisions on a virtual clock
 
 Upstream: apiserver/pkg/storage.
 """
 
 from apiserver.server.storage.changes import ADDED, BOOKMARK, DELETED, MODIFIED
 from apiserver.server.storage.compaction import compact_periodically
+from apiserver.server.storage.expiry import RevisionExpiry
 from apiserver.server.storage.indexes import BY_LABELS, BY_NAME, BY_NAMESPACE, Indexer, Term
 from apiserver.server.storage.initial_lists import InitialLists, find_prefix
 from apiserver.server.storage.interning import clear_interned
@@ -32,6 +34,7 @@ from apiserver.server.storage.pagination import (
     SharedChunks,
     decode_continue,
     end_of_chunk,
+    expired_list,
     page_size_bytes,
     size_of,
 )

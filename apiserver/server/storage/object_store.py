@@ -19,9 +19,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from apiserver.errors import StatusError, expired, too_large_resource_version
+from apiserver.errors import too_large_resource_version
 from apiserver.objects.meta import check_deadline
-from apiserver.server.storage.pagination import ListPosition, Page, encode_continue
+from apiserver.server.storage.pagination import ListPosition, Page, encode_continue, expired_list
 from apiserver.server.storage.stored import Stored
 from kvcluster.client import (
     Client,
@@ -172,11 +172,13 @@ class ObjectStore:
         return (await read_with_retries(lambda: self.kv.get(self.prefix.encode()))).revision
 
     async def is_compacted(self, revision: int) -> bool:
-        """Returns whether the store can no longer read at a past revision."""
+        """Returns whether the store can no longer read at a revision."""
         try:
             await read_with_retries(lambda: self.kv.get(self.prefix.encode(), revision=revision))
         except CompactedError:
             return True
+        except FutureRevisionError:
+            return False
         return False
 
     async def list_all(self, step: int) -> tuple[list[Stored], int]:
@@ -226,7 +228,7 @@ class ObjectStore:
             try:
                 result = await self._range(range_start, end, revision, step)
             except CompactedError as error:
-                raise _expired(position) from error
+                raise expired_list(position) from error
             except FutureRevisionError as error:
                 raise too_large_resource_version(revision, await self.revision()) from error
             revision = revision or result.revision
@@ -246,19 +248,6 @@ class ObjectStore:
                     return Page(items, revision, token, remaining_count if accepts is None else None)
             if not result.more:
                 return Page(items, revision)
-
-
-def _expired(position: ListPosition | None) -> StatusError:
-    if position is None:
-        return expired("The resourceVersion for the provided list is too old.")
-    error = expired(
-        "The provided continue parameter is too old to display a consistent list result. You can start a new list "
-        "without the continue parameter, or use the continue token in this response to retrieve the remainder of the "
-        "results. Continuing with the provided token results in an inconsistent list - objects that were created, "
-        "modified, or deleted between the time the first chunk was returned and now may show up in the list."
-    )
-    error.continue_token = encode_continue(ListPosition(-1, position.start))
-    return error
 
 
 # Calls of the store ----------------------------------------------------------------------------------------------------

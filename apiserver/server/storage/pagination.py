@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import orjson
 
-from apiserver.errors import StatusError, bad_request
+from apiserver.errors import StatusError, bad_request, expired
 from apiserver.server.storage.stored import Stored
 
 MAX_SHARED_BYTES = 32 * 1024 * 1024
@@ -145,6 +145,20 @@ def decode_continue(encoded: str) -> ListPosition:
     if any(segment in ("", ".", "..") for segment in start.split("/")):
         raise _invalid(f"continue key is not valid: {start}")
     return ListPosition(revision, start)
+
+
+def expired_list(position: ListPosition | None) -> StatusError:
+    """Returns the 410 for a list at a compacted revision. For a later page, it has a token for the rest of the list."""
+    if position is None:
+        return expired("The resourceVersion for the provided list is too old.")
+    error = expired(
+        "The provided continue parameter is too old to display a consistent list result. You can start a new list "
+        "without the continue parameter, or use the continue token in this response to retrieve the remainder of the "
+        "results. Continuing with the provided token results in an inconsistent list - objects that were created, "
+        "modified, or deleted between the time the first chunk was returned and now may show up in the list."
+    )
+    error.continue_token = encode_continue(ListPosition(-1, position.start))
+    return error
 
 
 def _invalid(detail: str) -> StatusError:

@@ -94,6 +94,15 @@ class PageRequest(NamedTuple):
     limit: int = 0
     position: ListPosition | None = None
 
+    @property
+    def exact_revision(self) -> int:
+        """The only revision at which the page may be read; 0 if a newer one is accepted."""
+        if self.position is not None:
+            return max(self.position.revision, 0)
+        if self.is_exact and self.revision:
+            return self.revision
+        return 0
+
 
 NEWEST = PageRequest()
 _key_of = attrgetter("key")
@@ -284,17 +293,16 @@ class WatchCache:
         limit = request.limit
         if position is not None:
             revision = None if position.revision < 0 else position.revision
-        is_exact = bool(revision) and (request.is_exact or position is not None)
         if revision == 0:
             limit = 0  # resourceVersion 0 ignores the limit, as in Kubernetes
-        at = (revision or 0) if is_exact else 0
+        at = request.exact_revision
         if namespace:  # the keys of a namespace are adjacent, so they need no index
             terms = [term for term in terms if term.indexer is not BY_NAMESPACE]
         if terms:
             await self.indexes.cover_objects(terms, self._keep_to_budget)
         if await self._wait_until_fresh(revision):
             # The cache has only the newest state, which equals an older one if this resource has not changed since.
-            if not is_exact or self.changed_revision <= at:
+            if not at or self.changed_revision <= at:
                 if accepts is None:
                     return self.page(namespace, revision=at, limit=limit, position=position)
                 return await self._select(namespace, accepts, terms, at or self.revision, limit, position)

@@ -13,8 +13,10 @@
     "manual"    no                    waits for work timers, up to SHORT_S (otherwise no pod could start)
     "auto"      yes                   waits for work timers; before a longer skip, clients have QUIET_S to act
 
-There are two kinds of timers. Work timers are pending actions, such as a retry or an eviction. Routine timers are periodic
+There are three kinds of timers. Work timers are pending actions, such as a retry or an eviction. Routine timers are periodic
 or distant, such as heartbeats and schedules. They are created with `clock.routine`, and the clock never skips to them.
+Deferred timers are routine timers that wait for the end of an `advance`, such as the timeout of a watch. They concern
+clients in other threads and processes, which cannot react while hours pass in milliseconds.
 
 Sockets, requests and Raft use real time, so advancing the clock breaks no connection.
 
@@ -32,6 +34,8 @@ from contextvars import copy_context
 from typing import Any, Literal, NamedTuple, Protocol
 
 from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.clock import Clock
+from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 TimeMode = Literal["real", "manual", "auto"]
 TIME_MODES = ("real", "manual", "auto")
@@ -130,7 +134,7 @@ _Heap = list[tuple[float, int, _Timer]]
 
 
 class _Timers:
-    """A heap of timers: either the work timers or the routine timers of a clock."""
+    """A heap with one kind of a clock's timers."""
 
     def __init__(self, clock: VirtualClock) -> None:
         self._clock = clock
@@ -208,6 +212,7 @@ class VirtualClock(_Timers):
             raise ValueError(f"time is {mode!r}; it must be one of: {', '.join(TIME_MODES)}")
         super().__init__(self)
         self.routine_timers = _Timers(self)
+        self.deferred_timers = _Timers(self)
         self.mode = mode
         self.real_waits: dict[object, Callable[[], object]] = {}
         """The work that waits in real time for a client, each with the function by which `advance` ends its wait.
@@ -285,6 +290,8 @@ class VirtualClock(_Timers):
 
     def _set_alarm(self) -> None:
         due_s = _earliest(self.next_due_s(), self.routine_timers.next_due_s())
+        if self._advancing is None:
+            due_s = _earliest(due_s, self.deferred_timers.next_due_s())
         if self._alarm is not None:
             self._alarm.cancel()
             self._alarm = None
@@ -297,14 +304,25 @@ class VirtualClock(_Timers):
         self._set_alarm()
 
     def _run_due(self) -> None:
-        """Runs the timers that are due, both kinds in the order of their times."""
+        """Runs the timers that are due: work and routine timers in the order of their times, and then deferred timers."""
         now_s = self.monotonic_s()
         while True:
             due_s = _earliest(self.next_due_s(), self.routine_timers.next_due_s())
             if due_s is None or due_s > now_s:
-                return
+                break
             heap = self.heap if self.heap and self.heap[0][0] == due_s else self.routine_timers.heap
             self.loop.call_soon(heapq.heappop(heap)[2].run)
+        if self._advancing is None:
+            self._run_deferred()
+
+    def _run_deferred(self) -> bool:
+        """Runs the deferred timers that are due. Returns whether there were any."""
+        now_s = self.monotonic_s()
+        has_run = False
+        while (due_s := self.deferred_timers.next_due_s()) is not None and due_s <= now_s:
+            self.loop.call_soon(heapq.heappop(self.deferred_timers.heap)[2].run)
+            has_run = True
+        return has_run
 
     # -- advancing ------------------------------------------------------------------------------------------------------
 
@@ -339,6 +357,16 @@ class VirtualClock(_Timers):
             await self._advancing
         finally:
             self._advancing = self._target_s = None
+            self._run_deferred()  # after a cancellation, some may be overdue
+            if self._follows_real_time:
+                self._set_alarm()
+
+    @property
+    def remaining_advance_s(self) -> float:
+        """The seconds that a running `advance` has yet to add; 0 if none is running."""
+        if self._target_s is None:
+            return 0.0
+        return max(self._target_s - self.monotonic_s(), 0.0)
 
     @property
     def is_advancing(self) -> bool:
@@ -392,7 +420,10 @@ class VirtualClock(_Timers):
                 self._skip_ahead(due_s - now_s)
             else:
                 self._skip_ahead(self._target_s - now_s)
-                self._advancing.set_result(None)
+                if not self._run_deferred():  # otherwise the loop first runs them, with their consequences
+                    self._advancing.set_result(None)
+            return True
+        if self._run_deferred():  # a manual clock has no alarm for a timer that was overdue when it was set
             return True
         if self.real_waits and self.mode == "auto" and work_s is not None and work_s - now_s > SHORT_S:
             work_s = None  # neither a skip nor `settle` is concerned with it yet
@@ -451,6 +482,30 @@ def find_clock(time: Time) -> VirtualClock | None:
             f"time {time!r} needs an event loop of its own: use LocalCluster or Cluster, and await its `aio`"
         )
     return None
+
+
+def find_period_clocks(clock: Clock) -> tuple[TimerClock, ...]:
+    """Returns the clocks for a period of a server, such as the timeout of a watch. It ends when it has passed on any of them.
+
+    Such a period follows a virtual clock with deferred timers. It also ends in real time while a manual clock stands
+    still, because the test that could advance the clock may be waiting for the end of the period.
+    """
+    if not isinstance(clock, VirtualClock):
+        return (LoopClock(),)
+    if clock.mode == "manual":
+        return clock.deferred_timers, LoopClock()
+    return (clock.deferred_timers,)
+
+
+async def sleep_period(clock: Clock, period_s: float) -> None:
+    """Waits until a period has passed on one of the clocks of `find_period_clocks`."""
+    has_passed = asyncio.Event()
+    timers = [each.call_later(period_s, has_passed.set) for each in find_period_clocks(clock)]
+    try:
+        await has_passed.wait()
+    finally:
+        for timer in timers:
+            timer.cancel()
 
 
 def _earliest(*times_s: float | None) -> float | None:

@@ -13,9 +13,10 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from apiserver import AccessConfig
+from apiserver import AccessConfig, LocalCluster
 from apiserver.client import Client, discover
 from apiserver.errors import StatusError
+from apiserver.server.aggregation import aggregator
 from apiserver.server.auth import User
 from apiserver.server.http import reverse_proxy, watching
 from apiserver.testing.aio import LocalBackend
@@ -124,6 +125,19 @@ async def test_a_path_that_servers_read_differently_is_not_forwarded(cluster, pa
     """The other server might see a request for another namespace than the authorized one."""
     with pytest.raises(StatusError, match="the server could not find the requested resource"):
         await cluster.client().raw(f"/apis/shop.example.com/v1/namespaces/{path}")
+
+
+async def test_the_availability_is_checked_by_the_clock_of_the_cluster(shop, monkeypatch):
+    monkeypatch.setattr(aggregator, "CHECK_S", 3600.0)  # so that no check is due in real time
+    spec = {"group": "shop.example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 10}
+    spec["service"] = {"namespace": "default", "name": "shop"}
+    async with LocalCluster(time="manual", nodes=0) as kube, kube.client() as client:
+        kube.service("default/shop", shop.url)
+        await client.create(API_SERVICES, {"metadata": {"name": "v1.shop.example.com"}, "spec": spec})
+        await kube.aio.wait("apiservice/v1.shop.example.com", "Available")
+        shop.status = 500
+        await kube.aio.advance(hours=1)
+        await kube.aio.wait("apiservice/v1.shop.example.com", "Available=False")
 
 
 async def test_a_redirect_is_not_forwarded(cluster):

@@ -18,7 +18,7 @@ import pytest
 from apiserver.client import Client
 from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.server.fault_injection.streams import DelayingSink
-from apiserver.server.http import StreamSink, exchanges, http1, messages, watching
+from apiserver.server.http import StreamSink, exchanges, http1, messages, watch_timers, watching
 from apiserver.server.http.reverse_proxy import ProxiedBody
 from apiserver.server.storage import watches
 from tests.apiserver.server.http.conftest import CONFIGMAPS, HEADERS, TABLE, Http, Wire, until
@@ -198,7 +198,7 @@ async def test_missed_changes_are_sent_at_the_pace_of_the_client_and_before_late
     http, start, open_paused, monkeypatch
 ):
     await change(http)
-    monkeypatch.setattr(watching, "BOOKMARK_S", 0.001)
+    monkeypatch.setattr(watch_timers, "BOOKMARK_S", 0.001)
     late = await open_paused(f"resourceVersion={start}&allowWatchBookmarks=true")
     await change(http, 10, first=CHANGES)
     assert late.transport.get_write_buffer_size() < BUFFER_BYTES

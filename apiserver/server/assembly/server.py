@@ -282,6 +282,7 @@ class ApiServer:
                 self._start_task(self.registry.expiry.run(self.registry.clock, config.compaction_interval_s), "expiry")
         self._start_task(enforce_limit_periodically(self.registry, self._kv, config.max_events), "old events")
         self._start_task(self._repair.run(objects), "repair")
+        self._start_task(self._pipeline.dropped_caches.run(self._kv), "quorum")
 
     async def _serve_extensions(self, request: Request, serve: Serve) -> Response | None:
         """Serves requests for aggregated API groups, and for the cluster's control endpoints."""

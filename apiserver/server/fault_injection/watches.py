@@ -17,7 +17,7 @@ from apiserver.errors import expired
 from apiserver.features import using_features
 from apiserver.server.fault_injection.matching import RequestMatcher
 from apiserver.server.fault_injection.streams import CutBody, DelayingSink, OpenStream
-from apiserver.server.http import EXACT, Request, Response, Serve, StreamSink
+from apiserver.server.http import EXACT, Request, Response, Serve, StreamSink, resumed_revision
 from apiserver.server.registry import Registry
 from kvcluster.support.faults.rules import FaultOptions, FaultRule, FaultRules
 from kvcluster.support.timing.timers import TimerClock
@@ -71,7 +71,7 @@ class WatchFaults:
         self._running[watch] = None
         self._hold(watch)
         for rule, oldest in self._expired.items():
-            revision = _first_revision(request)
+            revision = resumed_revision(request.query)
             if 0 < revision < oldest and _covers(rule, watch):
                 rule.hit()
                 request.faults.append(rule.title)
@@ -188,7 +188,7 @@ class WatchFaults:
 
     def _follows_old_list(self, rule: WatchRule, watch: OpenStream) -> bool:
         watches, revision = self._lagging[rule]
-        return watches.covers_request(watch.request) and _first_revision(watch.request) == revision
+        return watches.covers_request(watch.request) and resumed_revision(watch.request.query) == revision
 
     async def serve_list(self, request: Request, serve: Serve) -> Response:
         """Serves a list, from an older state if a `lag` rule applies to it."""
@@ -220,9 +220,3 @@ def _describe_miss(match: WatchMatch) -> str:
 
 def _covers(rule: WatchRule, watch: OpenStream) -> bool:
     return rule.matcher.covers_request(watch.request)
-
-
-def _first_revision(request: Request) -> int:
-    """Returns the revision after which the watch starts, or 0 if it requests the initial state first."""
-    resource_version = request.query.get("resourceVersion", "")
-    return int(resource_version) if resource_version.isdecimal() and not request.query.get("sendInitialEvents") else 0

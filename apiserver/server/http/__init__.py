@@ -15,6 +15,7 @@ compression              gzip for responses
 access                   authentication, authorization and origin checks
 in_flight                max-in-flight limits, and the seats reserved for Leases and system components
 cold_caches              429 for the first watch of a custom resource, with realistic delays
+dropped_caches           the end of watches, 429 and then 410, when the store loses its quorum
 objects                  the handlers of stored objects
 query, bodies            query parameters and request bodies
 media                    content negotiation
@@ -59,6 +60,7 @@ from apiserver.server.http.query import (
     parse_number,
     parse_selection,
     requested_revision,
+    resumed_revision,
 )
 from apiserver.server.http.requests import (
     OTHER_VERB,

@@ -46,17 +46,29 @@ class ColdCaches:
         if request.headers.get("user-agent", "").startswith(_CONTROLLERS_AGENT):
             return
         self._clock.call_later(self._delays.crd_cache_s, self._mark_ready, resource)
-        if _needs_cache(request):
-            raise StatusError(429, "TooManyRequests", "storage is (re)initializing", {"retryAfterSeconds": 1})
+        if needs_cache(request):
+            raise cache_not_ready(retry_after_s=1)
 
     def _mark_ready(self, resource: Resource) -> None:
         self._cold.pop(resource, None)
 
 
-def _needs_cache(request: Request) -> bool:
+def cache_not_ready(retry_after_s: int) -> StatusError:
+    return StatusError(429, "TooManyRequests", "storage is (re)initializing", {"retryAfterSeconds": retry_after_s})
+
+
+def has_cache(resource: Resource) -> bool:
+    """Returns whether kube-apiserver has a watch cache for a resource. It has none for Events."""
+    return not resource.lifetime_s and not resource.is_virtual
+
+
+def needs_cache(request: Request) -> bool:
     """Returns false for the requests that kube-apiserver passes on to etcd: all but watches, and lists that may be expensive."""
     query = request.query
+    has_selector = bool(query.get("labelSelector") or query.get("fieldSelector"))
+    if request.info.verb == "deletecollection":  # it lists in pages
+        return has_selector
     if request.info.verb != "list":
         return request.info.verb == "watch"
     has_limit = query.get("limit", "0") not in ("", "0")
-    return not has_limit or bool(query.get("labelSelector") or query.get("fieldSelector"))
+    return not has_limit or has_selector

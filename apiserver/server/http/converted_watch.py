@@ -24,9 +24,9 @@ from apiserver.objects.meta import Object, parse_json
 from apiserver.server.http.media import JSON, OBJECT, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, requested_revision
 from apiserver.server.http.requests import Request
-from apiserver.server.http.responses import BodyStream, Response, StreamSink
+from apiserver.server.http.responses import Response, StreamSink
 from apiserver.server.http.watch_events import INITIAL_EVENTS_END, build_renderer, encode_bookmark, encode_error
-from apiserver.server.http.watching import open_watch, read_changes
+from apiserver.server.http.watching import WatchBodyStream, open_watch, read_changes
 from apiserver.server.registry import Registry
 from apiserver.server.storage import ADDED, BOOKMARK, DELETED, MODIFIED, EncodedLines, PageRequest, Stored
 
@@ -59,6 +59,7 @@ async def open_converted_watch(
     headers = {"Content-Type": watch_content_type(format)}
     if response.stream is None:
         return response._replace(headers=headers, body=await translate(response.body))
+    assert isinstance(response.stream, WatchBodyStream)
     return response._replace(headers=headers, stream=ConvertedWatch(response.stream, translate))
 
 
@@ -126,7 +127,7 @@ def _object_key(obj: Object) -> tuple[str, str]:
 class ConvertedWatch:
     """The response stream of a converted watch (a BodyStream, see responses.py)."""
 
-    def __init__(self, source: BodyStream, translate: _Translator) -> None:
+    def __init__(self, source: WatchBodyStream, translate: _Translator) -> None:
         self._source = source
         self._translate = translate
         self._sink: StreamSink | None = None
@@ -167,6 +168,10 @@ class ConvertedWatch:
             self._sink.abort()  # otherwise the client would wait forever
             return
         self._sink.finish()
+
+    def end(self, error: StatusError | None = None) -> None:
+        """Ends the response after the events that are being converted. See `WatchBodyStream.end`."""
+        self._source.end(error)
 
     def close(self) -> None:
         """Terminates the watch immediately. It is idempotent."""

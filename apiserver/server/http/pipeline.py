@@ -32,6 +32,7 @@ from apiserver.server.http.discovery import (
     find_openid_document,
     find_root,
 )
+from apiserver.server.http.dropped_caches import DroppedCaches
 from apiserver.server.http.health import HealthChecks, StoreHealth
 from apiserver.server.http.in_flight import READ_ONLY_METHODS, InFlightLimiter, Seat, too_many_requests
 from apiserver.server.http.media import JSON
@@ -104,6 +105,7 @@ class Pipeline:
         self.auditor = auditor
         self.in_flight = in_flight or InFlightLimiter()
         self._cold_caches = cold_caches
+        self.dropped_caches = DroppedCaches(registry)
         self._extension = extension
         self._delegated = delegated
         self._counts = RequestCounts()
@@ -229,7 +231,10 @@ class Pipeline:
                     check_accept(target.resource, request)
                 if target.resource.is_custom and self._cold_caches is not None:
                     self._cold_caches.check(request, target.resource)
-                response = await handler(self.registry, request, target)
+                if request.info.verb == "watch" or self.dropped_caches.dropped_at_s is not None:
+                    response = await self.dropped_caches.serve(handler, request, target)
+                else:
+                    response = await handler(self.registry, request, target)
         except Exception as error:
             response = error_response(error, request.headers.get("accept", ""))
         finally:

@@ -214,6 +214,14 @@ def requested_revision(query: Mapping[str, str]) -> int:
         raise StatusError(500, "", f'resourceVersion: Invalid value: "{value}": {error}') from None
 
 
+def resumed_revision(query: Mapping[str, str]) -> int:
+    """Returns the revision after which a watch starts, or 0 if it names none or requests the initial state first."""
+    if parse_bool(query, "sendInitialEvents"):
+        return 0
+    value = query.get("resourceVersion", "")
+    return int(value) if value.isdecimal() else 0
+
+
 def parse_number(query: Mapping[str, str], name: str) -> int:
     """Parses a 64-bit integer parameter; 0 if it is absent. Raises BadRequest with Go's error message."""
     value = query.get(name)

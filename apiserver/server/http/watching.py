@@ -202,6 +202,11 @@ class WatchBodyStream:
             self._backlog_task.cancel()
             self._backlog_task = None
 
+    def end(self, error: StatusError | None = None) -> None:
+        """Ends the response after the events that are being sent. An `error` is its last event. It is idempotent."""
+        self.subscriber.terminate(error)
+        self.cache.unsubscribe(self.subscriber)
+
     def close(self) -> None:
         """Terminates the watch immediately. It is idempotent."""
         self._mark_closed()

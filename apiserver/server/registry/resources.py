@@ -364,6 +364,11 @@ class ServedResources:
         """Returns the resource to which a key of the store belongs."""
         return self._stored.get(find_prefix(key, self._stored) or "")
 
+    @property
+    def cached_revision(self) -> int:
+        """The revision up to which the watch caches have received every change."""
+        return self._store_watch.revision
+
     async def catch_up(self) -> None:
         """Waits until the watch caches have received every change that the store has now."""
         await self._store_watch.catch_up()

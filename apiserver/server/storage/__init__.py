@@ -10,6 +10,7 @@ watches          dispatches events to the watches of clients
 stored           one stored object: its bytes and its revision
 pagination       pages of lists, shared chunks of encoded lists, and continue tokens
 interning        deduplicates equal subtrees of decoded objects
+quorum           detects that the store has lost its quorum
 compaction       compacts the store's history
 expiry           expires old revisions on a virtual clock
 
@@ -38,6 +39,7 @@ from apiserver.server.storage.pagination import (
     page_size_bytes,
     size_of,
 )
+from apiserver.server.storage.quorum import wait_for_lost_quorum, wait_for_quorum
 from apiserver.server.storage.store_watch import StoreWatch
 from apiserver.server.storage.stored import MAX_REVISION, Stored, encode_value, parse_revision
 from apiserver.server.storage.watch_cache import NEWEST, PageRequest, WatchCache

@@ -487,17 +487,21 @@ class LocalCluster(KubeCluster):
         """Serves stale state to clients, like an API server whose watch cache lags behind.
 
         Use it to test a controller that restarts and first sees objects that it has already changed or deleted. As in
-        Kubernetes, only lists with `resourceVersion=0` can be stale; client-go's informers start with one. The watches
-        that follow these lists receive their events when the rule ends.
+        Kubernetes, gets, lists and watches with `resourceVersion=0` or an old version see the old state. All watches
+        receive newer events only when the rule ends.
+
+        A read that needs a newer state waits for up to 3 s of real time, and then gets 504. So does a watch without a
+        resourceVersion, as an ERROR event. Without a resourceVersion, a get is current, and a list is current after
+        those 3 s. Events have no watch cache, so they never lag.
 
         Args:
             resource_version: The resourceVersion of the older state. Any object's resourceVersion names a state of the
-                whole cluster. If it has been compacted, the lists fail with 410.
-            **watches: The `WatchMatch` fields, which select the lists and watches.
+                whole cluster. If it has been compacted, stale reads fail with 410.
+            **watches: The `WatchMatch` fields, which select the reads and watches.
 
         Returns:
-            The active rule, whose `hits` counts stale lists and held events. Use it as a context manager, or call its
-            `end`.
+            The active rule, whose `hits` counts stale or delayed reads, and held events. Use it as a context manager,
+            or call its `end`.
 
         Raises:
             ValueError: An argument is invalid.

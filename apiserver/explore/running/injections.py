@@ -125,7 +125,7 @@ class _StaleRestart(_AtPoint):
 
     async def begin(self) -> None:
         await self._operator.kill()
-        self._lag = self._faults.lag(self._version, process=self._operator.processes)
+        self._lag = self._faults.watches.lag(self._version, only_initial_lists=True, process=self._operator.processes)
         await self._operator.start()
 
     async def end(self) -> None:

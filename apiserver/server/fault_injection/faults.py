@@ -70,8 +70,8 @@ class ApiFaults:
         if self._fenced and (fence := self._fenced.get(request.process)) is not None:
             request.faults.append("fenced")
             return lost_response(Response(0, {}), self._fences[fence])
-        if request.info.verb == "list":
-            serve = partial(self.watches.serve_list, serve=serve)
+        if request.method in ("GET", "HEAD"):
+            request.lag = self.watches.find_lag(request)
         response = await (
             self._dispatch(request, serve, self._request_rules) if self._request_rules else serve(request)
         )

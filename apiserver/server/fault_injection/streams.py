@@ -194,6 +194,14 @@ class DelayingSink:
         self._has_room.set()
 
 
+class LaggingSink(DelayingSink):
+    """A DelayingSink for events that the watch cache has not received yet. The watch still times out, without them."""
+
+    def finish(self) -> None:
+        self.drop()
+        self._sink.finish()
+
+
 class OpenStream:
     """The BodyStream of a watch, a followed log or an upgraded connection, which faults can terminate or delay.
 

@@ -10,15 +10,18 @@ reaches them only if it names their subresource, as in `resource="pods/log"`.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator
-from typing import Any, Unpack
+from functools import partial
+from typing import Any, NamedTuple, Unpack
 
 from apiserver.errors import expired
 from apiserver.features import using_features
 from apiserver.server.fault_injection.matching import RequestMatcher
-from apiserver.server.fault_injection.streams import CutBody, DelayingSink, OpenStream
-from apiserver.server.http import EXACT, Request, Response, Serve, StreamSink, resumed_revision
+from apiserver.server.fault_injection.streams import CutBody, DelayingSink, LaggingSink, OpenStream
+from apiserver.server.http import Request, Response, StreamSink, has_cache, resumed_revision
 from apiserver.server.registry import Registry
+from apiserver.server.storage import CacheLag
 from kvcluster.support.faults.rules import FaultOptions, FaultRule, FaultRules
 from kvcluster.support.timing.timers import TimerClock
 
@@ -48,6 +51,14 @@ class WatchMatch(FaultOptions, total=False):
     """The client's process: `Operator.process`, the ID of a ServiceAccount token, or else the name of the user."""
 
 
+class _Lag(NamedTuple):
+    """The state of a `lag` rule. See `WatchFaults.lag` and `CacheLag`."""
+
+    revision: int
+    only_initial_lists: bool
+    caught_up: asyncio.Event
+
+
 class WatchFaults:
     def __init__(self, registry: Registry, clock: TimerClock, rules: FaultRules) -> None:
         self._registry = registry
@@ -56,7 +67,7 @@ class WatchFaults:
         self._holding: dict[WatchRule, float | None] = {}  # with the delay in seconds
         self._silences: dict[WatchRule, list[Callable[[], None]]] = {}  # the functions that end them
         self._expired: dict[WatchRule, int] = {}  # with the oldest resourceVersion that is still valid
-        self._lagging: dict[WatchRule, tuple[RequestMatcher, int]] = {}  # with its watches, and the resourceVersion
+        self._lagging: dict[WatchRule, _Lag] = {}
         self._rules = rules
 
     def __iter__(self) -> Iterator[OpenStream]:
@@ -98,6 +109,8 @@ class WatchFaults:
 
     def _remove(self, rule: WatchRule) -> None:
         held = [watch for watch in self._running if self._find_hold(watch) is rule]
+        if rule in self._lagging:
+            self._lagging[rule].caught_up.set()
         for rules in (self._holding, self._expired, self._lagging):
             rules.pop(rule, None)
         for watch in held:
@@ -162,7 +175,7 @@ class WatchFaults:
 
     def _find_hold(self, watch: OpenStream) -> WatchRule | None:
         for rule in self._holding:
-            if self._follows_old_list(rule, watch) if rule in self._lagging else _covers(rule, watch):
+            if self._lags(rule, watch.request) if rule in self._lagging else _covers(rule, watch):
                 return rule
         return None
 
@@ -171,45 +184,52 @@ class WatchFaults:
         if rule is None:
             watch.hold(None)
             return
-        watch.request.faults.append(rule.title)
+        if rule.title not in watch.request.faults:
+            watch.request.faults.append(rule.title)
+        sink_class = LaggingSink if rule in self._lagging else DelayingSink
 
         def hold(sink: StreamSink) -> DelayingSink:
-            return DelayingSink(sink, self._clock, self._holding[rule], rule.hit)
+            return sink_class(sink, self._clock, self._holding[rule], rule.hit)
 
         watch.hold(hold)
 
     # ---- a lagging server ----
 
-    def lag(self, revision: int, **match: Unpack[WatchMatch]) -> WatchRule:
-        """Serves the lists that accept any resourceVersion at `revision`, and holds the watches that follow them."""
-        rule = self.add("lag", "matched no list with resourceVersion=0", match, verb="list")
-        self._lagging[rule] = self._build_matcher("watch", match), revision
+    def lag(self, revision: int, *, only_initial_lists: bool = False, **match: Unpack[WatchMatch]) -> WatchRule:
+        """Serves reads from a watch cache that has stopped at `revision` (storage/lag.py).
+
+        With `only_initial_lists`, the lagging server is one of several. It gets only the lists with resourceVersion=0 and
+        the watches that follow them, so no request has to wait in real time.
+        """
+        rule = self.add("lag", "matched no read from the watch cache", match, verb="*")
+        self._lagging[rule] = _Lag(revision, only_initial_lists, asyncio.Event())
         return self.hold(rule)
 
-    def _follows_old_list(self, rule: WatchRule, watch: OpenStream) -> bool:
-        watches, revision = self._lagging[rule]
-        return watches.covers_request(watch.request) and resumed_revision(watch.request.query) == revision
+    def find_lag(self, request: Request) -> CacheLag | None:
+        """Returns the lag of the oldest rule that applies to a read, or None."""
+        for rule, lag in self._lagging.items():
+            if self._lags(rule, request):
+                return CacheLag(lag.revision, lag.caught_up, partial(_record_hit, rule, request))
+        return None
 
-    async def serve_list(self, request: Request, serve: Serve) -> Response:
-        """Serves a list, from an older state if a `lag` rule applies to it."""
-        query = request.query
-        if query.get("resourceVersion") == "0" and not query.get("continue"):
-            for rule, (_, revision) in self._lagging.items():
-                if rule.matcher.covers_request(request):
-                    rule.hit()
-                    request.faults.append(rule.title)
-                    # resourceVersion 0 ignores the limit.
-                    request.query = {
-                        **query,
-                        "resourceVersion": str(revision),
-                        "resourceVersionMatch": EXACT,
-                        "limit": "0",
-                    }
-                    break
-        try:
-            return await serve(request)
-        finally:
-            request.query = query
+    def _lags(self, rule: WatchRule, request: Request) -> bool:
+        info = request.info
+        if info.subresource not in ("", "status") or not rule.matcher.covers_request(request):
+            return False
+        resource = self._registry.catalog.find(info.group, info.version, info.resource)
+        if resource is None or not has_cache(resource):
+            return False
+        lag = self._lagging[rule]
+        if not lag.only_initial_lists:
+            return True
+        if info.verb == "watch":
+            return resumed_revision(request.query) == lag.revision
+        return info.verb == "list" and request.query.get("resourceVersion") == "0"
+
+
+def _record_hit(rule: WatchRule, request: Request) -> None:
+    rule.hit()
+    request.faults.append(rule.title)
 
 
 def _describe_miss(match: WatchMatch) -> str:

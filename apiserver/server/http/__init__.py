@@ -45,7 +45,7 @@ from apiserver.server.http.bodies import (
     read_subresource_body,
     write_options,
 )
-from apiserver.server.http.cold_caches import ColdCaches
+from apiserver.server.http.cold_caches import ColdCaches, has_cache
 from apiserver.server.http.discovery import openapi_v2_response
 from apiserver.server.http.health import StoreHealth
 from apiserver.server.http.in_flight import InFlightLimiter
@@ -53,7 +53,6 @@ from apiserver.server.http.media import PROTOBUF, ResponseFormat
 from apiserver.server.http.objects import Handlers
 from apiserver.server.http.pipeline import Extension, Interceptor, Pipeline, Serve
 from apiserver.server.http.query import (
-    EXACT,
     SelectionPredicate,
     collect_query,
     parse_bool,

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 
-from apiserver.errors import StatusError, bad_request, invalid
+from apiserver.errors import StatusError, bad_request, invalid, not_found
 from apiserver.objects.kinds.decoding import STRICT, WARN, check_type_meta, decode_object
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, go_quote, offload
@@ -51,7 +51,7 @@ from apiserver.server.registry import (
     delete_warnings,
     parse_delete_options,
 )
-from apiserver.server.storage import BY_NAME, MAX_REVISION, Page, PageRequest
+from apiserver.server.storage import BY_NAME, MAX_REVISION, CacheLag, Page, PageRequest, Stored
 
 Handler = Callable[[Registry, Request, RequestTarget], Awaitable[Response]]
 Handlers = Mapping[str, Mapping[str, Handler]]
@@ -79,11 +79,26 @@ async def get(registry: Registry, request: Request, target: RequestTarget) -> Re
     if request.query.get("resourceVersion"):
         is_event = bool(target.resource.lifetime_s)  # upstream has no watch cache for Events
         revision = checked_revision(request.query) if is_event else requested_revision(request.query)
-    stored = await registry.get(target.resource, target.namespace, target.name, revision)
+    if request.lag is None or revision is None:
+        stored = await registry.get(target.resource, target.namespace, target.name, revision)
+    else:
+        stored = await _get_with_lag(registry, target, revision, request.lag)
     request.served = Page([stored], stored.revision)
     if responder.format.media == YAML:
         return await offload(responder.encoding_cost((stored,)), responder.object, stored)
     return responder.object(stored)
+
+
+async def _get_with_lag(registry: Registry, target: RequestTarget, revision: int, lag: CacheLag) -> Stored:
+    """Reads an object by a list, because only a list can read a past revision. Raises NotFound, 410 or 504."""
+    resource = target.resource
+    store = registry.store(resource)
+    key = store.key(target.namespace, target.name)
+    page_request = await lag.resolve(PageRequest(revision), store)
+    page = await registry.list(resource, target.namespace, page_request, accepts=lambda stored: stored.key == key)
+    if not page.items:
+        raise not_found(resource.group, resource.plural, target.name)
+    return page.items[0]
 
 
 async def list_objects(registry: Registry, request: Request, target: RequestTarget) -> Response:
@@ -93,6 +108,8 @@ async def list_objects(registry: Registry, request: Request, target: RequestTarg
     selection = parse_selection(target.resource, target.namespace, "", query)
     page_request = _page_request(target, selection, query)
     await registry.check_expiry(target.resource, page_request)
+    if request.lag is not None:
+        page_request = await request.lag.resolve(page_request, registry.store(target.resource), may_use_store=True)
     page = await registry.list(
         target.resource, target.namespace, page_request,
         accepts=selection.namespace_filter, accepts_view=selection.accepts_view, terms=selection.terms,

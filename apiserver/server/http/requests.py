@@ -20,7 +20,7 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import parse_duration
 from apiserver.server.auth import ANONYMOUS_USER, AuthChain, User
 from apiserver.server.http.query import parse_bool
-from apiserver.server.storage import Page
+from apiserver.server.storage import CacheLag, Page
 
 REQUEST_TIMEOUT_S = 60.0
 """The default of kube-apiserver's --request-timeout, after which the status is 504. A client may request less."""
@@ -134,6 +134,7 @@ class Request:
         auth: The server's authenticator and authorizer, set by the pipeline.
         info: The parsed verb, resource and object.
         faults: The faults that an interceptor has injected, for the request log.
+        lag: The lag of the watch cache that an interceptor has injected into a read; otherwise None.
         warnings: The warnings for the client.
         annotations: The audit annotations from admission.
         address: The client's address, for the audit log; "" for an in-process caller.
@@ -147,6 +148,7 @@ class Request:
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
         "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "process",
         "transport", "http2_connection", "served", "_url",
+        "lag",
     )  # fmt: skip
 
     def __init__(
@@ -176,6 +178,7 @@ class Request:
         self.auth: AuthChain
         self.info = read_request_info(method, path, query)
         self.faults: list[str] = []
+        self.lag: CacheLag | None = None
         self.warnings: list[str] = []
         self.annotations: dict[str, str] = {}
         self.address = ""

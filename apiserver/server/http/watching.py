@@ -40,6 +40,7 @@ from apiserver.server.storage import (
     ADDED,
     CHUNK_BYTES,
     CHUNK_EVENTS,
+    CacheLag,
     EncodedLines,
     Page,
     PageRequest,
@@ -74,6 +75,7 @@ class WatchBodyStream:
         page: The objects to send first, or None.
         sends_initial_events_end: Whether a bookmark follows the initial objects.
         timers: The timers of the bookmarks and of the timeout, one for each clock.
+        lag: The injected lag of the cache, or None.
     """
 
     cache: WatchCache
@@ -84,6 +86,7 @@ class WatchBodyStream:
     page: Page | None
     sends_initial_events_end: bool
     timers: Sequence[WatchTimer]
+    lag: CacheLag | None = None
     _sink: StreamSink | None = field(default=None, init=False)
     _backlog_task: asyncio.Task[None] | None = field(default=None, init=False)
     _is_closed: bool = field(default=False, init=False)
@@ -97,6 +100,9 @@ class WatchBodyStream:
         try:
             if page is not None:
                 for chunk in self._initial_chunks(page):
+                    yield chunk
+            elif self.lag is not None:  # the cache has these changes; the fault holds back all that follow `initial`
+                for chunk in self.subscriber.take_missed(self.lag.revision):
                     yield chunk
         except StatusError as error:
             self.close()
@@ -335,14 +341,18 @@ async def open_watch(
     if wants_initial or (revision == 0 and "sendInitialEvents" not in query):
         page_request = PageRequest(revision if query.get("resourceVersion") else None)
         try:
+            if request.lag is not None:
+                page_request = await request.lag.resolve(page_request, cache.store)
             page = await cache.read_page(selection.key[0], selection.accepts, page_request, selection.terms)
         except StatusError as error:
             if error.code != HTTPStatus.GATEWAY_TIMEOUT:
                 raise
             return Response(200, headers, encode_error(error, format), is_upgradable=True)
         revision = page.revision
+    elif not query.get("resourceVersion"):
+        revision = await cache.store_watch.newest_revision()
     elif revision == 0:
-        revision = cache.revision if query.get("resourceVersion") else await cache.store_watch.newest_revision()
+        revision = cache.revision if request.lag is None else request.lag.revision
 
     try:
         subscriber = await cache.subscribe(
@@ -359,6 +369,6 @@ async def open_watch(
     timers = [WatchTimer(clock, timeout_s, wants_bookmarks=wants_bookmarks) for clock in clocks]
     watch = WatchBodyStream(
         cache, resource, format, subscriber, page=page, sends_initial_events_end=marks_end and wants_bookmarks,
-        timers=timers,
+        timers=timers, lag=request.lag,
     )  # fmt: skip
     return Response(200, headers, stream=watch, is_upgradable=True)

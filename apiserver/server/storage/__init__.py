@@ -10,6 +10,7 @@ watches          dispatches events to the watches of clients
 stored           one stored object: its bytes and its revision
 pagination       pages of lists, shared chunks of encoded lists, and continue tokens
 interning        deduplicates equal subtrees of decoded objects
+lag              a view of the watch caches at an earlier revision, for fault injection
 quorum           detects that the store has lost its quorum
 compaction       compacts the store's history
 expiry           expires old revisions on a virtual clock
@@ -23,6 +24,7 @@ from apiserver.server.storage.expiry import RevisionExpiry
 from apiserver.server.storage.indexes import BY_LABELS, BY_NAME, BY_NAMESPACE, Indexer, Term
 from apiserver.server.storage.initial_lists import InitialLists, find_prefix
 from apiserver.server.storage.interning import clear_interned
+from apiserver.server.storage.lag import CacheLag
 from apiserver.server.storage.object_store import (
     ObjectStore,
     Replacement,

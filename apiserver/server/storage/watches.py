@@ -21,14 +21,14 @@ Upstream: apiserver/pkg/storage/cacher.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from apiserver.errors import StatusError, internal_error
 from apiserver.objects.meta import Object, deep_copy, partial_object
 from apiserver.server.storage.changes import DELETED, Accepts, CacheEvent
 from apiserver.server.storage.indexes import UNKNOWN, Indexer, Term
-from apiserver.server.storage.stored import Stored
+from apiserver.server.storage.stored import MAX_REVISION, Stored
 
 log = logging.getLogger(__name__)
 
@@ -225,11 +225,22 @@ class Subscriber:
                 self._drop_backlog()
         return not self._queue
 
-    def _render_missed(self) -> EncodedLines:
+    def take_missed(self, up_to: int) -> Iterator[EncodedLines]:
+        """Removes the missed events up to a revision from the backlog, and yields them in chunks."""
+        while self._has_missed(up_to):
+            yield self._render_missed(up_to)
+
+    def _has_missed(self, up_to: int) -> bool:
+        if not self._missed:
+            return False
+        _, oldest = self._missed[-1]
+        return oldest.revision <= up_to
+
+    def _render_missed(self, up_to: int = MAX_REVISION) -> EncodedLines:
         """Removes one chunk of the missed events, and encodes it."""
         events: list[bytes | SharedEvent] = []
         size_bytes = 0
-        while self._missed and len(events) < CHUNK_EVENTS and size_bytes < CHUNK_BYTES:
+        while self._has_missed(up_to) and len(events) < CHUNK_EVENTS and size_bytes < CHUNK_BYTES:
             type, stored = self._missed.pop()
             events.append(self.group.render(type, stored, self._is_missed_first))
             self._is_missed_first = False

@@ -75,7 +75,7 @@ FAULTS = {
     "expire_watches": Case(during=WATCHES),
     "delay_watches": Case((LONG_S,), before=STREAMS, during=STREAMS),
     "hold_events": Case(before=STREAMS, during=STREAMS),
-    "lag": Case((1,), before={"list"}),
+    "lag": Case((1,), before={"list", *WATCHES}, during=WATCHES),
 }
 
 

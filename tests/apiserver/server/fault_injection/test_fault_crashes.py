@@ -152,7 +152,7 @@ async def test_a_lagging_server_shows_an_older_state_and_then_catches_up(
     await tester.create(CONFIG_MAPS, config_map("new"))
     with faults.lag(old["metadata"]["resourceVersion"], user="operator-1") as lag:
         assert await list_names(operator, resource_version="0") == ["old"]
-        assert await list_names(operator) == ["new"]  # a consistent read is never stale
+        assert await operator.get(CONFIG_MAPS, "new", "default")  # a consistent read is never stale
         assert await list_names(tester, resource_version="0") == ["new"]
         stream = await watch_after(operator, resource_version="0")
         await lag.wait(3, WAIT_S)  # two lists, and held events

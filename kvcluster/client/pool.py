@@ -97,7 +97,12 @@ class ChannelPool:
         if task.cancelled():
             return
         if task.exception() is not None:
-            self.fail_over(self._endpoints[index], is_unresponsive=True)
+            if len(self._unresponsive) < len(self._endpoints):
+                self.fail_over(self._endpoints[index], is_unresponsive=True)
+            elif index == self._current:
+                # All endpoints are down. A failover would reconnect to the others, and their failures would cause the next
+                # failover, in a busy loop. The callers try them instead, with a backoff.
+                self._current = (index + 1) % len(self._endpoints)
             return
         channel = task.result()
         if self._closed:

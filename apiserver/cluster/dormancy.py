@@ -116,8 +116,11 @@ class Dormancy:
             if trigger.is_read or (not is_read and trigger.containing in request.path.encode(errors="replace")):
                 must_wait = True
                 self.wake(name)
-        if must_wait:
+        if must_wait and self._waking:
+            loop = asyncio.get_running_loop()
+            started_s = loop.time()
             await self.wait_listed()
+            request.waited_s = loop.time() - started_s
 
     async def wait_listed(self) -> None:
         """Waits until the waking components have listed their objects, for at most LISTING_S."""

@@ -135,6 +135,7 @@ class Request:
         info: The parsed verb, resource and object.
         faults: The faults that an interceptor has injected, for the request log.
         lag: The lag of the watch cache that an interceptor has injected into a read; otherwise None.
+        waited_s: The time that the request has waited for dormant components. It counts towards the timeout of a write.
         warnings: The warnings for the client.
         annotations: The audit annotations from admission.
         address: The client's address, for the audit log; "" for an in-process caller.
@@ -148,7 +149,7 @@ class Request:
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
         "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "process",
         "transport", "http2_connection", "served", "_url",
-        "lag",
+        "lag", "waited_s",
     )  # fmt: skip
 
     def __init__(
@@ -179,6 +180,7 @@ class Request:
         self.info = read_request_info(method, path, query)
         self.faults: list[str] = []
         self.lag: CacheLag | None = None
+        self.waited_s = 0.0
         self.warnings: list[str] = []
         self.annotations: dict[str, str] = {}
         self.address = ""
@@ -215,6 +217,7 @@ def check_timeout(request: Request) -> None:
 def write_timeout_s(request: Request) -> float:
     """Returns the seconds until the deadline of a write whose `timeout` is valid."""
     limit_s = REQUEST_TIMEOUT_S if request.info.verb == "deletecollection" else WRITE_TIMEOUT_S
+    limit_s -= request.waited_s
     return min(limit_s, request_timeout_s(request.query)) if "timeout" in request.query else limit_s
 
 

@@ -10,9 +10,16 @@ import pytest
 
 from apiserver import AsyncLocalCluster
 from apiserver.client import Client
+from apiserver.cluster.dormancy import Dormancy
+from apiserver.cluster.triggers import TRIGGERS
+from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
+from apiserver.server import ApiServer
+from apiserver.server.fault_injection import ApiFaultInjector
 from kvcluster import AsyncCluster
+from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.server.stores import run_servers, virtual_time
+from tests.apiserver.servers import running
 from tests.builders import config_map, deployment
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
@@ -124,7 +131,7 @@ async def test_a_write_ends_within_34_seconds(store_client: str, survivors: int)
         service = {"metadata": {"name": "web", "namespace": "default"}, "spec": {"ports": [{"port": 80}]}}
         event = {"metadata": {"name": "a", "namespace": "default"}, "involvedObject": {"namespace": "default"}}
         writes = [
-            client.create("apps/v1/deployments", deployment("web"), "default"),  # it wakes dormant controllers
+            client.create("apps/v1/deployments", deployment("web"), "default"),
             client.create("services", service),  # it needs an allocation
             client.create("events", event),  # it needs a lease
             client.update("configmaps", {**old, "data": {"a": "b"}}),
@@ -134,3 +141,16 @@ async def test_a_write_ends_within_34_seconds(store_client: str, survivors: int)
         async with asyncio.timeout(34.1):
             errors = await asyncio.gather(*writes, return_exceptions=True)
         assert all(isinstance(error, StatusError) and error.code >= 500 for error in errors), errors
+
+
+@virtual_time
+async def test_the_wait_for_dormant_components_is_part_of_the_34_seconds():
+    clock = LoopClock()
+    async with AsyncCluster(members=1) as etcd, running(ApiServer(ApiServerConfig(), etcd.client(), clock)) as server:
+        never_listed = asyncio.Event().wait
+        dormancy = Dormancy(TRIGGERS, lambda _: never_listed, server.registry, clock)
+        ApiFaultInjector(server, clock, before_request=dormancy.before_request)
+        await etcd.kill(0)
+        with pytest.raises(StatusError, match="Timeout"):
+            async with asyncio.timeout(34.1):
+                await Client(server.in_process_transport()).delete("apps/v1/deployments", "web", "default")

@@ -427,8 +427,9 @@ class VirtualClock(_Timers):
             return True
         if self.real_waits and self.mode == "auto" and work_s is not None and work_s - now_s > SHORT_S:
             work_s = None  # neither a skip nor `settle` is concerned with it yet
-        if work_s is not None and work_s - now_s <= self._max_skip_s:
-            if work_s - now_s <= SHORT_S or self._quiet_io_count == self.loop.io_count:
+        # The sum is rounded as in `push`. For a delay of exactly SHORT_S, `work_s - now_s` can be above SHORT_S.
+        if work_s is not None and work_s <= now_s + self._max_skip_s:
+            if work_s <= now_s + SHORT_S or self._quiet_io_count == self.loop.io_count:
                 due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
                 assert due_s is not None
                 self._skip_ahead(due_s - now_s)  # routine timers on the way run at their own times

@@ -23,7 +23,7 @@ from typing import Any, Unpack
 
 from apiserver.client.client import Client, Named, Object, Objects
 from apiserver.client.objects import key_of
-from apiserver.client.reflector import ListOptions, Reflector
+from apiserver.client.reflector import LaggingReceiver, ListOptions, Reflector
 from apiserver.client.resources import resource_name
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import report_failed_check, sync_callback_errors
@@ -148,6 +148,7 @@ class Informer:
         resource: Such as "pods" or "apps/v1/deployments".
         clock: Times the backoff after errors. Defaults to the system clock.
         random: Returns a number in [0, 1), for jitter.
+        lag_s: The seconds of `clock` by which the cache and the handlers lag behind the server.
         **selection: `namespace`, `label_selector`, `field_selector` and `metadata_only`, as for `Client.watch`.
 
     Example:
@@ -166,6 +167,8 @@ class Informer:
         resource: Named,
         clock: TimerClock | None = None,
         random: Callable[[], float] = Random(0).random,
+        *,
+        lag_s: float = 0.0,
         **selection: Unpack[ListOptions],
     ) -> None:
         check_callback("random", random, [])
@@ -177,7 +180,9 @@ class Informer:
         self._synced = asyncio.Event()
         self._postponed: Handlers | None = None  # see InformerFactory.adding_consumer
         receiver = weakref.proxy(self)  # avoids a reference cycle (see kvcluster/support/process/gc_tuning.py)
-        self._reflector = Reflector(client, resource, receiver, clock or LoopClock(), random, **selection)
+        clock = clock or LoopClock()
+        self._lagging = LaggingReceiver(receiver, clock, lag_s) if lag_s else None
+        self._reflector = Reflector(client, resource, self._lagging or receiver, clock, random, **selection)
 
     # ------------------------------------------------------------------------------------------------ reading
 
@@ -253,7 +258,11 @@ class Informer:
 
     async def run(self) -> None:
         """Lists and watches until cancelled."""
-        await self._reflector.run()
+        try:
+            await self._reflector.run()
+        finally:
+            if self._lagging is not None:
+                self._lagging.drop_pending()
 
     def replace(self, items: Objects, resource_version: str) -> None:
         """Replaces the cache with a full list from the reflector, and notifies the handlers of the differences."""
@@ -310,6 +319,7 @@ class InformerFactory:
     Args:
         client: Sends the list and watch requests.
         clock: Times the backoff after errors. Defaults to the system clock.
+        lag_s: The seconds of `clock` by which the informers lag behind the server, except those of Leases.
 
     Example:
 
@@ -319,8 +329,9 @@ class InformerFactory:
             print(pods.list("default"))
     """
 
-    def __init__(self, client: Client, clock: TimerClock | None = None) -> None:
+    def __init__(self, client: Client, clock: TimerClock | None = None, *, lag_s: float = 0.0) -> None:
         self._client = client
+        self._lag_s = lag_s
         self._clock: TimerClock = clock if clock is not None else LoopClock()
         self._random = Random(0).random
         self._informers: dict[tuple[Any, ...], Informer] = {}
@@ -344,7 +355,9 @@ class InformerFactory:
         informer = self._informers.get(key)
         if informer is None:
             selection["metadata_only"] = key[2]
-            informer = Informer(self._client, resource, self._clock, self._random, **selection)
+            # With many nodes, a heartbeat would always be pending, so a virtual clock would never stop skipping ahead.
+            lag_s = 0.0 if resource_name(resource).plural == "leases" else self._lag_s
+            informer = Informer(self._client, resource, self._clock, self._random, lag_s=lag_s, **selection)
             self._informers[key] = informer
             if self._ref_count:
                 self._start(key, informer)

@@ -23,7 +23,9 @@ short watch counts as an error).
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol, TypedDict, Unpack
 
 from apiserver.client.client import INITIAL_EVENTS_END, Client, Named, Object, Objects
@@ -32,7 +34,7 @@ from apiserver.client.resources import resource_name
 from apiserver.client.responses import WatchStream
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.support.timing.clock import backoff_s
-from kvcluster.support.timing.timers import TimerClock
+from kvcluster.support.timing.timers import TimerClock, TimerHandle
 
 log = logging.getLogger(__name__)
 
@@ -60,6 +62,36 @@ class ObjectReceiver(Protocol):
     def apply(self, event_type: str, obj: Object) -> None:
         """Receives one watch event: ADDED, MODIFIED or DELETED."""
         ...
+
+
+class LaggingReceiver:
+    """Passes each list and event on to another receiver after `lag_s` seconds, in order."""
+
+    def __init__(self, receiver: ObjectReceiver, clock: TimerClock, lag_s: float) -> None:
+        self._receiver = receiver
+        self._clock = clock
+        self._lag_s = lag_s
+        self._pending: deque[tuple[TimerHandle, Callable[[], None]]] = deque()
+
+    def replace(self, items: Objects, resource_version: str) -> None:
+        self._defer(partial(self._receiver.replace, items, resource_version))
+
+    def apply(self, event_type: str, obj: Object) -> None:
+        self._defer(partial(self._receiver.apply, event_type, obj))
+
+    def drop_pending(self) -> None:
+        for timer, _ in self._pending:
+            timer.cancel()
+        self._pending.clear()
+
+    def _defer(self, deliver: Callable[[], None]) -> None:
+        self._pending.append((self._clock.call_later(self._lag_s, self._deliver_oldest), deliver))
+
+    def _deliver_oldest(self) -> None:
+        """Each timer takes the oldest entry, because asyncio runs timers with equal times in any order."""
+        if self._pending:
+            _, deliver = self._pending.popleft()
+            deliver()
 
 
 class ListOptions(TypedDict, total=False):

@@ -26,7 +26,7 @@ from apiserver.client import (
     key_of,
 )
 from apiserver.errors import ignoring
-from apiserver.features.delays import Delays, StateGate
+from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
 from apiserver.objects.meta import build_conditions_patch, format_time
 from kvcluster.support.predicates import check_callback
 
@@ -61,7 +61,7 @@ class ControllerContext(NamedTuple):
     resumption: Resumption | None = None
     # Whether the controllers wait where those of Kubernetes do.
     delays: Delays = "fast"
-    # Set if a new Job waits until the client under test has seen it.
+    # Set if a new or changed workload waits until the client under test has seen it.
     gate: StateGate | None = None
 
     def with_user_agent(self, user_agent: str) -> ControllerContext:
@@ -109,6 +109,8 @@ class Controller(ABC):
         self.queue: WorkQueue[str] = WorkQueue(context.clock, **delays_s)
         self._client = context.client
         self._clock = context.clock
+        self._delays = DELAY_TABLES[context.delays]
+        self._gate = context.gate
 
     @abstractmethod
     async def reconcile(self, key: str) -> None:
@@ -134,6 +136,17 @@ class Controller(ABC):
         positive = [delay_s for delay_s in delays_s if delay_s is not None and delay_s > 0]
         if positive:
             self.queue.add_after(key, min(positive))
+
+    def _enqueue_at_resync(self, key: str, period_s: float) -> None:
+        """Enqueues a key at the next multiple of a period, where upstream polls. With a period of 0, it does so at once."""
+        if period_s:
+            self.queue.add_after(key, period_s - self._clock.monotonic_s() % period_s)
+        else:
+            self.queue.add(key)
+
+    def _is_held(self, kind: str, obj: Object) -> bool:
+        """Returns whether a workload waits for the client under test. If so, it is enqueued when the wait ends."""
+        return self._gate is not None and self._gate(kind.lower(), obj, partial(self.queue.add, key_of(obj)))
 
     async def _update_status(self, resource: ResourceLike | str, obj: Object, status: Object) -> None:
         """Writes the object's status, unless the object is gone."""

@@ -32,7 +32,7 @@ from apiserver.controllers.catalog import Factory, choose_controllers
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
 from apiserver.errors import StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
-from apiserver.features.delays import Delays, StateGate
+from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
 from kvcluster.support.configuration.argument_types import check_choice, checked
 from kvcluster.support.predicates import check_callback
 
@@ -55,8 +55,8 @@ class ControllerManager:
         others: Factories of additional controllers by name. Use it to pass extra arguments, such as a cloud provider.
         version: The Kubernetes version to behave like, which should be that of the API server.
         feature_gates: The feature gates that differ from the defaults of that version.
-        delays: With "realistic", a deleted namespace stays for five seconds, as in Kubernetes.
-        gate: Makes new Jobs wait for the client under test. A fake cluster sets it for `delays="observed"`.
+        delays: With "realistic", the controllers see changes a moment later, and wait where those of Kubernetes do.
+        gate: Makes workloads wait for the client under test. A fake cluster sets it for `delays="observed"`.
 
     Raises:
         ValueError: A controller name is unknown.
@@ -95,7 +95,7 @@ class ControllerManager:
         for name, build in others.items():
             check_callback(f"others[{name!r}]", build, ["context"])
         clock = clock if clock is not None else LoopClock()
-        self._informers = InformerFactory(client, clock)
+        self._informers = InformerFactory(client, clock, lag_s=DELAY_TABLES[delays].controller_reaction_s)
         self._client = client
         self._clock = clock
         self._features = find_features(version, feature_gates)

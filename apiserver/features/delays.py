@@ -14,7 +14,8 @@ from typing import Any, Literal, NamedTuple
 Delays = Literal["fast", "realistic", "observed"]
 """Whether effects follow a request at once ("fast"), or after as long as in Kubernetes ("realistic").
 
-"observed" is like "realistic", but a pod keeps each state until the client under test has seen it.
+"observed" is like "realistic", but a pod keeps each state until the client under test has seen it, and a workload keeps
+its old status until that client has read it after a change.
 """
 OBSERVER_TIMEOUT_S = 2.0
 """The default time for which a state waits for that client.
@@ -25,14 +26,26 @@ It suits a client that polls once a second. A Job that nobody reads still comple
 StateGate = Callable[[str, dict[str, Any], Callable[[], object]], bool]
 """What a component asks before it moves an object to its next state. A cluster with `delays="observed"` has one.
 
-`gate(kind, obj, resume)` returns whether a "pod" or a "job" must keep its state. If so, it calls `resume` when it is time
-to ask again.
+`gate(kind, obj, resume)` returns whether a pod or a workload must keep its state. If so, it calls `resume` when it is time
+to ask again. The kind is in lower case, such as "pod" or "job".
 """
 
 
 class DelayTable(NamedTuple):
     """The delays in seconds. `REALISTIC` gives the source of each."""
 
+    controller_reaction_s: float = 0.0
+    """From a change of an object until the controllers see it."""
+    job_batch_s: float = 0.0
+    """From a change of a pod until its Job is reconciled."""
+    endpoint_slice_batch_s: float = 0.0
+    """From a change of an EndpointSlice until its controller checks it, and repairs or replaces it."""
+    volume_resync_s: float = 0.0
+    """The period at which a pending PVC notices a PV or a StorageClass that has appeared after it."""
+    pod_collection_s: float = 0.0
+    """The period at which the pod garbage collector looks for pods that no node will remove."""
+    rbac_change_s: float = 0.0
+    """From a change of a role or a role binding until it applies to requests."""
     namespace_deletion_s: float = 0.0
     """From the deletion of a namespace until its controller starts to delete the content."""
     crd_change_s: float = 0.0
@@ -54,6 +67,21 @@ class DelayTable(NamedTuple):
 
 
 REALISTIC = DelayTable(
+    # In 20 runs, a Secret had its token after 0.015 to 0.17 s, with a median of 0.06 s. We stay near the median: it is many
+    # times as long as a client's next request, and it adds up along a chain such as Deployment, ReplicaSet and pod.
+    controller_reaction_s=0.05,
+    # SyncJobBatchPeriod in pkg/controller/job. A Job ended 1.0 to 1.2 s after its pod.
+    job_batch_s=1.0,
+    # endpointSliceChangeMinSyncDelay in pkg/controller/endpointslice and endpointslicemirroring.
+    endpoint_slice_batch_s=1.0,
+    # kube-controller-manager's --pvclaimbinder-sync-period. As upstream, a PVC waits only for the rest of the period.
+    volume_resync_s=15.0,
+    # gcCheckPeriod in pkg/controller/podgc. A pod, too, waits only for the rest of it.
+    pod_collection_s=20.0,
+    # Only 2 to 8 of 100 requests right after their role binding got 403. We take the fast end, less than most clients need
+    # for their next request, because suites that pass on Kubernetes do not wait here. With 0.001, a quick client got 403
+    # in 70 of 100 tries.
+    rbac_change_s=0.0005,
     # namespaceDeletionGracePeriod in pkg/controller/namespace. An empty namespace was gone after 5.2 to 5.4 s.
     namespace_deletion_s=5.0,
     # In 20 runs, a new CRD was in discovery after 0.012 to 0.043 s, and a change after 0.007 to 0.053 s. We take the fast end:

@@ -17,12 +17,12 @@ from http import HTTPStatus
 from typing import NamedTuple
 
 from apiserver.client import Client, InformerFactory, Object, TimerClock, controller_of, key_of
-from apiserver.cluster.observed.reads import Read, ReportingBody, Watch, find_watch_start
+from apiserver.cluster.observed.reads import Read, ReportingBody, Watch, find_watch_start, is_delivered
 from apiserver.cluster.observed.states import Hold, JobPolls, Timeline, describe_timelines, is_container_running
+from apiserver.cluster.observed.workloads import WORKLOADS, WorkloadHolds
 from apiserver.features import using_features
 from apiserver.server import ApiServer
 from apiserver.server.fault_injection.matching import RequestMatcher
-from apiserver.server.fault_injection.streams import CutBody
 from apiserver.server.http import Request, Response, is_builtin_component, parse_bool
 from apiserver.server.storage import Page
 from kvcluster.support.process.tasks import cancel_tasks
@@ -57,6 +57,7 @@ class ObserverGate:
         self._watches: set[Watch] = set()
         self._waiting: dict[Timeline, _Waiting] = {}
         self._job_polls = JobPolls()
+        self._workloads = WorkloadHolds(self._timeout_s, self._virtual_clock)
         self._has_observer_read = False
         self._other_reader = ""  # the last client that has read pods or Jobs, and is not the observer
         client = Client(server.in_process_transport(shares_objects=True), user_agent="kube-apiserver/kvcluster")
@@ -66,6 +67,7 @@ class ObserverGate:
         """Cancels the timers, and stops following the objects. Idempotent."""
         for timeline in list(self._waiting):
             self._stop_waiting(timeline)
+        self._workloads.close()
         await cancel_tasks([self._following])
 
     def describe(self) -> str:
@@ -86,11 +88,16 @@ class ObserverGate:
 
     def __call__(self, kind: str, obj: Object, resume: Callable[[], object]) -> bool:
         """See `StateGate`."""
+        is_advancing = self._virtual_clock is not None and self._virtual_clock.is_advancing
+        if not is_advancing and self._workloads.holds(kind, obj, resume):
+            return True
+        if kind not in ("pod", "job"):
+            return False
         timeline = self._on_change(kind, obj)
         hold = timeline.current
         if hold is None or hold.until_s <= self._loop.time():
             return False
-        if self._virtual_clock is not None and self._virtual_clock.is_advancing:
+        if is_advancing:
             return False
         callbacks = self._stop_waiting(timeline)
         if resume not in callbacks:
@@ -167,16 +174,18 @@ class ObserverGate:
     def on_response(self, request: Request, response: Response) -> Response:
         """Records what a response shows to the observer, after faults have acted on it. Returns the response to send."""
         info = request.info
-        if request.method != "GET" or (info.group, info.resource) not in (("", "pods"), ("batch", "jobs")):
-            return response
         # A pattern for the user can match our own commands and components too.
         user_agent = request.headers.get("user-agent", "")
         if is_builtin_component(user_agent):
             return response
+        if (info.group, info.resource) in WORKLOADS and self._observer.covers_request(request):
+            self._on_workload_response(request, response)
+        if request.method != "GET" or (info.group, info.resource) not in (("", "pods"), ("batch", "jobs")):
+            return response
         is_observer = self._observer.covers_request(request)
         if is_observer and info.resource == "pods":
             self._job_polls.on_pods_read()  # even a request that fails shows that the client cares for pods
-        if response.status != HTTPStatus.OK or response.is_lost or isinstance(response.stream, CutBody):
+        if not is_delivered(response):
             return response
         if not is_observer:
             self._other_reader = f"the user {request.user.name!r} with the User-Agent {user_agent!r}"
@@ -199,6 +208,16 @@ class ObserverGate:
                 return response._replace(stream=ReportingBody(response.stream, lambda _: on_sent()))
             on_sent()
         return response
+
+    def _on_workload_response(self, request: Request, response: Response) -> None:
+        info = request.info
+        resource = self._registry.catalog.find(info.group, info.version, info.resource)
+        if resource is None:
+            return
+        if request.method == "GET":
+            self._workloads.on_read(resource, request, response)
+        elif response.status in (HTTPStatus.OK, HTTPStatus.CREATED):
+            self._workloads.on_write(resource, request)
 
     def _on_page(self, read: Read, page: Page) -> None:
         shown: list[tuple[Timeline, int]] = []

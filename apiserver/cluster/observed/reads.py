@@ -1,4 +1,4 @@
-"""What a get, a list or a watch of pods or Jobs has delivered to its client.
+"""What a get, a list or a watch of pods or workloads has delivered to its client.
 
 No body is decoded, so all media types are treated alike. A get or a list has its objects in `Request.served`. A watch has
 delivered the versions that its selectors accept, up to the revision of its last event.
@@ -8,22 +8,37 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
+from http import HTTPStatus
 
 import orjson
 
 from apiserver.client import Object, key_of
 from apiserver.cluster.observed.states import Timeline
 from apiserver.objects.kinds.resource import Resource
-from apiserver.server.http import BodyStream, Request, StreamSink, parse_bool, parse_selection, requested_revision
+from apiserver.server.fault_injection.streams import CutBody
+from apiserver.server.http import (
+    BodyStream,
+    Request,
+    Response,
+    StreamSink,
+    parse_bool,
+    parse_selection,
+    requested_revision,
+)
 from apiserver.server.http.media import OBJECT, RESOURCE_FORMS, TABLE, negotiate
 from apiserver.server.storage import EncodedLines, Stored
+
+
+def is_delivered(response: Response) -> bool:
+    """Returns whether a read has succeeded, and no fault has cut or lost its response."""
+    return response.status == HTTPStatus.OK and not response.is_lost and not isinstance(response.stream, CutBody)
 
 
 class Read:
     """A get, list or watch that the server has accepted.
 
     Attributes:
-        kind: "pod" or "job".
+        kind: The kind in lower case, such as "pod".
         key: It is equal for the requests that a poller repeats.
         has_status: Whether the response shows more than metadata. A Table does, in columns such as STATUS.
     """

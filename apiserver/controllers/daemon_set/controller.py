@@ -86,7 +86,7 @@ class DaemonSetController(PodOwnerController):
             message = "This daemon set is selecting all pods. A non-empty selector is required."
             self._recorder.event(owner, "Warning", "SelectingAll", message)
             return
-        if is_deleting(owner):
+        if is_deleting(owner) or self._is_held(self.kind, owner):
             return
 
         now_s = self._clock.now_s()

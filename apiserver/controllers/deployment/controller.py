@@ -115,6 +115,8 @@ class DeploymentController(ObjectController):
     # ------------------------------------------------------------------------------------------------ reconcile
 
     async def reconcile_object(self, key: str, cached: Object) -> None:
+        if self._is_held("Deployment", cached):
+            return
         # The steps change its annotations and status, and the cached object is shared.
         deployment = deep_copy(cached)
         sets = await claim(self._client, REPLICA_SETS, deployment, self._sets, selector_matches(deployment))

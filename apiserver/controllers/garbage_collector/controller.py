@@ -66,7 +66,9 @@ class GarbageCollector(Controller):
         self._recorder = context.recorder("garbage-collector-controller")
         # For each owner whose dependents are being deleted: the time from which each of them may be deleted, by UID.
         self._deletable_from_s: dict[str, dict[str, float]] = {}
-        self.queue.add(REDISCOVER)
+        # In a fake cluster, the first deletion starts this controller. Discovery keeps the event loop busy for so long that
+        # the client's next request would otherwise come after the reaction to that deletion.
+        self.queue.add_after(REDISCOVER, self._delays.controller_reaction_s)
 
     def _crd_changed(self, crd: Object) -> None:
         self.queue.add_after(REDISCOVER, REDISCOVER_SOON_S)

@@ -17,9 +17,9 @@ from __future__ import annotations
 import asyncio
 import copy
 from collections.abc import Callable
-from functools import partial
 
 from apiserver.client import Object, Objects, controller_of, is_deleting, key_of
+from apiserver.client import is_finished as is_pod_finished
 from apiserver.controllers.controller import ControllerContext
 from apiserver.controllers.job.backoff import NO_BACKOFF, JobBackoff
 from apiserver.controllers.job.indexes import format_indexes
@@ -57,13 +57,13 @@ class JobController(PodOwnerController):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, base_delay_s=1.0, max_delay_s=60.0)
-        self._gate = context.gate
+        self._batch_ends_s: dict[str, float] = {}  # by key: when the pods that have finished are counted
         self._released: set[str] = set()  # UIDs of pods whose finalizer removal is not in the cache yet
         self._backoffs: dict[str, JobBackoff] = {}  # by Job UID
         self._replaced: dict[str, set[str]] = {}  # by Job UID: the resourceVersions that status writes have replaced
 
     def _delay_s(self, owner: Object) -> float:
-        return 10 * batch_period_s(owner["spec"].get("parallelism") or 0)
+        return max(self._delays.job_batch_s, 10 * batch_period_s(owner["spec"].get("parallelism") or 0))
 
     def matcher(self, owner: Object) -> Callable[[Object], bool]:
         """Returns the pod predicate. A Job without a selector matches the pods that it controls."""
@@ -74,8 +74,14 @@ class JobController(PodOwnerController):
 
     # ------------------------------------------------------------------------------------------------ events
 
+    def _owner_updated(self, old: Object, owner: Object) -> None:
+        if old["metadata"].get("generation") != owner["metadata"].get("generation"):
+            self._batch_ends_s.pop(key_of(owner), None)  # as upstream, a new spec does not wait
+        super()._owner_updated(old, owner)
+
     def _owner_deleted(self, owner: Object) -> None:
         super()._owner_deleted(owner)
+        self._batch_ends_s.pop(key_of(owner), None)
         self._backoffs.pop(owner["metadata"]["uid"], None)
         self._replaced.pop(owner["metadata"]["uid"], None)
         for pod in self._pods.owned_by(owner["metadata"]["uid"]):
@@ -89,8 +95,20 @@ class JobController(PodOwnerController):
     def _pod_updated(self, old: Object, pod: Object) -> None:
         if not _is_tracked(pod):
             self._released.discard(pod["metadata"]["uid"])
+        if self._delays.job_batch_s and is_pod_finished(pod) and not is_pod_finished(old):
+            self._begin_batch(pod)
         super()._pod_updated(old, pod)
         self._release_orphan(pod)
+
+    def _begin_batch(self, finished_pod: Object) -> None:
+        """Makes the Job wait a whole batch period after the first pod that has finished since its last reconcile.
+
+        The states of a simulated pod last as long as a batch. So the batch of the previous state would often end just
+        after the pod, and hide that a Job lags behind.
+        """
+        job = owner_of(finished_pod, "Job", self._owners)
+        if job is not None:
+            self._batch_ends_s.setdefault(key_of(job), self._clock.monotonic_s() + self._delays.job_batch_s)
 
     def _is_relevant(self, old: Object, pod: Object) -> bool:
         is_counted = _is_tracked(old) != _is_tracked(pod) or restarts(old) != restarts(pod)
@@ -111,6 +129,12 @@ class JobController(PodOwnerController):
         if key.endswith("/orphan"):
             await self._release_if_orphaned(key.removesuffix("/orphan"))
             return
+        if key in self._batch_ends_s:
+            remaining_s = self._batch_ends_s[key] - self._clock.monotonic_s()
+            if remaining_s > 0:
+                self.queue.add_after(key, remaining_s)
+                return
+            del self._batch_ends_s[key]
         cached = self._owners.store.find(key)
         if cached is None:
             self._expectations.forget(key)
@@ -127,7 +151,7 @@ class JobController(PodOwnerController):
                 if _is_tracked(pod):
                     await self._remove_finalizer(pod)
             return
-        if self._gate is not None and self._gate("job", cached, partial(self.queue.add, key)):
+        if self._is_held(self.kind, cached):
             return
         job = copy.deepcopy(cached)
         pods = await claim(self._client, PODS, job, self._pods, self.matcher(job))

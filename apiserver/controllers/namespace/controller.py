@@ -15,7 +15,6 @@ from typing import NamedTuple
 from apiserver.client import Object, ServedResource, discover, is_deleting, key_of
 from apiserver.controllers.controller import ControllerContext, ObjectController
 from apiserver.errors import StatusError, ignoring
-from apiserver.features.delays import DELAY_TABLES
 from apiserver.objects.meta import format_time, set_condition
 from kvcluster.support.timing.clock import backoff_s
 
@@ -42,14 +41,13 @@ class NamespaceController(ObjectController):
     workers = 10
 
     def __init__(self, context: ControllerContext) -> None:
-        self._delay_s = DELAY_TABLES[context.delays].namespace_deletion_s
         super().__init__(context, base_delay_s=RETRY_S, max_delay_s=MAX_RETRY_S)
         self._attempts: dict[str, int] = {}
         self._objects.add_handler(on_delete=lambda obj: self._attempts.pop(key_of(obj), None))
 
     def _changed(self, namespace: Object) -> None:
         if is_deleting(namespace):
-            self.queue.add_after(key_of(namespace), self._delay_s)
+            self.queue.add_after(key_of(namespace), self._delays.namespace_deletion_s)
 
     async def reconcile_object(self, key: str, cached: Object) -> None:
         if not is_deleting(cached) or FINALIZER not in ((cached.get("spec") or {}).get("finalizers") or ()):

@@ -10,7 +10,7 @@ Upstream: pkg/controller/podgc.
 
 from __future__ import annotations
 
-from apiserver.client import Object, is_deleting, is_finished
+from apiserver.client import Object, is_deleting, is_finished, key_of
 from apiserver.controllers.controller import (
     Controller,
     ControllerContext,
@@ -58,9 +58,11 @@ class PodGarbageCollector(Controller):
         node = self._nodes.get(name) if name else None
         deleting = is_deleting(pod)
         if (name and node is None) or (deleting and (node is None or _is_out_of_service(node))):
-            self.enqueue(pod)
+            self._enqueue_at_resync(key_of(pod), self._delays.pod_collection_s)
 
     def _pod_deleted(self, pod: Object) -> None:
+        if self._delays.pod_collection_s:
+            self.enqueue(pod)  # drops its timer, which `settle` would wait for
         name = node_name_of(pod)
         if name in self._missing_since_s and not pods_on(name, self._pods):
             del self._missing_since_s[name]
@@ -71,7 +73,7 @@ class PodGarbageCollector(Controller):
 
     def _node_deleted(self, node: Object) -> None:
         for pod in pods_on(node["metadata"]["name"], self._pods):
-            self.enqueue(pod)
+            self._enqueue_at_resync(key_of(pod), self._delays.pod_collection_s)
 
     async def reconcile(self, key: str) -> None:
         if key == FINISHED:

@@ -83,6 +83,8 @@ class ReplicaSetController(PodOwnerController):
             self._written_s.pop(key, None)
             self._replicas.pop(key, None)
             return
+        if self._is_held(self.kind, owner):
+            return
         now_s = self._clock.now_s()
         may_manage = self._expectations.satisfied(key) and not is_deleting(owner)
         cache = self._replicas.get(key)

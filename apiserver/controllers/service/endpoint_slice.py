@@ -61,7 +61,7 @@ class EndpointSliceController(Controller):
         self._services.add_handler(on_change=self.enqueue)
         self._trigger_times = TriggerTimes(self._services)
         watch_pods(self._pods, self._services, self.queue)
-        watch_slices(self._slices, MANAGER, self.queue)
+        watch_slices(self._slices, MANAGER, self.queue, self._delays.endpoint_slice_batch_s)
 
     async def reconcile(self, key: str) -> None:
         service = self._services.store.find(key)
@@ -147,7 +147,7 @@ def _build_hints(distribution: str, endpoint: Object) -> Object:
     return hints
 
 
-def watch_slices(slices: Informer, manager: str, queue: WorkQueue[str]) -> None:
+def watch_slices(slices: Informer, manager: str, queue: WorkQueue[str], batch_s: float) -> None:
     """Registers handlers that enqueue the Service of each added, changed or deleted slice of this manager.
 
     An added slice may be surplus or outdated, if its create has failed and was applied later.
@@ -156,7 +156,7 @@ def watch_slices(slices: Informer, manager: str, queue: WorkQueue[str]) -> None:
     def changed(endpoint_slice: Object) -> None:
         labels = endpoint_slice["metadata"].get("labels") or {}
         if labels.get(MANAGED_BY) == manager and SERVICE_NAME in labels:
-            queue.add(f"{endpoint_slice['metadata']['namespace']}/{labels[SERVICE_NAME]}")
+            queue.add_after(f"{endpoint_slice['metadata']['namespace']}/{labels[SERVICE_NAME]}", batch_s)
 
     slices.add_handler(on_change=changed, on_delete=changed)
 

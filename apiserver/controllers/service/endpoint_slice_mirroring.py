@@ -39,7 +39,7 @@ class EndpointSliceMirroringController(ObjectController):
         self._services = context.informers.informer("services")
         self._slices = context.informers.informer(SLICES)
         self._services.add_handler(on_change=self.enqueue, on_delete=self.enqueue)
-        watch_slices(self._slices, MANAGER, self.queue)
+        watch_slices(self._slices, MANAGER, self.queue, self._delays.endpoint_slice_batch_s)
 
     async def reconcile_object(self, key: str, endpoints: Object) -> None:
         if is_deleting(endpoints):

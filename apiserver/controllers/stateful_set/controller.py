@@ -74,7 +74,7 @@ class StatefulSetController(PodOwnerController):
 
     async def reconcile(self, key: str) -> None:
         owner = self._owners.store.find(key)
-        if owner is None:
+        if owner is None or self._is_held(self.kind, owner):
             return
         now_s = self._clock.now_s()
         pods = await claim(self._client, PODS, owner, self._pods, self.matcher(owner))

@@ -7,7 +7,7 @@
 
 A PVC and its PV reference each other. The PV is written first, so that two PVCs never get the same one.
 The matching rules are in apiserver/objects/placement/volumes.py. Upstream resyncs all objects every 15 s; here each
-change enqueues the objects that it concerns.
+change enqueues the objects that it concerns. With realistic delays, a pending PVC waits for the time of that resync.
 
 Upstream: pkg/controller/volume/persistentvolume.
 """
@@ -142,6 +142,8 @@ class VolumeBinder(Controller):
         self._claims.add_handler(on_change=self._claim_changed, on_delete=self._claim_changed)
         self._volumes.add_handler(on_change=self._volume_changed, on_delete=self._enqueue_claims_of)
         self._pods.add_handler(on_add=self._pod_added)
+        if self._delays.volume_resync_s:
+            self._volumes.add_handler(on_update=self._enqueue_younger_claims)
 
     def _class_changed(self, storage_class: Object) -> None:
         for name in (storage_class["metadata"]["name"], ""):
@@ -149,7 +151,7 @@ class VolumeBinder(Controller):
 
     def _enqueue_unbound(self, class_name: str) -> None:
         for claim in self._claims.store.by_index(_UNBOUND_INDEX, class_name):
-            self.enqueue(claim)
+            self._enqueue_at_resync(key_of(claim), self._delays.volume_resync_s)
 
     def _claim_changed(self, claim: Object) -> None:
         for obj in (claim, *self._volumes.store.by_index(_REFERENCE_INDEX, key_of(claim))):
@@ -161,10 +163,26 @@ class VolumeBinder(Controller):
         if is_free_volume(volume):
             self._enqueue_unbound(storage_class_of(volume))
 
+    def _enqueue_younger_claims(self, old: Object, volume: Object) -> None:
+        """Spares a PVC the wait for the resync, if it was created after a PV that our informer still showed as Pending.
+
+        Upstream caches its own writes, so it knows sooner that the PV is Available.
+        """
+        if _phase(old) != "Pending" or not is_free_volume(volume):
+            return
+        for claim in self._claims.store.by_index(_UNBOUND_INDEX, storage_class_of(volume)):
+            if int(claim["metadata"]["resourceVersion"]) > int(old["metadata"]["resourceVersion"]):
+                self.enqueue(claim)
+
     def _enqueue_claims_of(self, volume: Object) -> None:
+        is_bound = "uid" in volume["spec"].get("claimRef", {})  # for example by a provisioner or the scheduler
         naming = self._claims.store.by_index(_NAMED_INDEX, volume["metadata"]["name"])
         for key in (*_claim_named_by(volume), *map(key_of, naming)):
-            self.queue.add(key)
+            claim = self._claims.store.find(key)
+            if claim is not None and _phase(claim) == "Pending" and not is_bound:
+                self._enqueue_at_resync(key, self._delays.volume_resync_s)
+            else:
+                self.queue.add(key)
 
     def _pod_added(self, pod: Object) -> None:
         for key in () if node_name_of(pod) else claims_of(pod):

@@ -41,6 +41,7 @@ from apiserver.server.auth import (
     load_token_file,
 )
 from apiserver.server.configuration import MODES, RBAC_GROUP, build_authorizer
+from apiserver.server.configuration.stored_index import Lag
 from apiserver.server.registry import Registry, Write
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.listening import is_loopback
@@ -89,7 +90,7 @@ def check_access_config(config: AccessConfig, host: str) -> None:
 class AccessControl:
     """The authentication and authorization of one server. Call `start` first, which reads the stored roles."""
 
-    def __init__(self, config: AccessConfig, registry: Registry, admin_token: str) -> None:
+    def __init__(self, config: AccessConfig, registry: Registry, admin_token: str, rbac_lag: Lag | None) -> None:
         """Raises OSError or ValueError for files that cannot be used."""
         for path in (
             config.cert_dir,
@@ -102,7 +103,8 @@ class AccessControl:
                 hide_from_pods(path)
         self._config = config
         self._registry = registry
-        self.authorizer, self._indexes = build_authorizer(config.authorization_modes, registry)
+        self._rbac_lag = rbac_lag
+        self.authorizer, self._indexes = build_authorizer(config.authorization_modes, registry, rbac_lag)
         self._has_roles = "RBAC" in config.authorization_modes and self.authorizer is not ALWAYS_ALLOW
         self.is_switched = False
         self._allows_node_join = "Node" in config.authorization_modes
@@ -143,7 +145,7 @@ class AccessControl:
 
     def switch_to_rbac(self) -> None:
         """Replaces the mode AlwaysAllow by RBAC. Then call `start`, and take `auth` and `plugins` again."""
-        self.authorizer, self._indexes = build_authorizer(["RBAC"], self._registry)
+        self.authorizer, self._indexes = build_authorizer(["RBAC"], self._registry, self._rbac_lag)
         self.auth = self.auth._replace(authorizer=self.authorizer)
         self._has_roles = self.is_switched = True
 

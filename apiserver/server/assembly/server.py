@@ -46,6 +46,7 @@ from apiserver.server.configuration import (
     local_api_services,
     sync_api_services,
 )
+from apiserver.server.configuration.stored_index import Lag
 from apiserver.server.http import (
     ColdCaches,
     Extension,
@@ -139,9 +140,10 @@ class ApiServer:
         self._repair = RepairLoop(self.registry, kv, self._services, clock)
         self.service_addresses = ServiceAddresses(self.registry, kubelet_socket_path)
         """The addresses of webhooks and aggregated API servers. Tests can set them."""
-        self._access = AccessControl(config.access, self.registry, self._listener.admin_token)
-        self._switching = asyncio.Lock()
         delays = DELAY_TABLES[config.delays]
+        rbac_lag = Lag(clock, delays.rbac_change_s) if delays.rbac_change_s else None
+        self._access = AccessControl(config.access, self.registry, self._listener.admin_token, rbac_lag)
+        self._switching = asyncio.Lock()
         self._watches = ConfigurationWatches(self.registry, clock)
         decide = self._access.decide
         self.webhooks = StoredWebhooks(self.registry, self._watches, self.service_addresses, decide)

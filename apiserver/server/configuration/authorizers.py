@@ -20,7 +20,7 @@ from apiserver.server.auth import (
     User,
     kubelet_node_name,
 )
-from apiserver.server.configuration.stored_index import StoredIndex
+from apiserver.server.configuration.stored_index import Lag, StoredIndex
 from apiserver.server.registry import Registry
 
 MODES = get_args(AuthorizationMode)
@@ -41,7 +41,9 @@ ALWAYS_DENY = Authorizer(
 )
 
 
-def build_authorizer(modes: Sequence[str], registry: Registry) -> tuple[Authorizer, list[StoredIndex]]:
+def build_authorizer(
+    modes: Sequence[str], registry: Registry, rbac_lag: Lag | None
+) -> tuple[Authorizer, list[StoredIndex]]:
     """Returns the union authorizer of the modes, and the indexes that must be started before the first decision."""
     if "AlwaysAllow" in modes:
         return ALWAYS_ALLOW, []
@@ -51,16 +53,18 @@ def build_authorizer(modes: Sequence[str], registry: Registry) -> tuple[Authoriz
         if mode == "AlwaysDeny":
             authorizers.append(ALWAYS_DENY)
             continue
-        build = _build_node_authorizer if mode == "Node" else _build_rbac_authorizer
-        authorizer, index = build(registry)
+        if mode == "Node":
+            authorizer, index = _build_node_authorizer(registry)
+        else:
+            authorizer, index = _build_rbac_authorizer(registry, rbac_lag)
         authorizers.append(authorizer)
         indexes.append(index)
     return authorizers[0] if len(authorizers) == 1 else _union(authorizers), indexes
 
 
-def _build_rbac_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]:
+def _build_rbac_authorizer(registry: Registry, lag: Lag | None) -> tuple[Authorizer, StoredIndex]:
     roles = auth.RoleIndex()
-    stored = StoredIndex(registry, roles, ROLES)
+    stored = StoredIndex(registry, roles, ROLES, lag)
 
     def allows(access: AuthorizationRequest) -> bool:
         stored.refresh()

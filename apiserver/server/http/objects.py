@@ -149,6 +149,7 @@ async def create(registry: Registry, request: Request, target: RequestTarget) ->
     options = write_options(request, "CreateOptions")
     obj = await read_object(request, resource, options.field_validation)
     stored = await registry.create(resource, target.namespace, obj, options.write)
+    request.served = Page([stored], stored.revision)
     return responder.object(stored, 201)
 
 

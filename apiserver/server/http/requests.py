@@ -142,7 +142,7 @@ class Request:
         transport: The client's connection; None for an in-process caller.
         http2_connection: That connection, if it uses HTTP/2; otherwise None.
         shares_objects: Whether a watch may yield the server's own objects instead of lines to an in-process caller.
-        served: The objects that a get or a list has read for its response; otherwise None.
+        served: The objects in the response to a get, a list or a create; otherwise None.
     """
 
     __slots__ = (

@@ -62,8 +62,20 @@ class AsyncRuleHandle:
     async def __aenter__(self) -> Self:
         return self
 
-    @in_cluster_loop
     async def __aexit__(self, error_type: object, *_: object) -> None:
+        if self._has_ended_with_cluster:
+            self._find_rule().__exit__(error_type)
+        else:
+            await self._end_rule(error_type)
+
+    @property
+    def _has_ended_with_cluster(self) -> bool:
+        """Whether the rule is over and the cluster's thread is gone. The check of the rule's effect needs no event loop."""
+        thread = self._caller.thread
+        return thread is not None and not thread.is_running and self.is_over
+
+    @in_cluster_loop
+    async def _end_rule(self, error_type: object) -> None:
         self._find_rule().__exit__(error_type)
 
     def __enter__(self) -> Self:
@@ -107,7 +119,10 @@ class RuleHandle:
         return self
 
     def __exit__(self, error_type: object, *_: object) -> None:
-        self._caller.call(self._rule.__aexit__, error_type)
+        if self._rule._has_ended_with_cluster:
+            self._rule._find_rule().__exit__(error_type)
+        else:
+            self._caller.call(self._rule.__aexit__, error_type)
 
 
 class AsyncFault(AsyncRuleHandle):
@@ -125,7 +140,7 @@ class AsyncFault(AsyncRuleHandle):
         self._first = rule
 
     @in_cluster_loop
-    async def __aexit__(self, error_type: object, *_: object) -> None:
+    async def _end_rule(self, error_type: object) -> None:
         rule = self._first.current
         rule.__exit__(error_type)
         await rule.wait_late_effects()

@@ -58,6 +58,10 @@ class DelayTable(NamedTuple):
     """The age of a CRD at which kube-controller-manager has sent that first request."""
     policy_change_s: float = 0.0
     """From a change of an admission policy or its binding until it applies to requests."""
+    rbac_start_s: float = 0.0
+    """From the end of an outage until the API server knows its roles. Everyone outside system:masters gets 403 meanwhile."""
+    server_start_s: float = 0.0
+    """From the end of an outage until the API server serves custom resources and is ready; at least `rbac_start_s`."""
     pod_start_s: float = 0.0
     """From the arrival of a pod on a simulated node until its containers are created."""
     pod_state_s: float = 0.0
@@ -95,6 +99,10 @@ REALISTIC = DelayTable(
     crd_discovery_s=30.0,
     # policyRefreshInterval in apiserver/pkg/admission/plugin/policy/generic. A new policy denied after 0.3 to 0.8 s.
     policy_change_s=1.0,
+    # Eight restarts in tests/apiserver/testing/restart. Four had 403, for up to 0.57 s, and all had 503, for 0.41 to 1.33 s.
+    # /readyz failed for longer, 1.6 to 4.2 s; we end that together with the 503.
+    rbac_start_s=0.6,
+    server_start_s=1.3,
     # Estimates, for an image that the node has: the kubelet polls its containers once a second (genericPlegRelistPeriod), and
     # we add half a second for the runtime. They also exceed the waits that a manual clock skips, so a test can see both states.
     pod_start_s=1.5,

@@ -79,7 +79,7 @@ from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.argument_types import check_choices, checked, checked_except
 from kvcluster.support.configuration.settings import split_list
-from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.faults.rules import FaultRule, FaultRules
 from kvcluster.support.process.fake_files import check_real_files
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, finish, run_stop_steps
 from kvcluster.support.reprs import format_repr
@@ -727,6 +727,13 @@ class LocalBackend:
             options: The keyword arguments of the fault. Its `user` and `user_agent` select the components.
         """
         await self._started_plane.builtin.wake_clients(options.get("user", ""), options.get("user_agent", ""))
+
+    async def begin_outage(self) -> FaultRule[Any]:
+        """Takes the API server away from its clients, until the rule ends. See `LocalCluster.outage`."""
+        async with (
+            self._restoring
+        ):  # the listener outlives a control plane, so none may stop while it pauses the listener
+            return await self.fault_injector.faults.outage()
 
     @property
     def fault_rules(self) -> FaultRules | None:

@@ -20,7 +20,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from apiserver.client import Client
 from apiserver.cluster.kubeconfig import build_client_variables
 from apiserver.testing.backend import Backend, check_user
 from apiserver.testing.client_defaults import list_default_kubeconfigs, list_default_servers, redirecting_defaults
@@ -70,10 +69,9 @@ class ClientEnvironment:
         The file exists until `close`, because a process that was started in the block may read it afterwards.
         """
         backend = self._backend
-        async with Client(backend.connect(backend.kubeconfig_path), user_agent="test/kvcluster") as administrator:
-            content = await build_account_kubeconfig(
-                administrator, backend.kubeconfig(), service_account, backend.account_token_s
-            )
+        content = await build_account_kubeconfig(
+            backend.objects.client, backend.kubeconfig(), service_account, backend.account_token_s
+        )
         if self._account_dir is None:
             self._account_dir = PrivateDir()
         file = Path(tempfile.mkdtemp(dir=self._account_dir.name), "kubeconfig")

@@ -341,6 +341,29 @@ class LocalCluster(KubeCluster):
         return Fault(self._caller, fault)
 
     @checked
+    def outage(self, *, optional: bool = False) -> Fault:
+        """Takes the API server away from its clients, until the rule ends.
+
+        Use it to test that a client survives a restart of the server. Watches end, connections close, and new ones are
+        refused. On other systems than Linux, new connections break instead. The cluster's own components and commands are
+        spared, so the test can change objects meanwhile.
+
+        When the last outage ends, the server is back at its address with all objects, and a resumed watch gets 410. With
+        `delays="realistic"`, it first responds like a starting kube-apiserver, for 1.3 s of the cluster's clock: 403 despite a
+        role, 503 for custom resources, and discovery without their groups. Then their first list or watch gets 429.
+
+        Args:
+            optional: Accepted as by every fault. An outage needs no hit even without it, because the server cannot
+                count refused connections.
+
+        Returns:
+            The active rule, whose `hits` counts the streams and requests that it has ended. Use it as a context manager,
+            or call its `end`.
+        """
+        fault = self._caller.call(self.aio.outage, optional=optional)
+        return Fault(self._caller, fault)
+
+    @checked
     def goaway(self, **requests: Unpack[FaultMatch]) -> Fault:
         """Serves matching requests, but first sends a graceful GOAWAY on their HTTP/2 connection.
 

@@ -293,6 +293,12 @@ class AsyncLocalCluster(AsyncKubeCluster):
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop
+    async def outage(self, *, optional: bool = False) -> AsyncFault:
+        """Takes the API server away from its clients, until the rule ends. See `LocalCluster.outage`."""
+        rule = await self._backend.begin_outage()
+        return AsyncFault(self._caller, rule)
+
+    @in_cluster_loop
     async def goaway(self, **requests: Unpack[FaultMatch]) -> AsyncFault:
         """Serves matching requests, but first sends a graceful GOAWAY on their HTTP/2 connection.
 

@@ -92,6 +92,11 @@ class ObjectCommands:
         self._timeout_hint = f"; {timeout_hint}" if timeout_hint else ""
         self._resources = ServedResources(client)
 
+    @property
+    def client(self) -> Client:
+        """The client that sends the requests."""
+        return self._client
+
     def _all_namespaces(self) -> Sequence[str | None]:
         """Returns the namespaces to read if the caller names none. On a real cluster, these are the test's namespaces."""
         return [None]

@@ -13,7 +13,7 @@ import asyncio
 import logging
 import secrets
 import socket
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -22,8 +22,9 @@ from apiserver.features import is_enabled, using_features
 from apiserver.server.assembly.access_control import check_access_config
 from apiserver.server.assembly.identity import ADMIN_GROUPS, ADMIN_NAME, Credentials, ServerIdentity
 from apiserver.server.assembly.initial_objects import ServerNetwork
+from apiserver.server.assembly.ports import Port, bind_port
 from apiserver.server.http import Pipeline, PipelineSwitch
-from kvcluster.support.process.listening import listen_tcp, serve_tcp
+from kvcluster.support.process.listening import serve_tcp
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
 
@@ -77,8 +78,9 @@ class Listener:
         self._url = ""
         self._socket: socket.socket | None = None
         self._tls: ApiServerTls | None = None
-        self._server: asyncio.Server | None = None
-        self._tls_server: asyncio.Server | None = None
+        self._ports: list[Port] = []
+        self._is_paused = False
+        self._changing_ports = asyncio.Lock()
         self._tls_url = ""
         self._second_tls: ApiServerTls | None = None
         self._opening = asyncio.Lock()
@@ -101,7 +103,7 @@ class Listener:
         """Binds the port, and loads or generates the certificates. Raises OSError or PkiError; call `close` then."""
         config = self._config
         try:
-            self._socket = listen_tcp(config.host, config.port)
+            self._socket = bind_port(config.host, config.port)
         except OSError as error:
             raise OSError(error.errno, f"cannot listen on {config.host}:{config.port}: {error.strerror}") from error
         host, port = self._socket.getsockname()[:2]
@@ -122,14 +124,12 @@ class Listener:
 
     async def serve(self, pipeline: Pipeline) -> None:
         """Passes all further requests to this pipeline. The first call starts to accept connections."""
-        if self._server is not None:
+        if self._ports:
             self.switch.resume(pipeline)
             return
         assert self._socket is not None, "the port is not bound"
         self.switch = PipelineSwitch(pipeline)
-        context = None if self._tls is None else self._tls.context
-        with using_features(pipeline.registry.features):  # for the connections, which encode outside the pipeline
-            self._server = await serve_tcp(self._connect, self._socket, context, handshake_s=HANDSHAKE_S)
+        await self._open_port(self._socket, self._tls)
         if self._tls is not None:
             self._reloading.append(asyncio.create_task(_reload_certificates(self._tls), name="certificates"))
 
@@ -145,24 +145,45 @@ class Listener:
 
         authority = KeyPair(*self.signing_key_pair)
         async with self._opening:
-            if self._tls_server is None:
+            if not self._tls_url:
                 access = AccessConfig(tls=True, disable_http2_serving=self._config.access.disable_http2_serving)
                 tls = ApiServerTls(access, LOOPBACK, [self.network.service_address], authority)
                 self._second_tls = tls
-                listening = listen_tcp(LOOPBACK, 0)
-                self._tls_url = f"https://{LOOPBACK}:{listening.getsockname()[1]}"
-                self._tls_server = await self.serve_socket(listening)
+                listening = bind_port(LOOPBACK, 0)
+                url = f"https://{LOOPBACK}:{listening.getsockname()[1]}"
+                await self.serve_socket(listening)
+                self._tls_url = url
         return self._tls_url, Credentials(authority.certificate)
 
-    async def serve_socket(self, listening: socket.socket) -> asyncio.Server:
+    async def serve_socket(self, listening: socket.socket) -> Port:
         """Serves HTTPS on a further socket, such as one in the network of a pod, until the result is closed.
 
         Call it after `open_tls`, whose certificate it uses.
         """
         tls = self._tls or self._second_tls
         assert tls is not None, "the server has no certificate"
+        return await self._open_port(listening, tls)
+
+    async def _open_port(self, listening: socket.socket, tls: ApiServerTls | None) -> Port:
+        port = Port(listening, partial(self._start_server, tls))
+        try:
+            async with self._changing_ports:
+                self._ports = [other for other in self._ports if not other.is_closed] + [port]
+                await port.open()
+                if self._is_paused:
+                    await port.pause()
+                if not self._is_paused:  # the pause may have ended meanwhile
+                    port.resume()
+        except BaseException:
+            port.close()
+            raise
+        return port
+
+    async def _start_server(self, tls: ApiServerTls | None, listening: socket.socket) -> asyncio.Server:
+        context = None if tls is None else tls.context
+        # The features are for the connections, which encode outside the pipeline.
         with using_features(self.switch.pipeline.registry.features):
-            return await serve_tcp(self._connect, listening, tls.context, handshake_s=HANDSHAKE_S)
+            return await serve_tcp(self._connect, listening, context, handshake_s=HANDSHAKE_S)
 
     def shorten_handshakes(self) -> None:
         """Saves CPU time with clients that connect for each request. The server must have TLS.
@@ -237,6 +258,21 @@ class Listener:
         admin = issue_client(authority, ADMIN_NAME, ADMIN_GROUPS, key=make_kubeconfig_key())
         return self.trust._replace(certificate=admin.certificate, key=admin.key)
 
+    async def pause(self) -> None:
+        """Works like `stop_accepting`, but keeps the addresses for `resume`."""
+        async with self._changing_ports:
+            self._is_paused = True
+            for port in self._ports:
+                await port.pause()
+        if self.web is not None:
+            self.web.go_away()
+
+    def resume(self) -> None:
+        """Accepts connections again after `pause`, unless the ports have been closed since."""
+        self._is_paused = False
+        for port in self._ports:
+            port.resume()
+
     def stop_accepting(self) -> None:
         """Closes the port, and sends GOAWAY over HTTP/2. Open connections stay. Idempotent.
 
@@ -244,17 +280,19 @@ class Listener:
         """
         if self.web is not None:
             self.web.go_away()
-        if self._tls_server is not None:
-            self._tls_server.close()
-        if self._server is not None:
-            self._server.close()
-        elif self._socket is not None:
+        for port in self._ports:
+            port.close()
+        if self._socket is not None:  # it has no Port before `serve`
             self._socket.close()
 
     async def close(self) -> None:
         """Closes the port, and after at most SHUTDOWN_S the connections. Idempotent."""
         self.stop_accepting()
         await cancel_tasks(self._reloading)
+        await self.close_connections()
+
+    async def close_connections(self) -> None:
+        """Closes the open connections. Their requests get SHUTDOWN_S to finish."""
         if self.web is not None:
             await self.web.shutdown(SHUTDOWN_S)
             self.web = None

@@ -395,6 +395,11 @@ class ApiServer:
         with using_features(self.registry.features):
             return await renew_leases(self.registry, namespace, names, LOOPBACK_USER.name, user_agent)
 
+    def forget_caches(self) -> None:
+        """Loses what a restart of kube-apiserver loses: the history of watches, and the caches of custom resources."""
+        self.pipeline.dropped_caches.forget_history()
+        self._cold_caches.restart()
+
     async def expire(self) -> None:
         """Aborts the writes with 503, and terminates the watches with 410. Call it before another server takes over."""
         await self._drain_writes(0.0)

@@ -9,6 +9,7 @@ from apiserver.server.auth.authentication import UNSECURED_USER, AuthChain, Auth
 from apiserver.server.auth.authorization import (
     ALWAYS_ALLOW,
     SUPERUSER_RULES,
+    WITHOUT_ROLES,
     AuthorizationRequest,
     Authorizer,
     Decide,

@@ -82,6 +82,13 @@ def is_superuser(user: User) -> bool:
     return MASTERS in user.groups
 
 
+WITHOUT_ROLES = Authorizer(
+    allows=lambda access: is_superuser(access.user),
+    decide=lambda access: Decision(is_superuser(access.user)),
+    rules=lambda user, namespace: ResolvedRules(SUPERUSER_RULES if is_superuser(user) else []),
+)
+"""RBAC in a server that has just started, and has not read the roles and their bindings yet."""
+
 _ESCAPES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;"})
 
 

@@ -19,12 +19,12 @@ from typing import Unpack
 from apiserver.errors import StatusError, service_unavailable
 from apiserver.server.fault_injection.contents import read_body
 from apiserver.server.fault_injection.matching import FaultMatch, RequestMatcher
+from apiserver.server.fault_injection.outages import Outages, RestartableServer
 from apiserver.server.fault_injection.rejections import FailureCause, build_rejection
 from apiserver.server.fault_injection.replay import FaultCalls, recorded
 from apiserver.server.fault_injection.streams import cut_response, lost_response
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
-from apiserver.server.registry import Registry
 from kvcluster.support.faults.request_log import LogEntry
 from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
 from kvcluster.support.timing.timers import TimerClock
@@ -46,20 +46,21 @@ class ApiFaults:
     """An Interceptor that injects faults into the requests to one API server.
 
     Args:
-        registry: The server's registry.
+        server: The API server.
         clock: The clock that times delays.
         rules: The container of the rules.
     """
 
-    def __init__(self, registry: Registry, clock: TimerClock, rules: FaultRules) -> None:
-        self._registry = registry
+    def __init__(self, server: RestartableServer, clock: TimerClock, rules: FaultRules) -> None:
+        self._registry = server.registry
         self._clock = clock
         self.rules = rules
         self.calls = FaultCalls()
         self._request_rules: tuple[ApiRule, ...] = ()
         self._fences: dict[FaultRule[RequestMatcher], asyncio.Event] = {}  # each event is set when its rule ends
         self._fenced: dict[str, FaultRule[RequestMatcher]] = {}  # by process
-        self.watches = WatchFaults(registry, clock, rules)
+        self.watches = WatchFaults(server.registry, clock, rules)
+        self._outages = Outages(server, self.watches, rules, clock)
 
     @property
     def are_active(self) -> bool:
@@ -67,6 +68,8 @@ class ApiFaults:
         return bool(self._request_rules)
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
+        if self._outages.is_disturbing and (lost := self._outages.intercept(request)) is not None:
+            return lost
         if self._fenced and (fence := self._fenced.get(request.process)) is not None:
             request.faults.append("fenced")
             return lost_response(Response(0, {}), self._fences[fence])
@@ -208,6 +211,11 @@ class ApiFaults:
         self._fences.pop(fence).set()
 
     # ---- faults of connections ----
+
+    @recorded
+    async def outage(self) -> FaultRule[RequestMatcher]:
+        """Takes the API server away from its clients, until the rule ends. See `LocalCluster.outage`."""
+        return await self._outages.begin()
 
     @recorded
     def goaway(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:

@@ -9,9 +9,9 @@ from typing import Protocol
 from apiserver.server.auth import find_token_id
 from apiserver.server.fault_injection.activity import ClientActivity
 from apiserver.server.fault_injection.faults import ApiFaults
+from apiserver.server.fault_injection.outages import RestartableServer
 from apiserver.server.fault_injection.request_log import RequestLog
 from apiserver.server.http import Interceptor, Request, Response, Serve, authenticate_early
-from apiserver.server.registry import Registry
 from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.timing.timers import TimerClock
 
@@ -22,13 +22,10 @@ class Inspector(Protocol):
     async def __call__(self, request: Request, serve: Serve, probe: Serve) -> Response: ...
 
 
-class InterceptableServer(Protocol):
+class InterceptableServer(RestartableServer, Protocol):
     """The interface that an ApiFaultInjector needs from an ApiServer."""
 
     interceptor: Interceptor | None
-
-    @property
-    def registry(self) -> Registry: ...
 
 
 class ApiFaultInjector:
@@ -57,7 +54,7 @@ class ApiFaultInjector:
         before_request: Callable[[Request], Awaitable[None]] | None = None,
     ) -> None:
         self.requests = RequestLog(server.registry, clock)
-        self.faults = ApiFaults(server.registry, clock, FaultRules(self.requests.buffer, seed))
+        self.faults = ApiFaults(server, clock, FaultRules(self.requests.buffer, seed))
         self.inspector: Inspector | None = None
         self.on_client_request: Callable[[str, Request], None] | None = None
         self._server = server

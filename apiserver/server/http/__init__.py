@@ -16,6 +16,7 @@ access                   authentication, authorization and origin checks
 in_flight                max-in-flight limits, and the seats reserved for Leases and system components
 cold_caches              429 for the first watch of a custom resource, with realistic delays
 dropped_caches           the end of watches, 429 and then 410, when the store loses its quorum
+startup                  503 for custom resources right after an outage, with realistic delays
 objects                  the handlers of stored objects
 query, bodies            query parameters and request bodies
 media                    content negotiation

@@ -37,6 +37,10 @@ class ColdCaches:
         self._cold |= dict.fromkeys(served - self._served, self._clock.monotonic_s())
         self._served = served
 
+    def restart(self) -> None:
+        """Makes all caches cold, as in a server that has just started."""
+        self._cold = dict.fromkeys(self._served, self._clock.monotonic_s())
+
     def check(self, request: Request, resource: Resource) -> None:
         """Starts to fill the cache of a custom resource. Raises TooManyRequests if the request needs the cache before that."""
         since_s = self._cold.get(resource)

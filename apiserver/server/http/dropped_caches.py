@@ -65,9 +65,13 @@ class DroppedCaches:
             try:
                 self._oldest = await self._registry.bump_revision()
             except (KvClusterError, OSError, TimeoutError):  # a store that is full must still serve reads
-                self._oldest = self._registry.cached_revision
+                self.forget_history()
             self.dropped_at_s = None
             log.info("the store has a quorum again")
+
+    def forget_history(self) -> None:
+        """Lets no watch of a client resume from before now, as with caches that have just listed."""
+        self._oldest = self._registry.cached_revision
 
     async def serve(self, handler: Handler, request: Request, target: RequestTarget) -> Response:
         """Serves a watch, or any request while the caches are dropped. Raises TooManyRequests, and the handler's errors."""

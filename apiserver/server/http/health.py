@@ -1,7 +1,7 @@
 """Health checks: /healthz, /livez and /readyz, with the check names of kube-apiserver.
 
 Each check also has its own path (/readyz/etcd), and can be excluded (?exclude=etcd). `?verbose` lists the results.
-Only the store checks can fail, because the server listens only after its startup is complete.
+The server listens only after its startup is complete. So only the store checks can fail, and _CRDS_SYNCED after an outage.
 
 Upstream: apiserver/pkg/server/healthz.
 """
@@ -27,6 +27,7 @@ _POST_START_HOOKS = (
 )  # fmt: skip
 """The post-start hooks of kube-apiserver that have an equivalent in this server."""
 _STARTUP = (*(f"poststarthook/{hook}" for hook in _POST_START_HOOKS), "autoregister-completion")
+_CRDS_SYNCED = "poststarthook/crd-informer-synced"
 _LIVENESS = ("ping", "log", "etcd", *_STARTUP)
 CHECKS = {
     "healthz": _LIVENESS,
@@ -63,6 +64,8 @@ class HealthChecks:
             return None
         if not name:
             return await self._run_all(request, endpoint)
+        if name == _CRDS_SYNCED and request.is_during_startup:
+            return text_response("internal server error: not finished\n", 500)
         if await self._find_failed([name]):
             return text_response("internal server error: the store is not available\n", 500)
         return _ok()
@@ -71,6 +74,8 @@ class HealthChecks:
         checks = CHECKS[endpoint]
         excluded = set(request.query["exclude"].split("\0")) if "exclude" in request.query else set()
         failed = await self._find_failed([check for check in checks if check not in excluded])
+        if request.is_during_startup and _CRDS_SYNCED not in excluded:
+            failed = [*failed, _CRDS_SYNCED]
         lines = []
         for check in checks:
             if check in excluded:

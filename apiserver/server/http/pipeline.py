@@ -49,6 +49,7 @@ from apiserver.server.http.request_counts import (
 from apiserver.server.http.requests import Request, RequestTarget, check_timeout, write_timeout_s
 from apiserver.server.http.responses import Response, error_response, indented, text_response, wants_pretty
 from apiserver.server.http.routes import check_accept, check_media_types, find_handler, find_target
+from apiserver.server.http.startup import check_installed, without_custom_resources
 from apiserver.server.registry import Registry, set_write_author
 from kvcluster.support.process.tasks import cancel_tasks
 
@@ -144,7 +145,7 @@ class Pipeline:
                 raise too_large(f"Request entity too large: limit is {MAX_BODY_BYTES}")
             # This comes first: the seat depends on the user, and a denied client must not use one or have its body
             # read.
-            await authenticate_and_authorize(request, self.auth)
+            await authenticate_and_authorize(request, request.auth)
             seat = self.in_flight.try_acquire_seat(request)
             if seat is not None and request.unread is not None and request.method not in READ_ONLY_METHODS:
                 self.in_flight.release(seat)  # a request is not counted while its body arrives
@@ -215,6 +216,8 @@ class Pipeline:
         started_s = perf_counter()
         counts = None
         try:
+            if request.is_during_startup:
+                check_installed(request, self.registry.catalog)
             route = self._route(request)
             if route is None:
                 serve = self._serve_non_resource
@@ -288,10 +291,11 @@ class Pipeline:
             )
             return Response(200, {"Content-Type": metrics.CONTENT_TYPE}, body)
         catalog = self.registry.catalog
+        discovered = without_custom_resources(catalog) if request.is_during_startup else catalog
         return (
-            find_root(request, catalog)
+            find_root(request, discovered)
             or await self._serve_health(request)
-            or find_document(request, catalog, self._address)
+            or find_document(request, discovered, self._address)
             or find_openapi_document(request, catalog, self.registry.clock.now_s)
             or find_openid_document(request, self.auth.accounts, self._url)
             or text_response("404 page not found\n", 404)

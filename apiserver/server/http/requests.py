@@ -131,6 +131,7 @@ class Request:
         certificate: The client certificate (DER), verified by TLS; b"" without one.
         is_from_pod: Whether a process in a pod on this host sent the request.
         is_from_component: Whether the scheduler, a controller or a node in the server's process sent the request.
+        is_during_startup: Whether to respond as a server that is still starting. The fault injector sets it.
         auth: The server's authenticator and authorizer, set by the pipeline.
         info: The parsed verb, resource and object.
         faults: The faults that an interceptor has injected, for the request log.
@@ -149,7 +150,7 @@ class Request:
         "method", "path", "query", "headers", "body", "unread", "user", "certificate", "is_from_pod", "auth", "info", "faults",
         "warnings", "annotations", "address", "shares_objects", "impersonation_constraint", "is_from_component", "process",
         "transport", "http2_connection", "served", "_url",
-        "lag", "waited_s",
+        "lag", "waited_s", "is_during_startup",
     )  # fmt: skip
 
     def __init__(
@@ -175,6 +176,7 @@ class Request:
         self.certificate = certificate
         self.is_from_pod = False
         self.is_from_component = False
+        self.is_during_startup = False
         self.unread = unread
         self.auth: AuthChain
         self.info = read_request_info(method, path, query)

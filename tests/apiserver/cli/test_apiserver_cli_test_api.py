@@ -272,3 +272,11 @@ def test_the_endpoint_of_installed_webhooks_is_an_object(kube: Kube, tmp_path: P
     }
     endpoint = kube("install_webhooks", manifests=configuration, cert_dir=str(tmp_path), port=9443)
     assert (endpoint["port"], endpoint["cert_file"]) == (9443, str(tmp_path / "tls.crt"))
+
+
+def test_the_test_api_can_end_an_outage_of_the_api_server(kube: Kube):
+    rule = kube("outage")
+    with pytest.raises(OSError):
+        kube.create_config_map("settings")
+    kube(f"rules/{rule['id']}/end")
+    assert kube.create_config_map("settings") == 201

@@ -174,6 +174,7 @@ CALLS: dict[str, Call] = {
     "LocalCluster.cut": lambda kube: kube.cut(**OPERATOR),
     "LocalCluster.lose_response": lambda kube: kube.lose_response(**OPERATOR),
     "LocalCluster.fence": lambda kube: kube.fence(user="alice", optional=True),
+    "LocalCluster.outage": lambda kube: kube.outage(),
     "LocalCluster.goaway": lambda kube: kube.goaway(**ANYBODY),
     "LocalCluster.silence_connections": lambda kube: kube.silence_connections(**ANYBODY),
     "LocalCluster.end_watches": lambda kube: kube.end_watches(**ANYBODY),

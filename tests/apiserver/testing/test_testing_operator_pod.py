@@ -217,3 +217,29 @@ def test_without_user_namespaces_flags_lead_to_the_volumes(
 )
 def test_the_arguments_are_what_follows_the_command_of_the_image(container: dict[str, Any], expected: list[str]):
     assert find_arguments(container, "./bin/manager", {"NAME": "blog"}) == expected
+
+
+RECONNECTING_OPERATOR = """
+import time
+from kubernetes import client, config, watch
+from urllib3.exceptions import HTTPError
+
+config.load_incluster_config()
+api = client.CoreV1Api()
+while True:
+    try:
+        for event in watch.Watch().stream(api.list_namespaced_config_map, "default", label_selector="site", timeout_seconds=600):
+            api.create_namespaced_secret("default", {"metadata": {"name": event["object"].metadata.name}})
+    except HTTPError:
+        time.sleep(0.05)
+"""
+
+
+def test_the_process_reaches_the_api_server_again_after_an_outage(kube: LocalCluster, namespaces: None):
+    install(kube, has_webhook=False)
+    with kube.run_operator([sys.executable, "-c", RECONNECTING_OPERATOR]) as operator:
+        kube.requests.wait(verb="watch", process=operator.process, timeout_s=WAIT_S)
+        with kube.outage() as outage:
+            kube.create({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "blog", "labels": {"site": ""}}})
+        assert outage.hits == 1
+        kube.requests.wait(verb="create", resource="secrets", process=operator.process, timeout_s=WAIT_S)

@@ -204,7 +204,8 @@ async def observe(kube: AsyncLocalCluster, kind: Kind, name: str = "", moment: s
 
 def test_every_fault_has_a_case():
     methods = inspect.getmembers(AsyncLocalCluster, inspect.isfunction)
-    assert {name for name, method in methods if method.__annotations__.get("return") == "AsyncFault"} == set(FAULTS)
+    faults = {name for name, method in methods if method.__annotations__.get("return") == "AsyncFault"}
+    assert faults == {*FAULTS, "outage"}  # an outage selects no requests, and has a test of its own
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -227,6 +228,15 @@ async def test_a_stream_breaks_or_ends_cleanly(kube: AsyncLocalCluster, kind: st
         await kube.settle()
         assert (fault.hits, seen.end) == (1, end)
         assert not any(frame.startswith(STATUS_CHANNEL) and frame[1:] for frame in seen.frames)
+
+
+@pytest.mark.parametrize("kind", sorted(STREAMS))
+@in_cluster_loop
+async def test_an_outage_ends_watches_and_breaks_other_streams(kube: AsyncLocalCluster, kind: str):
+    call = Call(kube, KINDS[kind], await start_pod(kube))
+    async with call as seen, await kube.outage():
+        await call.wait_for_end()
+    assert seen.end == ("complete" if kind in WATCHES else "broken")
 
 
 @in_cluster_loop

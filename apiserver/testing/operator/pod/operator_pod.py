@@ -328,17 +328,18 @@ class OperatorPod:
 
     async def _serve(self, listener: socket.socket, target: Address, api: Address) -> None:
         """Leads the connections of a socket in the pod to an address of the host, until it is cancelled."""
-        server: asyncio.Server | asyncio.BaseTransport
         with listener:
             if target == api:  # the API server is in this event loop, so it needs no relay
                 set_connection_options(listener)
-                server = await self._cluster.api_server.listener.serve_socket(listener)
+                port = await self._cluster.api_server.listener.serve_socket(listener)
+                close = port.close
             else:
                 server = await forward(listener, *target, asyncio.open_connection)
+                close = server.close
             try:
                 await asyncio.Future()
             finally:
-                server.close()
+                close()
 
     def probe_connection(self, client: Address, server: Address) -> SocketProbe | None:
         """Returns a probe of the process's end of a connection, or None if the system has no such probes.

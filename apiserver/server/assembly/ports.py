@@ -1,0 +1,83 @@
+"""Port: a listening socket that can refuse connections for a while, without releasing its address.
+
+If the socket were closed and bound again, another process could take the address in between. So the socket stays open, and only
+stops listening. Linux does that on `shutdown`. Other systems reject the call, and there the port goes on accepting connections.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import sys
+from collections.abc import Awaitable, Callable
+
+from kvcluster.support.process.listening import BACKLOG, close_servers, listen_tcp
+
+CAN_REFUSE = sys.platform == "linux"
+
+
+def bind_port(host: str, port: int) -> socket.socket:
+    """Returns a listening socket for a `Port`. With port 0, it picks a free one. Raises the errors of `listen_tcp`."""
+    if port or not CAN_REFUSE:
+        return listen_tcp(host, port)
+    # A socket that stops listening keeps its port only if it has asked for that number. So another socket picks the number.
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as picker:
+        picker.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        picker.bind((host, 0))
+        return listen_tcp(host, picker.getsockname()[1])
+
+
+class Port:
+    """Accepts connections from `open` until `close`, except between `pause` and `resume`.
+
+    Args:
+        listening: A listening socket that was bound to an explicit port number. `close` closes it.
+        serve: Starts a server on a socket.
+    """
+
+    def __init__(self, listening: socket.socket, serve: Callable[[socket.socket], Awaitable[asyncio.Server]]) -> None:
+        self._socket = listening
+        self._serve = serve
+        self._server: asyncio.Server | None = None
+        self._reopening: asyncio.Task[None] | None = None
+        self._is_paused = False
+        self.is_closed = False
+
+    async def open(self) -> None:
+        # An asyncio server stops only by closing its socket, so it gets a duplicate.
+        self._server = await self._serve(self._socket.dup())
+        if self.is_closed:
+            self._server.close()
+
+    async def pause(self) -> None:
+        """Refuses new connections. Call `resume` only after this has returned."""
+        if self._reopening is not None:
+            await asyncio.wait([self._reopening])
+        if not CAN_REFUSE or self._server is None:
+            return
+        server, self._server = self._server, None
+        await close_servers([server])
+        if self.is_closed:
+            return
+        # With SO_REUSEADDR, others may bind the address of a socket that does not listen.
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
+        self._socket.shutdown(socket.SHUT_RD)
+        self._is_paused = True
+
+    def resume(self) -> None:
+        """Lets clients connect again, at once: their connections wait in the backlog until the new server runs."""
+        if self.is_closed or not self._is_paused:
+            return
+        self._is_paused = False
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # the old connections may be in TIME_WAIT
+        self._socket.listen(BACKLOG)
+        self._reopening = asyncio.create_task(self.open(), name="port")
+
+    def close(self) -> None:
+        """Releases the address. Open connections stay. Idempotent."""
+        self.is_closed = True
+        if self._reopening is not None:
+            self._reopening.cancel()
+        if self._server is not None:
+            self._server.close()
+        self._socket.close()

@@ -18,8 +18,7 @@ from apiserver.server.auth import ALWAYS_ALLOW, WITHOUT_ROLES
 from apiserver.server.fault_injection.matching import RequestMatcher
 from apiserver.server.fault_injection.streams import lost_response
 from apiserver.server.fault_injection.watches import WatchFaults
-from apiserver.server.http import Request, Response
-from apiserver.server.http.requests import is_builtin_component
+from apiserver.server.http import Request, Response, is_from_client
 from apiserver.server.registry import Registry
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.faults.rules import FaultRule, FaultRules
@@ -96,7 +95,7 @@ class Outages:
         await self._server.listener.pause()
         self._is_down = self.is_disturbing = True
 
-        streams = [stream for stream in self._watches if _is_from_client(stream.request)]
+        streams = [stream for stream in self._watches if is_from_client(stream.request)]
         for stream in streams:
             stream.request.faults.append(TITLE)
             if stream.is_watch:
@@ -124,7 +123,7 @@ class Outages:
 
     def intercept(self, request: Request) -> Response | None:
         """Returns a lost response while the server is down. While it starts, prepares the request for the pipeline."""
-        if not _is_from_client(request):
+        if not is_from_client(request):
             return None
         if self._is_down:  # the client needs no port because it is in this process, or its connection is still open
             request.faults.append(TITLE)
@@ -141,10 +140,3 @@ class Outages:
         if uptime_s < self._delays.rbac_start_s and request.auth.authorizer is not ALWAYS_ALLOW:
             request.auth = request.auth._replace(authorizer=WITHOUT_ROLES)
         return None
-
-
-def _is_from_client(request: Request) -> bool:
-    """Returns false for the cluster's own components and commands, if they are in the server's process."""
-    if request.transport is not None:
-        return True
-    return not request.is_from_component and not is_builtin_component(request.headers.get("user-agent", ""))

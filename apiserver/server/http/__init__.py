@@ -68,6 +68,7 @@ from apiserver.server.http.requests import (
     RequestInfo,
     RequestTarget,
     is_builtin_component,
+    is_from_client,
     request_timeout_s,
 )
 from apiserver.server.http.responses import (

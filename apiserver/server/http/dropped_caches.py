@@ -25,7 +25,7 @@ from apiserver.server.http.converted_watch import ConvertedWatch
 from apiserver.server.http.media import watch_content_type
 from apiserver.server.http.objects import Handler
 from apiserver.server.http.query import resumed_revision
-from apiserver.server.http.requests import Request, RequestTarget, is_builtin_component
+from apiserver.server.http.requests import Request, RequestTarget, is_from_client
 from apiserver.server.http.responses import Responder, Response
 from apiserver.server.http.watch_events import encode_error
 from apiserver.server.http.watching import WatchBodyStream
@@ -76,8 +76,7 @@ class DroppedCaches:
     async def serve(self, handler: Handler, request: Request, target: RequestTarget) -> Response:
         """Serves a watch, or any request while the caches are dropped. Raises TooManyRequests, and the handler's errors."""
         resource = target.resource
-        is_own = request.transport is None and is_builtin_component(request.headers.get("user-agent", ""))
-        if is_own or resource.is_virtual:
+        if not is_from_client(request) or resource.is_virtual:
             return await handler(self._registry, request, target)
 
         if self.dropped_at_s is not None:

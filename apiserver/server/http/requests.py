@@ -200,6 +200,13 @@ class Request:
         return self._url
 
 
+def is_from_client(request: Request) -> bool:
+    """Returns false for the cluster's own components and commands, if they are in the server's process."""
+    if request.transport is not None:
+        return True
+    return not request.is_from_component and not is_builtin_component(request.headers.get("user-agent", ""))
+
+
 def request_timeout_s(query: Mapping[str, str]) -> float:
     """Returns the timeout in seconds, from the Go duration in `timeout` ("1m30s"). See `check_timeout` for an invalid one."""
     value = query.get("timeout")

@@ -109,6 +109,17 @@ def _best_volume(volumes: list[Object], claim: Object, *, only_reserved: bool) -
     return min(matching, key=rank, default=None)
 
 
+def _is_younger(claim: Object, volume: Object) -> bool:
+    return int(claim["metadata"]["resourceVersion"]) > int(volume["metadata"]["resourceVersion"])
+
+
+def _is_about_to_match(volume: Object, claim: Object) -> bool:
+    """Returns whether a PV was there before the PVC, and lacks only the phase Available to match it."""
+    if _phase(volume) != "Pending" or "claimRef" in volume["spec"] or not _is_younger(claim, volume):
+        return False
+    return volume_matches_claim({**volume, "status": {"phase": "Available"}}, claim)
+
+
 def _bound_status(claim: Object, volume: Object) -> Object:
     """Returns the status fields of a bound PVC. After the binding, only resizers change its capacity and attributes."""
     spec = volume["spec"]
@@ -171,7 +182,7 @@ class VolumeBinder(Controller):
         if _phase(old) != "Pending" or not is_free_volume(volume):
             return
         for claim in self._claims.store.by_index(_UNBOUND_INDEX, storage_class_of(volume)):
-            if int(claim["metadata"]["resourceVersion"]) > int(old["metadata"]["resourceVersion"]):
+            if _is_younger(claim, old):
                 self.enqueue(claim)
 
     def _enqueue_claims_of(self, volume: Object) -> None:
@@ -258,8 +269,12 @@ class VolumeBinder(Controller):
         """Binds the PVC to a PV, or records an Event that explains why it is pending."""
         is_delayed = self._is_delayed(claim)
         has_class = "storageClassName" in claim["spec"] or BETA_CLASS in _annotations(claim)
-        if (volume := _best_volume(self._volumes.list(), claim, only_reserved=is_delayed)) is not None:
+        volumes = self._volumes.list()
+        if (volume := _best_volume(volumes, claim, only_reserved=is_delayed)) is not None:
             await self._bind(claim, volume)
+        elif not is_delayed and any(_is_about_to_match(volume, claim) for volume in volumes):
+            # The PV enqueues the PVC when it is Available. The timer is for a PV that is deleted or reserved before that.
+            self.reconcile_after(key_of(claim), RESYNC_S)
         elif not has_class and (default := self._default_class()) is not None:
             await self._patch(CLAIMS, claim, {"spec": {"storageClassName": default}})
         elif is_delayed and SELECTED_NODE not in _annotations(claim):

@@ -172,6 +172,21 @@ def test_only_a_pvc_that_is_older_than_its_pv_waits_for_the_resync(is_volume_lat
     run(check)
 
 
+def test_a_pvc_right_after_its_pv_gets_that_pv_instead_of_a_new_one():
+    async def check(cluster: LocalBackend, client: Client, clock: VirtualClock) -> None:
+        await client.create(CLAIMS, pvc("wakes-the-controllers"), "default")
+        await client.create("persistentvolumes", pv("v", storageClassName="own", hostPath={"path": "/data"}))
+        await clock.advance(0.02)
+        await client.create(CLAIMS, pvc("c", storageClassName="own"), "default")
+        await clock.advance(1)
+        claim = await client.get(CLAIMS, "c", "default")
+        assert claim["spec"]["volumeName"] == "v"
+        assert "volume.kubernetes.io/storage-provisioner" not in claim["metadata"]["annotations"]
+
+    storage_class = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "own"}}
+    run(check, apply=[{**storage_class, "provisioner": "example.com/disks"}])
+
+
 def test_the_pod_garbage_collector_runs_every_twenty_seconds():
     async def check(cluster: LocalBackend, client: Client, clock: VirtualClock) -> None:
         await client.create("pods", pod(metadata={"finalizers": ["example.com/keep"]}), "default")

@@ -92,9 +92,11 @@ class DroppedCaches:
         if not isinstance(response.stream, WatchBodyStream | ConvertedWatch):
             return response
         revision = resumed_revision(request.query)
-        if has_cache(resource) and 0 < revision < self._oldest:
+        # A lagging cache lists at its own revision, so it must accept the watch that follows such a list.
+        oldest = self._oldest if request.lag is None else min(self._oldest, request.lag.revision)
+        if has_cache(resource) and 0 < revision < oldest:
             response.close()
-            error = expired(f"too old resource version: {revision} ({self._oldest})")
+            error = expired(f"too old resource version: {revision} ({oldest})")
             return self._fail_watch(request, resource, error)
         self._watches[response.stream] = resource
         return response

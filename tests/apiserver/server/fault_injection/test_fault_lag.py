@@ -110,3 +110,12 @@ async def test_the_second_page_of_a_consistent_list_is_too_new_for_the_cache():
     async with lagging() as reader:
         first = await reader.client.list("secrets", "default", limit=1)
         assert await reader.read(f"?limit=1&continue={first['metadata']['continue']}") == ("504", 3)
+
+
+@virtual_time
+async def test_after_an_outage_a_watch_can_still_follow_a_stale_list():
+    async with lagging() as reader:
+        await (await reader.kube.outage()).end()
+        assert await reader.read("?resourceVersion=0") == ("a old", 0)
+        assert await reader.read(WATCH + "&resourceVersion={old}") == ("", 2)
+        assert await reader.read(WATCH + "&resourceVersion={a}") == ("ERROR 410", 0)

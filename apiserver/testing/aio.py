@@ -730,9 +730,8 @@ class LocalBackend:
 
     async def begin_outage(self) -> FaultRule[Any]:
         """Takes the API server away from its clients, until the rule ends. See `LocalCluster.outage`."""
-        async with (
-            self._restoring
-        ):  # the listener outlives a control plane, so none may stop while it pauses the listener
+        # The listener outlives a control plane, so none may stop while it pauses the listener.
+        async with self._restoring:
             return await self.fault_injector.faults.outage()
 
     @property

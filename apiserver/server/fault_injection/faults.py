@@ -78,6 +78,8 @@ class ApiFaults:
         response = await (
             self._dispatch(request, serve, self._request_rules) if self._request_rules else serve(request)
         )
+        if self._outages.is_disturbing:
+            response = self._outages.intercept_response(request, response)
         if request.info.is_long_running:
             return self.watches.wrap_response(request, response)
         return response

@@ -59,7 +59,7 @@ class Outages:
     """The outages of one API server. They may overlap.
 
     Attributes:
-        is_disturbing: False if the server is known to be neither down nor starting. Then `intercept` need not be called.
+        is_disturbing: False if the server is known to be neither down nor starting. Then nothing needs to be intercepted.
     """
 
     def __init__(self, server: RestartableServer, watches: WatchFaults, rules: FaultRules, clock: TimerClock) -> None:
@@ -126,10 +126,7 @@ class Outages:
         if not is_from_client(request):
             return None
         if self._is_down:  # the client needs no port because it is in this process, or its connection is still open
-            request.faults.append(TITLE)
-            for rule in self._active:
-                rule.hit()
-            return lost_response(Response(0, {}))
+            return self._lose(request, Response(0, {}))
 
         uptime_s = self._clock.monotonic_s() - self._started_s
         if uptime_s >= self._delays.server_start_s:
@@ -140,3 +137,15 @@ class Outages:
         if uptime_s < self._delays.rbac_start_s and request.auth.authorizer is not ALWAYS_ALLOW:
             request.auth = request.auth._replace(authorizer=WITHOUT_ROLES)
         return None
+
+    def intercept_response(self, request: Request, response: Response) -> Response:
+        """Loses the response if the server has gone down since the request, and the client has no connection to close."""
+        if self._is_down and request.transport is None and is_from_client(request):
+            return self._lose(request, response)
+        return response
+
+    def _lose(self, request: Request, response: Response) -> Response:
+        request.faults.append(TITLE)
+        for rule in self._active:
+            rule.hit()
+        return lost_response(response)

@@ -21,6 +21,7 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.errors import ServerUnreachableError
 from apiserver.server.assembly import ports
 from apiserver.testing.aio import LocalBackend
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests import builders
 from tests.apiserver.testing.restart.probes import OBJECTS, PROBES, RECORDING, SECRETS, connect, send_probe
 from tests.waiting import WAIT_S
@@ -182,6 +183,22 @@ async def test_a_client_in_the_same_process_is_cut_off_too():
             with pytest.raises(ServerUnreachableError):
                 await api.get("nodes", "node-0")
         assert await api.get("nodes", "node-0")
+
+
+def test_a_watch_that_is_being_opened_in_the_same_process_breaks():
+    async def check() -> None:
+        async with AsyncLocalCluster(nodes=0, time=clock) as kube, kube.client() as api:
+            delay = await kube.delay(10, verb="watch")
+            opening = asyncio.ensure_future(api.watch("namespaces"))
+            await delay.wait(timeout_s=WAIT_S)
+            async with await kube.outage():
+                await kube.advance(10)
+                with pytest.raises(ServerUnreachableError):
+                    await anext(aiter(await opening))
+
+    clock = VirtualClock("manual")
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(check())
 
 
 async def test_outages_can_begin_at_once_and_be_cancelled():

@@ -152,11 +152,15 @@ class DelayingSink:
     def _enqueue(self, lines: EncodedLines | None) -> None:
         self._held.append(lines)
         if self._delay_s is not None:
-            self._timers.append(self._clock.call_later(self._delay_s, self._release_first))
+            # Bookmarks never stop coming, so a virtual clock must not skip ahead to them.
+            is_bookmark = lines is not None and not lines.count
+            clock = self._clock.routine if is_bookmark else self._clock
+            self._timers.append(clock.call_later(self._delay_s, self._release_first))
 
     def _release_first(self) -> None:
-        self._timers.popleft()
-        self._deliver_next()
+        if self._timers:  # timers with equal times run in any order, so `drop` may have missed this one
+            self._timers.popleft()
+            self._deliver_next()
 
     def _deliver_next(self) -> None:
         lines = self._held.popleft()

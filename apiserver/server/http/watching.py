@@ -242,7 +242,8 @@ async def read_changes(stream: BodyStream) -> AsyncGenerator[EncodedLines, None]
             for lines in queued:
                 yield lines
         else:
-            yield EncodedLines(queued[-1].revision, b"".join([lines.data for lines in queued]), len(queued))
+            count = sum(lines.count for lines in queued)
+            yield EncodedLines(queued[-1].revision, b"".join([lines.data for lines in queued]), count)
 
 
 class _Queue:

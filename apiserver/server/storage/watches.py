@@ -119,6 +119,7 @@ class EncodedLines:
     """The lines of one or more changes, shared by the watches of a group.
 
     `revision` is that of the last change. For in-process clients, `shared` has the events instead of `data`.
+    `count` is the number of events, without periodic bookmarks.
     `is_fragment` is true for a chunk of another server's response, which may start or end in the middle of an event.
     """
 

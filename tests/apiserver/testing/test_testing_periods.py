@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
+from urllib.request import urlopen
 
 import pytest
 from kubernetes import client, config
@@ -120,6 +121,18 @@ def test_an_open_watch_does_not_make_the_clock_run_ahead(kube, api):
     assert len(list(events)) == 1
 
 
+@pytest.mark.parametrize("clock", ["auto"], indirect=True)
+def test_delayed_bookmarks_do_not_make_the_clock_run_ahead(kube, api, clock):
+    """The delay is longer than their interval, so a skip to one bookmark would always pass the next."""
+    events = watch(api.list_namespaced_secret, allow_watch_bookmarks=True, timeout_seconds=HOUR_S)
+    started_s = clock.now_s()
+    with kube.delay_watches(90, resource="secrets"):
+        create_secrets(kube, "late")
+        assert next(events)["type"] == "ADDED"
+        kube.settle()
+        assert clock.now_s() - started_s < HOUR_S / 2
+
+
 def test_the_watches_of_the_components_and_of_a_wait_stay_open(kube):
     requests = kube.requests
     with ThreadPoolExecutor() as pool:
@@ -139,6 +152,30 @@ def test_a_bookmark_is_no_evidence_that_events_were_held(kube, api):
         kube.advance(hours=1)
     assert fault.hits == 0
     assert [event["type"] for event in events] == ["BOOKMARK"]
+
+
+def test_nor_is_a_bookmark_of_a_version_with_a_conversion_webhook(kube, api):
+    kube.apply("""
+        apiVersion: apiextensions.k8s.io/v1
+        kind: CustomResourceDefinition
+        metadata: {name: sites.example.com}
+        spec:
+          group: example.com
+          names: {kind: Site, plural: sites}
+          scope: Cluster
+          versions:
+          - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}
+          - {name: v2, served: true, storage: false, schema: {openAPIV3Schema: {type: object}}}
+          conversion:
+            strategy: Webhook
+            webhook: {conversionReviewVersions: [v1], clientConfig: {url: "https://127.0.0.1:1"}}
+    """)
+    url = f"{kube.url}/apis/example.com/v2/sites?watch=1&allowWatchBookmarks=true&resourceVersion={read_revision(api)}"
+    with urlopen(url, timeout=WAIT_S) as events:
+        with kube.hold_events(resource="sites", optional=True) as fault:
+            kube.advance(hours=1)
+        assert [json.loads(line)["type"] for line in events] == ["BOOKMARK"]
+    assert fault.hits == 0
 
 
 class StepCounter:

@@ -49,12 +49,13 @@ class ColdCaches:
         # Our controllers notice a CRD at once. They must not take the 429 that the user's client would get in Kubernetes.
         if request.headers.get("user-agent", "").startswith(_CONTROLLERS_AGENT):
             return
-        self._clock.call_later(self._delays.crd_cache_s, self._mark_ready, resource)
+        self._clock.call_later(self._delays.crd_cache_s, self._mark_ready, resource, since_s)
         if needs_cache(request):
             raise cache_not_ready(retry_after_s=1)
 
-    def _mark_ready(self, resource: Resource) -> None:
-        self._cold.pop(resource, None)
+    def _mark_ready(self, resource: Resource, since_s: float) -> None:
+        if self._cold.get(resource) == since_s:  # otherwise it is ready, or the server has restarted meanwhile
+            del self._cold[resource]
 
 
 def cache_not_ready(retry_after_s: int) -> StatusError:

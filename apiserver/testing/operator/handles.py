@@ -186,8 +186,8 @@ class Operator:
     def wait_idle(self, *, timeout_s: float = WAIT_S) -> None:
         """Waits until the operator and the cluster have had no work for 1.2 s, as `explore` does before each step.
 
-        Use it before you assert that something has not happened. If the operator's last request has failed, its retry
-        is awaited for up to 10 s. A longer timer of the operator is not awaited.
+        Use it before you assert that something has not happened. If the operator's last request has failed, or a fault has
+        ended a watch, its retry is awaited for up to 10 s. A longer timer of the operator is not awaited.
 
         Args:
             timeout_s: The timeout in seconds, without those in which the operator waits for a CPU.

@@ -295,6 +295,19 @@ class ClientHistory:
         """The seconds of real time since the last change. On the clock of a starved client, any polling would be a loop."""
         return self.latest.time_s - self._repeating_since_s
 
+    @property
+    def has_pending_list(self) -> bool:
+        """Whether a list or watch has got 429 or a server error within SLEEP_S, and has not succeeded since.
+
+        Each informer has its own backoff, so the client's last request says nothing about it.
+        """
+        for failure in self._failures.values():
+            request = failure.request
+            is_transient = request.status == 429 or request.status >= 500
+            if request.verb in ("list", "watch") and is_transient and self.latest.time_s - failure.time_s < SLEEP_S:
+                return True
+        return False
+
     def find_rejected_write(self) -> str:
         """Returns a write that the server has found invalid again and again since the last change; "" if there is none."""
         return next((write for write, count in self._rejections.items() if count >= POLLING_ROUNDS), "")
@@ -349,6 +362,12 @@ def _find_pending_retry(history: ClientHistory) -> Failure | None:
     if sample.time_s - failure.time_s >= longest_backoff_s:
         return None
     return failure
+
+
+def find_disturbed_watches(requests: Iterable[LoggedRequest]) -> set[str]:
+    """Returns the resources with a watch that a fault has affected, without Events and Leases."""
+    resources = {request.resource for request in requests if request.verb == "watch" and request.faults}
+    return resources.difference(ROUTINE_RESOURCES)
 
 
 def find_frequent_request(requests: Iterable[LoggedRequest]) -> str:

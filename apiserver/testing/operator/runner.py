@@ -21,6 +21,7 @@ from apiserver.testing.operator.idleness import (
     ClientState,
     IdleCriteria,
     Judgement,
+    find_disturbed_watches,
     find_frequent_request,
     judge_client,
 )
@@ -165,6 +166,8 @@ class OperatorRunner:
                 return True
             if not watched and judgement.state is ClientState.AWAITING_RETRY:
                 return False  # kopf retries a denied list of namespaces for a minute, and only then begins to watch
+            if watched and history.has_pending_list:
+                return False  # with realistic delays, the first list of a custom resource gets 429
             return judgement.idle_s >= 2 * QUIET_S
 
         if await self._wait(has_started, self._timeout_s):
@@ -262,13 +265,20 @@ class OperatorRunner:
         history.note_change()  # the test may have done something that leaves no trace, such as ending a fault
 
         # A test may well assert what the operator does not achieve while a fault lasts, so retries never cause the timeout.
-        retries_until_s = history.now_s + min(SLEEP_S, timeout_s / 2)
+        retries_until_s = history.now_s + min(SLEEP_S, timeout_s / 2, timeout_s - 2 * SETTLED_S)
+        # A refused connection or a broken watch is no failed request in the log, but the operator backs off all the same.
+        disturbed = find_disturbed_watches(supervisor.own_requests)
+        retrying_s = history.now_s
 
         def is_idle() -> bool:
+            nonlocal retrying_s
             judgement = self._judge(SETTLED_S)
-            if judgement.state is ClientState.AWAITING_RETRY and history.now_s < retries_until_s:
-                return False
-            return judgement.idle_s >= SETTLED_S
+            lacks_watch = history.has_pending_list or not disturbed <= history.latest.watched
+            may_retry = lacks_watch or judgement.state is ClientState.AWAITING_RETRY
+            if may_retry and supervisor.process is not None and history.now_s < retries_until_s:
+                retrying_s = history.now_s
+            # Several retries look like polling, which counts as idleness. But the work only begins after the last one.
+            return min(judgement.idle_s, history.now_s - retrying_s) >= SETTLED_S
 
         if not await self._wait(is_idle, timeout_s):
             reason = f"its most frequent request is: {find_frequent_request(supervisor.own_requests)}"

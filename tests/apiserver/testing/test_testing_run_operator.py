@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import sys
 from collections.abc import Iterator
 from contextlib import nullcontext, suppress
 
@@ -99,6 +100,57 @@ def test_waiting_for_idleness_includes_the_backoff_after_a_failed_request(kube: 
         kube.apply(BLOG)
         operator.wait_idle()
         assert kube.get("secret/blog-b")
+
+
+UNEVEN_BACKOFFS = """
+import contextlib, threading, time
+from kubernetes import client, config
+from urllib3.exceptions import HTTPError
+
+def keep_watching(list_objects, backoff_s):
+    while True:
+        with contextlib.suppress(HTTPError):
+            list_objects("default", watch=True, _preload_content=False).read()
+        time.sleep(backoff_s)
+
+api = client.CoreV1Api(config.new_client_from_config())
+threading.Thread(target=keep_watching, args=(api.list_namespaced_pod, 0.1)).start()
+keep_watching(api.list_namespaced_secret, 4)
+"""
+
+
+@pytest.mark.parametrize("fault", ["outage", "drop_watches"])
+def test_waiting_for_idleness_includes_the_backoff_of_each_interrupted_watch(kube: LocalCluster, fault: str):
+    with kube.run_operator([sys.executable, "-c", UNEVEN_BACKOFFS], timeout_s=WAIT_S) as operator:
+        getattr(kube, fault)()
+        kube.end_faults()
+        operator.wait_idle()
+        assert kube.requests.count(verb="watch", resource="secrets", process=operator.process) == 2
+
+
+RETRIED_LIST = """
+import contextlib, time
+from kubernetes import client, config
+
+api = client.CoreV1Api(config.new_client_from_config())
+with contextlib.suppress(client.ApiException):
+    api.list_namespaced_secret("default")
+pods = api.list_namespaced_pod("default", watch=True, _preload_content=False)
+for backoff_s in (5, 0, 0):
+    time.sleep(backoff_s)
+    with contextlib.suppress(client.ApiException):
+        api.list_namespaced_secret("default")
+time.sleep(0.3)
+api.create_namespaced_secret("default", {"metadata": {"name": "done"}})
+pods.read()
+"""
+
+
+def test_waiting_for_idleness_includes_a_failed_list_that_is_not_the_last_request(kube: LocalCluster):
+    kube.fail(500, verb="list", resource="secrets", times=3)
+    with kube.run_operator([sys.executable, "-c", RETRIED_LIST], timeout_s=WAIT_S) as operator:
+        operator.wait_idle()
+        assert kube.get("secret/done")
 
 
 async def test_a_cluster_in_the_callers_loop_runs_an_operator():

@@ -15,7 +15,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_left
 from collections.abc import Callable, Mapping
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
 from apiserver.errors import bad_request
@@ -29,6 +29,11 @@ GREATER_THAN = "Gt"
 LESS_THAN = "Lt"
 
 MAX_REQUIREMENTS = 1000  # to limit the work of one match
+MAX_CACHED_SELECTORS = 4
+"""Authorization, validation and the handler of a request each need its selectors, in the same turn of the event loop.
+
+So only the newest few are kept, which also limits the memory of long ones.
+"""
 MANY_VALUES = 20
 """From this many values on, a requirement is matched by binary search. For fewer, a scan in C is cheaper."""
 
@@ -143,6 +148,7 @@ def _is_identifier(word: str) -> bool:
     return bool(word) and word[0] not in "=!<>(),"
 
 
+@lru_cache(MAX_CACHED_SELECTORS)
 def parse_label_selector(text: str) -> LabelSelector:
     """Parses the query parameter labelSelector. "" matches everything. Raises BadRequest."""
     tokens = _Tokens(text)
@@ -323,6 +329,7 @@ _FIELD_SEGMENT = re.compile(r"(?:[^,\\]|\\.?)+", re.DOTALL)
 _FIELD_TERM = re.compile(r"((?:[^=!\\]|!(?!=)|\\.)*)(!=|==|=)(.*)", re.DOTALL)
 
 
+@lru_cache(MAX_CACHED_SELECTORS)
 def parse_field_selector(text: str) -> FieldSelector:
     r"""Parses the query parameter fieldSelector. In values `\`, `,` and `=` are escaped by `\`. Raises BadRequest."""
     terms = []

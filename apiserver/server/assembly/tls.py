@@ -77,12 +77,16 @@ class ApiServerTls:
             proxy = issue_client(proxies, PROXY_NAME)
             self.identity = self.identity._replace(proxy_ca=proxies.certificate, proxy=proxy.certificate + proxy.key)
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        # The clients of Kubernetes resume no TLS sessions, and OpenSSL parses the client's certificate again for each ticket.
+        self.context.num_tickets = 0
         self.context.minimum_version = (
             ssl.TLSVersion.TLSv1_3 if config.tls_min_version == "VersionTLS13" else ssl.TLSVersion.TLSv1_2
         )
         self.context.set_alpn_protocols(["http/1.1"] if config.disable_http2_serving else ["h2", "http/1.1"])
         if serving is not None:
-            load_certificate(self.context, serving.certificate + serving.key)
+            # Without the CA's certificate here, OpenSSL would build and verify the chain in each handshake.
+            assert authority is not None
+            load_certificate(self.context, serving.certificate + authority.certificate + serving.key)
         elif self._files is not None:
             self.context.load_cert_chain(*self._files)
         proxy_ca = b""

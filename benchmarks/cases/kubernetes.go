@@ -191,7 +191,7 @@ func watches(client *kubernetes.Clientset) {
 	options := meta.ListOptions{ResourceVersion: created.ResourceVersion}
 	must(configMaps.Watch(ctx, options)).Stop() // the first watch may build the server's cache
 
-	received := make(chan struct{}, count)
+	received := make(chan struct{}, changes*count)
 	phase("open-watch-in-turn", count, 1, func(int) {
 		events := must(configMaps.Watch(ctx, options))
 		go func() {
@@ -201,13 +201,26 @@ func watches(client *kubernetes.Clientset) {
 			}
 		}()
 	})
+	change := func(number int) {
+		patch := []byte(fmt.Sprintf(`{"data":{"change":"%d"}}`, number))
+		must(configMaps.Patch(ctx, created.Name, types.MergePatchType, patch, meta.PatchOptions{}))
+	}
 	// An operation is one event of one watch. The next change waits for all of them, so that no events are batched.
 	phase("event-for-each-watch", changes*count, 1, func(i int) {
 		if i%count == 0 {
-			patch := []byte(fmt.Sprintf(`{"data":{"change":"%d"}}`, i))
-			must(configMaps.Patch(ctx, created.Name, types.MergePatchType, patch, meta.PatchOptions{}))
+			change(i / count)
 		}
 		<-received
+	})
+	// Now the next change waits only for the response to the previous one, so a server may batch the events.
+	phase("event-without-waiting", changes*count, 1, func(i int) {
+		if i%count == 0 {
+			change(changes + i/count)
+		}
+	}, func() {
+		for i := 0; i < changes*count; i++ {
+			<-received
+		}
 	})
 }
 

@@ -62,6 +62,7 @@ SCENARIOS = {
         {
             "open-watch-in-turn": "open one of 1,000 watches of one client, one after the other",
             "event-for-each-watch": "send an event to one of 1,000 watches of one client",
+            "event-without-waiting": "send an event to one of 1,000 watches, if the changes do not wait for their events",
         },
         more_rows=[Row("open-watch-in-turn memory_kb", "memory of one of 1,000 watches of one client", "KB")],
     ),

@@ -62,6 +62,11 @@ PAUSE_PER_FRAME_S = 0.0005
 Only a huge header block is charged so much, because it cannot be decoded in parts. The pause is about three times the work.
 Other clients need several turns of the event loop for a request, and would otherwise wait for such a block in each of them.
 """
+SMALL_PIECE_BYTES = 4096
+"""Output whose pieces are at most this large on average is joined, because TLS makes a record of each piece.
+
+A record costs both sides more than a copy of this size does. The frames of a large response are larger, and are not copied.
+"""
 LARGE_CHUNK_BYTES = 64 * 1024
 """After a chunk of this size, the other streams of its connection take turns. Smaller ones cost less than a turn does.
 
@@ -260,8 +265,14 @@ class Http2Connection(asyncio.Protocol):
         self._is_flush_scheduled = False
         self._has_large_chunk = False
         # While the socket is full, frames stay in the outbox, which limits them.
-        if self.transport is not None and not self.transport.is_closing() and self.http2.outbox.is_writable:
-            self.transport.writelines(self.http2.take_output())
+        if self.transport is None or self.transport.is_closing() or not self.http2.outbox.is_writable:
+            return
+        data_bytes = self.http2.outbox.data_bytes
+        pieces = self.http2.take_output()
+        if data_bytes <= len(pieces) * SMALL_PIECE_BYTES:
+            self.transport.write(b"".join(pieces))
+        else:
+            self.transport.writelines(pieces)
 
     def pause_writing(self) -> None:
         self._is_socket_full = True
@@ -641,6 +652,8 @@ class Http2Channel:
         return len(data)
 
     def write_lines(self, lines: EncodedLines) -> int:
+        if self._outbox.output:  # the connection already has a write in this turn of the event loop
+            lines.shared_writes += 1
         return self.write(lines.data)
 
     def end(self) -> int:

@@ -2,8 +2,8 @@
 
 Watches with the same selector and media type form a group. The group selects and encodes each change once, and joins the lines of
 all changes that arrive in one iteration of the event loop. So each watch costs one call per iteration, and no encoding. A large
-group also has a batching delay after each delivery (BATCH_DELAY_S): sending a change to 100 clients takes 100 socket
-writes, which cost more than the change itself.
+group also has a batching delay after each delivery (WRITE_DELAY_S): sending a change to 100 clients takes 100 socket
+writes, which cost more than the change itself. But 100 watches on one HTTP/2 connection take one write, and have no delay.
 
 A group whose selector has terms (indexes.py) is filed under the values of one of them. A change is only tested against the groups
 that are filed under a value of its object, and against those without terms.
@@ -32,11 +32,18 @@ from apiserver.server.storage.stored import MAX_REVISION, Stored
 
 log = logging.getLogger(__name__)
 
-BATCH_DELAY_S, MIN_BATCH_DELAY_S, MAX_BATCH_DELAY_S = 0.0005, 0.01, 0.05
-"""A group's batching delay per watch, and its limits.
+WRITE_DELAY_S = 0.0005
+"""What each socket write of a delivery adds to the batching delay of its group. A write takes about a tenth of this."""
+SHARED_WRITE_DELAY_S = 0.000_006
+"""What a watch adds whose events share the socket write of another watch, as on one HTTP/2 connection.
 
-A delay below the minimum (under 20 watches) is skipped. The delay grows with the socket writes that a batch saves. The
-maximum, reached at 100 watches, is the latency that this may add to an event.
+It is about twice the cost of such a delivery, so that a steady stream of changes leaves time for other requests.
+"""
+MIN_BATCH_DELAY_S, MAX_BATCH_DELAY_S = 0.01, 0.05
+"""The limits of the batching delay.
+
+A delay below the minimum (under 20 writes) is skipped. The maximum, reached at 100 writes, is the latency that batching
+may add to an event.
 """
 
 CHUNK_EVENTS, CHUNK_BYTES = 100, 1024 * 1024
@@ -121,9 +128,10 @@ class EncodedLines:
     `revision` is that of the last change. For in-process clients, `shared` has the events instead of `data`.
     `count` is the number of events, without periodic bookmarks.
     `is_fragment` is true for a chunk of another server's response, which may start or end in the middle of an event.
+    `shared_writes` counts the deliveries of these lines that needed no socket write of their own.
     """
 
-    __slots__ = ("revision", "data", "count", "shared", "is_fragment", "_frame", "_framed")
+    __slots__ = ("revision", "data", "count", "shared", "is_fragment", "shared_writes", "_frame", "_framed")
 
     def __init__(
         self, revision: int, data: bytes, count: int, shared: Sequence[SharedEvent] = (), *, is_fragment: bool = False
@@ -133,6 +141,7 @@ class EncodedLines:
         self.count = count
         self.shared = shared
         self.is_fragment = is_fragment
+        self.shared_writes = 0
         self._frame: Callable[[bytes], bytes] | None = None
         self._framed = b""
 
@@ -296,6 +305,14 @@ class NullRenderer:
         return b""
 
 
+def batching_delay_s(deliveries: int, shared_writes: int) -> float:
+    """Returns the delay after a group's deliveries, of which `shared_writes` needed no socket write of their own."""
+    delay_s = (deliveries - shared_writes) * WRITE_DELAY_S + shared_writes * SHARED_WRITE_DELAY_S
+    if delay_s < MIN_BATCH_DELAY_S:
+        return 0.0
+    return min(delay_s, MAX_BATCH_DELAY_S)
+
+
 class WatchGroup:
     """Watches with the same selector and media type.
 
@@ -303,11 +320,13 @@ class WatchGroup:
         term: The term of the selector under whose values the group is filed, or None.
         members: The watches that share the same lines.
         newcomers: The watches that get their own lines until they have reached the revision of the members.
+        delay_s: The batching delay that follows from the cost of the last delivery; 0 for none.
         next_flush_s: The earliest time of the next delivery, on the event loop's clock.
     """
 
     __slots__ = (
-        "key", "accepts", "render", "term", "members", "newcomers", "next_flush_s", "_pending", "_revision", "_on_drop",
+        "key", "accepts", "render", "term", "members", "newcomers", "delay_s", "next_flush_s", "_pending", "_revision",
+        "_on_drop",
     )  # fmt: skip
 
     def __init__(
@@ -324,6 +343,7 @@ class WatchGroup:
         self.term = term
         self.members: dict[Subscriber, None] = {}
         self.newcomers: dict[Subscriber, None] = {}
+        self.delay_s = 0.0
         self.next_flush_s = 0.0
         self._on_drop = on_drop
         self._pending: list[bytes | SharedEvent] = []
@@ -366,6 +386,7 @@ class WatchGroup:
         ]:
             del self.newcomers[subscriber]
             self.members[subscriber] = None
+        self.delay_s = batching_delay_s(len(self.members), lines.shared_writes)
         return lines.count * len(self.members)
 
     def drop(self, subscriber: Subscriber) -> None:
@@ -481,9 +502,7 @@ class WatchGroups:
                 self.published[group] = None
                 continue
             count += group.flush()
-            delay_s = min(len(group.members) * BATCH_DELAY_S, MAX_BATCH_DELAY_S)
-            if delay_s >= MIN_BATCH_DELAY_S:
-                group.next_flush_s = now_s + delay_s
+            group.next_flush_s = now_s + group.delay_s
             self.remove_if_empty(group)
         return count
 

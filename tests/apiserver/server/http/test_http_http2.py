@@ -10,6 +10,7 @@ import gc
 import json
 import ssl
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 from itertools import pairwise
 from urllib.parse import urlsplit
 
@@ -18,6 +19,7 @@ import pytest
 from apiserver.config import AccessConfig, ApiServerConfig
 from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
 from apiserver.server.http import connections, exchanges, http2
+from apiserver.server.storage import watches as watch_groups
 from kvcluster.support.errors import UnusedFaultError
 from kvcluster.wire import frames
 from kvcluster.wire.blocks import encode_block
@@ -165,6 +167,33 @@ async def test_upgrades_and_other_headers_of_a_connection_need_http1(client: Htt
 
 
 # -- one client, or one stream, never stops the others ------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("connection_count", "is_delayed"), [(1, False), (4, False), (20, True)])
+async def test_the_batching_delay_of_100_watches_follows_their_socket_writes(
+    http: Http, monkeypatch: pytest.MonkeyPatch, connection_count: int, is_delayed: bool
+):
+    delays_s = []
+    batching_delay_s = watch_groups.batching_delay_s
+
+    def record_delay(deliveries: int, shared_writes: int) -> float:
+        delays_s.append(batching_delay_s(deliveries, shared_writes))
+        return delays_s[-1]
+
+    monkeypatch.setattr(watch_groups, "batching_delay_s", record_delay)
+    url = await open_tls(http.server)
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(connect_http2(url)) for _ in range(connection_count)]
+        streams = [await watch(clients[number % connection_count], "a") for number in range(100)]
+        await http.create("a")
+        for stream in streams:
+            assert (await stream.read_event())["type"] == "ADDED"
+    assert (max(delays_s) > 0) is is_delayed
+
+
+async def test_a_handshake_issues_no_session_ticket(client: Http2Client):
+    await check_usable(client)
+    assert not client.writer.get_extra_info("ssl_object").session.has_ticket
 
 
 async def test_a_watch_that_is_not_read_delays_no_other_and_ends_regularly(http: Http, client: Http2Client):

@@ -37,6 +37,11 @@ SETUPS = [
             "a put with fsync, from one caller": replace(PUTS, clients=1, conns=1, total=2000),
         },
     ),
+    Setup(
+        members=3,
+        on_disk=True,
+        plans={"a put with fsync on three members, from 64 callers": replace(PUTS, clients=64)},
+    ),
 ]
 
 

@@ -91,7 +91,7 @@ class Recorder:
     Attributes:
         counts: The operations of the current second, by latency in µs. Each tick replaces the object.
         untimed: The operations of the current second that have no latency, such as events from the history. They count only
-            in the timeline.
+            in the timeline and in `finished`.
         last_success: When the request of the last success was due, on the caller's clock.
         final_errors: The failures since that success, of requests that were due after it. A success sets it to 0.
         moved_bytes: The bytes transferred by all operations.
@@ -114,7 +114,9 @@ class Recorder:
         self.moved_bytes = 0
         self.trend = LatencyTrend(self._sending_s) if self._sending_s else None
         self.operations = 0
-        """Operations in completed seconds."""
+        """The operations of completed seconds that have a latency."""
+        self.finished = 0
+        """All operations of completed seconds, including the untimed ones."""
         self.errors = 0
         self.last_success = -math.inf
         self.final_errors = 0
@@ -210,6 +212,7 @@ class Recorder:
         )
         self.timeline.append(row)
         self.operations += sum(bucket_counts)
+        self.finished += row.ops
         self.untimed = 0
         self._second_errors = 0
 

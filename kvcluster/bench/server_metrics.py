@@ -68,8 +68,20 @@ class MetricsScraper:
                 self._tasks.append(asyncio.create_task(self._keep_reading(endpoint)))
         return self
 
-    async def __aexit__(self, *exception: object) -> None:
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        """Reads each server a last time, so that its counters cover the whole run."""
         await cancel_tasks(self._tasks)
+        if error_type is None:
+            responsive = [endpoint for endpoint, readings in self._readings.items() if readings]
+            await asyncio.gather(*map(self._read_last, responsive))
+
+    async def _read_last(self, endpoint: str) -> None:
+        readings = self._readings[endpoint]
+        previous = readings[-1]
+        await self._read(endpoint)
+        last = readings[-1]
+        if last is not previous and last.time_s - previous.time_s < INTERVAL_S:
+            last.values.pop(CPU, None)  # CPU time grows in ticks of 10 ms, so a short interval could show a false peak
 
     def results(self, begun_s: float) -> list[ServerMetrics]:
         """Returns the samples since `begun_s`, the `time.monotonic` at which the measurement began."""

@@ -181,10 +181,10 @@ async def _run_timer(workload: BenchWorkload, context: WorkerContext, channel: W
             continue
         next_s += TICK_S * max(1, math.ceil((now() - next_s) / TICK_S))  # skips missed ticks
         recorder.tick()
-        if recorder.operations + recorder.errors > done:
-            done, responded_s = recorder.operations + recorder.errors, now()
+        if recorder.finished + recorder.errors > done:
+            done, responded_s = recorder.finished + recorder.errors, now()
         elif workload.is_timed and now() - responded_s > plan.timeout_s:
             context.interrupt(f"no response for {plan.timeout_s:g} s")
             return
         rate = recorder.timeline[-1].ops / (recorder.timeline[-1].span_s or TICK_S)
-        channel.send("progress", {"operations": recorder.operations, "errors": recorder.errors, "rate": rate})
+        channel.send("progress", {"operations": recorder.finished, "errors": recorder.errors, "rate": rate})

@@ -178,3 +178,4 @@ def test_events_without_a_latency_count_in_the_timeline():
     deliveries.end_turn()
     recording = recorder.recording()
     assert ([row.ops for row in recording.rows], recording.operations) == ([3], 1)
+    assert recorder.finished == 3, "the progress line shows this number as done"

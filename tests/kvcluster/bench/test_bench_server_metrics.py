@@ -30,12 +30,12 @@ def short_interval(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def scrape(read: ReadMetrics, times: int) -> ServerMetrics:
-    """Lets a scraper read a server so many times."""
-    remaining = iter(range(times))
+    """Lets a scraper read a server so many times. The last reading is the one at the end of the run."""
+    remaining = iter(range(max(times - 1, 1)))
     finished = asyncio.Event()
 
     async def read_counted() -> str:
-        if next(remaining, None) is None:
+        if next(remaining, None) is None and not finished.is_set():
             finished.set()
             await asyncio.Event().wait()
         return await read()
@@ -68,6 +68,19 @@ async def test_counters_become_increases_and_survive_a_restart():
     page = build_html(result)
     assert all(title in page for title in ("server CPU", "server memory", "terminated watchers"))
     assert "slow watchers" not in page
+
+
+async def test_the_last_reading_has_the_counters_but_no_cpu_rate_for_a_short_interval(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(server_metrics, "INTERVAL_S", 3600)
+    response = API_SERVER.format(cpu_s=10)
+
+    async def read() -> str:
+        return response
+
+    async with MetricsScraper({"server": read}) as scraper:
+        response = API_SERVER.format(cpu_s=10.01) + TERMINATED.format("pods", 36)
+    (sample,) = scraper.results(begun_s=0.0)[0].samples
+    assert (sample.terminated_watchers, sample.cpu_cores) == (36, None)
 
 
 async def test_a_member_reports_its_slow_watchers():

@@ -21,7 +21,7 @@ from playwright.sync_api import Browser, Page, sync_playwright
 
 from apiserver import LocalCluster, ObjectCommands
 from apiserver.testing.access import backend_of, thread_of
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.apiserver.dashboard.broken_shop import create_broken_shop
 
 HELLO = """

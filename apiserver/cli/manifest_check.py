@@ -16,7 +16,7 @@ from apiserver.features import KubernetesVersion
 from apiserver.manifest_check.check import check_manifests
 from apiserver.manifest_check.files import Finding, read_manifests
 from apiserver.manifest_check.formats import FORMATS, find_verdict, to_markdown
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.cli.running import UsageError, run_command
 from kvcluster.support.terminal import echo, log_to_terminal
 from kvcluster.support.timing.virtual_clock import VirtualClock

@@ -23,7 +23,7 @@ from apiserver.cli.up import RunningCluster, run_cluster
 from apiserver.client import Client
 from apiserver.cluster.kubeconfig import build_client_variables
 from apiserver.diagnosis.assumptions import describe_assumptions, fetch_assumptions
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.cli.wrapped_command import check_command, run_wrapped
 from kvcluster.support.process.lifecycle import EXIT_S
 from kvcluster.support.process.private_dir import PrivateDir

@@ -10,7 +10,7 @@ from apiserver.cli.serve_flags import ServeOptions
 from apiserver.cluster.store import OpenStore
 from apiserver.scheduler import SchedulerConfig
 from apiserver.server import ApiServer
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster import AsyncCluster
 from kvcluster.client import Client as KvClient
 from kvcluster.support.process.private_dir import write_private_file

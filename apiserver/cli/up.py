@@ -40,7 +40,7 @@ from apiserver.objects.kinds.builtin import catalog_of
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.scheduler import PluginError
 from apiserver.server.registry import find_unreadable
-from apiserver.testing.aio import LocalBackend, add_extra_mounts, fail_unknown_outcomes
+from apiserver.testing.local_backend import LocalBackend, add_extra_mounts, fail_unknown_outcomes
 from apiserver.testing.objects import ObjectCommands
 from kvcluster.cli.running import UsageError
 from kvcluster.client import TlsConfig

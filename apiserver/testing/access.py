@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.cluster.triggers import ROLE_AGGREGATION
 from apiserver.scheduler import SchedulerConfig
-from apiserver.testing.aio import LocalBackend
 from apiserver.testing.local import LocalCluster
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.process.callers import BlockingCaller
 from kvcluster.support.process.loop_thread import LoopThread
 

@@ -1,6 +1,6 @@
 """Backend: what a cluster class needs of the fake cluster or of a real one. It runs in the cluster's event loop.
 
-The fake backend is `LocalBackend` (aio.py), and the real one is `RealNamespace` (real/namespace.py).
+The fake backend is `LocalBackend` (local_backend.py), and the real one is `RealNamespace` (real/namespace.py).
 """
 
 from __future__ import annotations

@@ -17,10 +17,10 @@ from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.config import PATIENCE_S
 from apiserver.server.fault_injection.matching import FaultMatch
 from apiserver.server.fault_injection.watches import WatchMatch
-from apiserver.testing.aio import LocalBackend
 from apiserver.testing.handles import Requests
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.local_async import AsyncLocalCluster
+from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.node_handles import Node, Pods
 from apiserver.testing.objects import WAIT_S
 from kvcluster.support.configuration.argument_types import checked

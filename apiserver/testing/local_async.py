@@ -1,6 +1,6 @@
 """AsyncLocalCluster: the fake cluster, for coroutines. local.py has its blocking form, and the full docstrings.
 
-Its methods run in the cluster's event loop, where they call the parts of the LocalBackend (aio.py).
+Its methods run in the cluster's event loop, where they call the parts of the LocalBackend (local_backend.py).
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from apiserver.server.auth import LOOPBACK_USER, User
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.server.fault_injection.matching import FaultMatch
 from apiserver.server.fault_injection.watches import WatchMatch
-from apiserver.testing.aio import LocalBackend
 from apiserver.testing.env_blocks import ClientEnvironment
 from apiserver.testing.handles import AsyncRequests
 from apiserver.testing.kube_async import AsyncKubeCluster
+from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.node_handles import AsyncNode, AsyncPods
 from apiserver.testing.objects import WAIT_S
 from kvcluster.client import TlsConfig

@@ -21,9 +21,9 @@ import pytest
 
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.testing.access import arguments_of, backend_of, thread_of
-from apiserver.testing.aio import LocalBackend
 from apiserver.testing.env_blocks import EnvBlock, end_env_blocks
 from apiserver.testing.local import LocalCluster
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.testing.fixture import read_markers
 from kvcluster.testing.unused_faults import check_faults_of
 

@@ -41,8 +41,8 @@ from apiserver.nodes.simulated import Fleet, NodeHandle, PodRule
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
 from apiserver.protocols.method_calls import ApiMethod, call_method
 from apiserver.server.fault_injection import LoggedRequest
-from apiserver.testing.aio import LocalBackend
 from apiserver.testing.local_async import AsyncLocalCluster
+from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.node_handles import AsyncNode
 from apiserver.testing.webhooks import WebhookEndpoint
 from kvcluster.support.configuration.arguments import list_arguments

@@ -19,7 +19,7 @@ import pytest
 
 from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.server import Credentials
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.conformance import fetch
 from tests.processes import etcd_command, find_binary
 from tests.waiting import WAIT_S

@@ -18,7 +18,7 @@ from kubernetes.client.rest import ApiException
 
 from apiserver.config import AccessConfig
 from apiserver.server import Credentials
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.acceptance.conftest import Kubectl
 from tests.waiting import WAIT_S
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.acceptance.conftest import Kubectl
 from tests.acceptance.player import play_all
 from tests.acceptance.script import load_scenarios

@@ -81,7 +81,7 @@ IMPURE_MODULES = {
     "apiserver.load.client.runner",
     "apiserver.load.client.watches",
     "apiserver.load.client.work_queue",
-    "apiserver.testing.aio",
+    "apiserver.testing.local_backend",
     "apiserver.testing.operator.observer",
     "apiserver.testing.operator.pod",
     "apiserver.testing.operator.supervisor",

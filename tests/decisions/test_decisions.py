@@ -13,7 +13,7 @@ from functools import cache
 import pytest
 
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.decisions.asker import Asker
 from tests.decisions.player import Player

@@ -26,7 +26,7 @@ client = (await stack.enter_async_context(kvcluster.AsyncCluster(members=1))).cl
 """
 CLUSTER = """
 import apiserver
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 cluster = await stack.enter_async_context(LocalBackend(devices="h100"))
 await cluster.wait_ready()
 client, fleet, faults, requests = cluster.client(), cluster.fleet, cluster.fault_injector.faults, cluster.fault_injector.requests
@@ -127,7 +127,7 @@ cluster = await stack.enter_async_context(kvcluster.AsyncCluster(members=3))
     "kvcluster.cluster.in_process.handles": "from kvcluster import AsyncCluster, Cluster",
     "kvcluster.cluster.in_process.request_log": "import kvcluster\netcd = stack.enter_context(kvcluster.Cluster())",
     "kvcluster.support.configuration.arguments": """
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 """,
     "kvcluster.support.configuration.settings": "from apiserver.config import AuditConfig",
     "kvcluster.bench": ETCD + "import asyncio",

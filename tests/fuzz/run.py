@@ -12,7 +12,7 @@ import os
 import sys
 from pathlib import Path
 
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 
 HERE = Path(__file__).parent
 EXAMPLES = 20

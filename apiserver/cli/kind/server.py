@@ -47,7 +47,7 @@ from apiserver.config import ExtraMount
 from apiserver.features import RELEASES
 from apiserver.protocols.forwarding import open_port
 from apiserver.testing.access import find_real_nodes
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.cli.click_flags import option, with_flags
 from kvcluster.support.process.child import open_log
 from kvcluster.support.process.fast_exit import fast_exit

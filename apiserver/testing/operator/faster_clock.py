@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import LocalBackend
+    from apiserver.testing.local_backend import LocalBackend
 
 MAX_RATE = 100
 """At this rate, a client's timeout of ten seconds already expires during a short stall of the host."""

@@ -14,7 +14,7 @@ from kvcluster.support.timing.unpatched import monotonic
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import LocalBackend
+    from apiserver.testing.local_backend import LocalBackend
 
 
 class Observer:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from apiserver.client import Object
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import LocalBackend
+    from apiserver.testing.local_backend import LocalBackend
 
 MIN_SECRET_CHARS = 4
 """Shorter values of Secrets are not redacted in other strings, where they would match by chance."""

@@ -35,7 +35,7 @@ from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import LocalBackend
+    from apiserver.testing.local_backend import LocalBackend
 
 log = logging.getLogger(__name__)
 

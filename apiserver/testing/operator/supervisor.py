@@ -20,7 +20,7 @@ from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing.unpatched import monotonic
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import LocalBackend
+    from apiserver.testing.local_backend import LocalBackend
 
 MAX_BACKOFF_S = 5.0
 """The longest delay before an operator that keeps exiting is restarted.

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from typing import Any
 
 from apiserver.client import Object, load_manifests
-from apiserver.testing.aio import LocalBackend
 from apiserver.testing.kube import KubeCluster
+from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.packages import has_chart, render_charts
 from apiserver.testing.real.cluster import RealCluster
 from apiserver.testing.real.namespace import RealNamespace, format_skip_reason

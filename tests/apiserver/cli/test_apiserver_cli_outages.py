@@ -20,7 +20,7 @@ from apiserver.cli.background import open_dir
 from apiserver.client import Client
 from apiserver.cluster.kubeconfig import write_kubeconfig
 from apiserver.diagnosis.health import Health, check_health, confirm_health
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster import AsyncCluster
 from kvcluster.client import MemberInfo
 from kvcluster.client.remote import RemoteClient

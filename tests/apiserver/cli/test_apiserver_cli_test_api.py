@@ -15,7 +15,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.test_api import serve_test_api
 from kvcluster.support.process.loop_thread import LoopThread
 from kvcluster.support.timing.virtual_clock import VirtualClock

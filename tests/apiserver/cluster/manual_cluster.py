@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 CLOCK = VirtualClock("manual", start_s=1_800_000_056)

@@ -11,7 +11,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 
 from apiserver.server.storage import object_store, store_watch
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 
 Outage = Callable[[LocalBackend], AbstractAsyncContextManager[None]]
 

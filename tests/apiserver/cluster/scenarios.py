@@ -14,7 +14,7 @@ from typing import Any
 from apiserver.client import Object, find_condition, is_ready
 from apiserver.controllers.node.lifecycle import LEASES
 from apiserver.objects.meta.times import parse_time
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 
 STEP_S = 1.0
 LIMIT_S = 1800.0

@@ -11,7 +11,7 @@ from apiserver.client import Client, HttpTransport, is_ready, load_kubeconfig
 from apiserver.config import AccessConfig
 from apiserver.scheduler import Scheduler, SchedulerConfig
 from apiserver.server.auth import User
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.security.pki import issue_serving, make_ca, write_pair
 from tests.apiserver.changes import until
 

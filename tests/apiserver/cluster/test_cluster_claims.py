@@ -12,7 +12,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.cluster.readiness import wait_devices
 from apiserver.nodes.simulated import DeviceSource
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.repetitions import slow_after
 
 TEMPLATE = """

@@ -17,7 +17,7 @@ from apiserver import LocalCluster
 from apiserver.client import Client, HttpTransport, is_ready, load_kubeconfig
 from apiserver.cluster.processes import SupervisedCluster
 from apiserver.errors import StatusError
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.apiserver.changes import changed
 from tests.builders import pod
 from tests.waiting import WAIT_S

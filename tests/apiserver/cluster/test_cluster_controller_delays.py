@@ -15,7 +15,7 @@ from apiserver import StatusError
 from apiserver.client import Client, Object, is_finished, wait_for
 from apiserver.cluster.observed import workloads
 from apiserver.server.auth import User
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, container, deployment, job, pod, pv, pvc, service, workload
 from tests.waiting import WAIT_S

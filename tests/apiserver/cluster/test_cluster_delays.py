@@ -10,7 +10,7 @@ import pytest
 
 from apiserver import LocalCluster, StatusError
 from apiserver.client import Object
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import TimeMode, VirtualClock
 
 NAMESPACE = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}

@@ -7,7 +7,7 @@ import pytest
 from apiserver.client import Client
 from apiserver.cluster.free_nodes import find_free_nodes
 from apiserver.cluster.readiness import wait_nodes
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.cluster import ClusterError
 
 

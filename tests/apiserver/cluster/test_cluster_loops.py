@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.errors import WrongLoopError
 from tests.waiting import WAIT_S
 

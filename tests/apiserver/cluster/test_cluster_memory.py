@@ -10,7 +10,7 @@ import pytest
 
 from apiserver.client import Client, is_ready
 from apiserver.server.storage import encode_value
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.apiserver.changes import until
 
 MAX_LEFT = 40

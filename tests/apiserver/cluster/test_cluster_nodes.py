@@ -17,7 +17,7 @@ from apiserver import LocalCluster
 from apiserver.client import wait_for
 from apiserver.cluster.readiness import wait_nodes
 from apiserver.server.assembly.in_process import InProcessTransport
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 
 WEB = """
 apiVersion: apps/v1

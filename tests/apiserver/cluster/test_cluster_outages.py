@@ -9,7 +9,7 @@ import asyncio
 
 import pytest
 
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.apiserver.cluster.manual_cluster import RECOVERY_S
 from tests.apiserver.cluster.manual_cluster import cluster as cluster
 from tests.apiserver.cluster.manual_cluster import runner as runner

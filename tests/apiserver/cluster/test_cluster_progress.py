@@ -15,7 +15,7 @@ from apiserver import LocalCluster
 from apiserver.cli.app import app
 from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.testing.access import backend_of, thread_of
-from apiserver.testing.aio import MANUAL_TIME_HINT, LocalBackend
+from apiserver.testing.local_backend import MANUAL_TIME_HINT, LocalBackend
 from tests.waiting import WAIT_S
 
 RULES = """

@@ -20,7 +20,7 @@ from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.controllers import Controller, ControllerContext
 from apiserver.errors import StatusError
 from apiserver.objects.meta import deep_copy
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster import connect
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, pod

@@ -16,7 +16,7 @@ from apiserver.client import Client, is_ready
 from apiserver.cluster import components, processes
 from apiserver.cluster.processes import SupervisedCluster
 from apiserver.controllers import Controller
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.process.inspection import is_paused
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.changes import changed

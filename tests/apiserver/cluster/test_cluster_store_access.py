@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster import connect
 from kvcluster.client import TlsConfig
 from kvcluster.errors import ConnectionLostError

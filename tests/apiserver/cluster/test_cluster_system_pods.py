@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from apiserver.client import is_ready
 from apiserver.cluster.system_pods import update_system_pods
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 
 SYSTEM = "kube-system"
 NAMES = ["etcd-m0", "kube-apiserver-node-0", "kube-controller-manager-node-0", "kube-scheduler-node-0"]

@@ -26,7 +26,7 @@ from apiserver.cluster.triggers import (
     Ownership,
 )
 from apiserver.controllers import CONTROLLERS, SIMULATED_VOLUMES
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.client import Event
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import config_map, deployment, job, pod, pod_spec, pvc, service

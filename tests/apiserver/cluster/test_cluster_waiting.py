@@ -8,7 +8,7 @@ import pytest
 
 from apiserver.client import wait_for
 from apiserver.cluster.readiness import STALL_S, wait_nodes
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.clocks import ManualTimerClock
 
 

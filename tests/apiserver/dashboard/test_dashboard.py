@@ -18,7 +18,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.client import is_ready, key_of
 from apiserver.testing.access import backend_of, thread_of
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.apiserver.dashboard.broken_shop import create_broken_shop
 from tests.builders import deployment, pod, service
 from tests.processes import kubectl_command, run_process

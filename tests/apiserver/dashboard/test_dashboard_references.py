@@ -8,7 +8,7 @@ from contextlib import aclosing
 import pytest
 
 from apiserver.dashboard.events import stream_events
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.apiserver.diagnosis.test_diagnosis_references import DATA
 from tests.waiting import WAIT_S
 

@@ -12,7 +12,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.protocols.forwarding import POD_CLIENTS
 from apiserver.testing.access import backend_of, thread_of
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.waiting import WAIT_S
 
 pytestmark = pytest.mark.integration

@@ -16,7 +16,7 @@ from apiserver.diagnosis.differences import differences
 from apiserver.diagnosis.history import build_history, build_last_changes, read_events
 from apiserver.objects.kinds.builtin import catalog
 from apiserver.server.registry import Writers
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.clock import SystemClock
 from tests.builders import config_map
 

@@ -18,7 +18,7 @@ from apiserver.dashboard.events import stream_events
 from apiserver.manifest_check.check import check_manifests
 from apiserver.manifest_check.files import Finding, Manifest, read_manifests
 from apiserver.testing.access import backend_of, thread_of
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.builders import deployment
 from tests.waiting import WAIT_S

@@ -8,7 +8,7 @@ import pytest
 
 from apiserver.client import resource_name
 from apiserver.diagnosis.loading import LIST_TIMEOUT_S, diagnose
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 
 
 async def test_no_kind_is_reported_as_unlisted(monkeypatch: pytest.MonkeyPatch):

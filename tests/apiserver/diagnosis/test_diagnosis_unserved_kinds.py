@@ -7,7 +7,7 @@ import pytest
 from apiserver.client import ManifestError
 from apiserver.errors import StatusError
 from apiserver.features.removed_apis import REMOVALS
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 
 NO_CRD = "its CustomResourceDefinition is not installed; apply the CRD first"
 OTHER_VERSION = "the server does not serve it in this version; use "

@@ -13,7 +13,7 @@ from apiserver.client import Object
 from apiserver.explore.cluster_copy import vary_snapshot
 from apiserver.explore.comparing.end_state import EndState, StateRecorder
 from apiserver.explore.tolerances import Tolerances
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 Action = Object | str | Callable[[Object], Object]

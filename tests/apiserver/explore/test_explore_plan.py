@@ -19,7 +19,7 @@ from apiserver.explore.planning.tracker import PointTracker
 from apiserver.explore.results import Point, Step
 from apiserver.server.auth.user import User
 from apiserver.server.fault_injection import LoggedRequest
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 
 pytestmark = pytest.mark.integration
 

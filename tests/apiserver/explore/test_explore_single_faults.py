@@ -32,7 +32,7 @@ from apiserver.explore.planning.tracker import match_target
 from apiserver.explore.results import Point
 from apiserver.server.fault_injection import ApiFaults
 from apiserver.server.fault_injection.activity import ROUTINE_RESOURCES
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.errors import UnusedFaultError
 from kvcluster.support.faults.rules import FaultRule
 from tests.apiserver.cluster.manual_cluster import RECOVERY_S

@@ -9,7 +9,7 @@ import pytest
 from apiserver.features import current_features, find_features, is_enabled, using_features
 from apiserver.objects.protobuf import MEDIA_TYPE, encode_object
 from apiserver.scheduler import SUCCESS, SchedulerConfig, Status, simulate
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests import builders
 from tests.waiting import WAIT_S
 

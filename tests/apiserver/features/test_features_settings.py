@@ -13,7 +13,7 @@ import pytest
 import apiserver
 from apiserver.features import GATES, RELEASES, find_features, parse_gates
 from apiserver.features.changes import CHANGES
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.errors import ConfigError
 from tests.apiserver.server.parity.api import Api
 

@@ -21,7 +21,7 @@ from apiserver.load.client.results import OUR_SIDE, SKIPPED, UNREAD
 from apiserver.load.client.samples import ANNOTATION
 from apiserver.load.client.settings import parse_change
 from apiserver.load.client.watches import WatchFollower
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.bench import LoadError, PlanError, Sweep
 from kvcluster.bench.report import read_runs
 from tests.apiserver.load.recordings import CLIENT, CRD, EXAMPLES, SITE, SUBJECTS, build_load

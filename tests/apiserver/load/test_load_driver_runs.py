@@ -18,7 +18,7 @@ from aiohttp import ClientSession, web
 from aiohttp.test_utils import TestServer
 
 from apiserver import LocalCluster
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.bench import BenchProgress, DataSet, LoadError, Model, Plan, Readers, Watchers, Writers, run_plan
 from tests.kvcluster.bench.stub import run_workers
 from tests.waiting import WAIT_S

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from apiserver.load.driver.servers import Servers
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.bench import DataSet, Incident, LoadError, Model, Plan, Result, Watchers, Writers, read_model_file
 from kvcluster.errors import ConfigError
 from kvcluster.wire import frames

@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.bench import Plan
 from kvcluster.bench.model import DataSet, Model, Readers, Watchers, Writers
 from tests.apiserver.load.lying_api_server import KUBERNETES, lying_api_server

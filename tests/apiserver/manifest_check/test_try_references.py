@@ -6,7 +6,7 @@ import asyncio
 
 from apiserver.manifest_check.check import check_manifests
 from apiserver.manifest_check.files import read_manifests
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.diagnosis.test_diagnosis_references import DATA
 

@@ -17,7 +17,7 @@ from apiserver.real_nodes.node_host import NodeHost, opened
 from apiserver.real_nodes.nodes import RealNodes
 from apiserver.real_nodes.runtimes.node_network import BareNode
 from apiserver.real_nodes.runtimes.requirements import missing_packages
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from tests.apiserver.changes import until
 from tests.apiserver.real_nodes.kubelet.fake_runtime import FakeRuntime
 from tests.processes import kubectl_command

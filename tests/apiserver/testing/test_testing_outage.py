@@ -20,7 +20,7 @@ from urllib3.exceptions import MaxRetryError
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.errors import ServerUnreachableError
 from apiserver.server.assembly import ports
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests import builders
 from tests.apiserver.testing.restart.probes import OBJECTS, PROBES, RECORDING, SECRETS, connect, send_probe

@@ -56,7 +56,7 @@ from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import LocalBackend
+    from apiserver.testing.local_backend import LocalBackend
 
 LOCALHOST = "127.0.0.1"
 API_PORT = 443

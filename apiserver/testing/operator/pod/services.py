@@ -20,7 +20,7 @@ from apiserver.server.upstreams import Upstream, connect, tls_context
 from kvcluster.support.security import pki
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import LocalBackend
+    from apiserver.testing.local_backend import LocalBackend
 
 DEFAULT_PORT = 9443
 DEFAULT_CERT_DIR = "k8s-webhook-server/serving-certs"

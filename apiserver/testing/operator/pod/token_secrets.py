@@ -14,7 +14,7 @@ from apiserver.client import Object
 from apiserver.errors import ignoring
 
 if TYPE_CHECKING:
-    from apiserver.testing.aio import LocalBackend
+    from apiserver.testing.local_backend import LocalBackend
 
 SECRET_TYPE = "kubernetes.io/service-account-token"
 ACCOUNT_NAME = "kubernetes.io/service-account.name"

@@ -12,7 +12,7 @@ from apiserver.diagnosis.assumptions import describe_assumptions
 from apiserver.nodes.reports import assumptions
 from apiserver.nodes.reports.assumptions import Assumptions, Outcome
 from apiserver.testing.access import backend_of, thread_of
-from apiserver.testing.aio import fail_unknown_outcomes
+from apiserver.testing.local_backend import fail_unknown_outcomes
 from tests.builders import container, deployment, job, pod
 
 

@@ -20,7 +20,7 @@ from apiserver.protocols.forwarding import POD_CLIENTS
 from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION, has_kubelet
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
 from apiserver.real_nodes.nodes import RealNodes
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.security.pki import issue_client, make_ca
 from tests.apiserver.real_nodes.kubelet.fake_runtime import FakeRuntime
 from tests.processes import kubectl_command

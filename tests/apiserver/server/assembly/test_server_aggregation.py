@@ -19,7 +19,7 @@ from apiserver.errors import StatusError
 from apiserver.server.aggregation import aggregator
 from apiserver.server.auth import User
 from apiserver.server.http import reverse_proxy, watching
-from apiserver.testing.aio import LocalBackend
+from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca
 from tests.apiserver.server.assembly.conftest import serving
 from tests.waiting import WAIT_S

@@ -59,7 +59,7 @@ def reuse_kubeconfig_keys() -> None:
 
 reuse_kubeconfig_keys()
 
-LONGEST_FILES = ("test_architecture_compiled.py", "test_torture.py")
+LONGEST_FILES = ("test_docs_lesson.py", "test_torture.py")
 """The files with tests that take a minute or more."""
 
 
@@ -87,13 +87,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """One worker for each core. Integration tests often wait for other processes, so they get two more.
+    """One more worker than cores, because tests sleep for about 13 % of their time.
 
+    Integration tests often wait for other processes, so they get two more.
     With only one more, `.ci/run` left two cores idle for a fifth of its time.
     """
     cores = os.cpu_count() or 1
     if config.pluginmanager.has_plugin("tests.without_integration"):
-        return cores
+        return cores + 1
     return cores + 2
 
 

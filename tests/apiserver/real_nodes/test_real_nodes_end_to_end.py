@@ -33,7 +33,7 @@ def allows_user_namespaces() -> bool:
 
 def test_the_processes_of_a_deployment_stop_with_the_cluster():
     if not allows_user_namespaces():
-        pytest.skip("needs Linux with user namespaces")
+        pytest.skip("the host forbids user namespaces")
     with LocalCluster(nodes=2, runtime="process") as kube:
         kube.apply(WEB)
         kube.wait("deployment/web", "Available", timeout_s=WAIT_S)

@@ -44,7 +44,7 @@ def runtime(request: pytest.FixtureRequest) -> str:
     if sys.platform != "linux":
         pytest.skip("real nodes need Linux")
     if request.param != WITHOUT_NAMESPACES and not allows_user_namespaces():
-        pytest.skip("needs Linux with user namespaces")
+        pytest.skip("the host forbids user namespaces")
     if request.param == "cri" and missing_packages("cri"):
         pytest.skip(f"not installed: {' '.join(missing_packages('cri'))}")
     return request.param

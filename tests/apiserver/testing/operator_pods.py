@@ -80,7 +80,7 @@ webhooks:
 @pytest.fixture
 def namespaces() -> None:
     if obstacle := find_host_pod_obstacle():
-        pytest.skip(f"there are no user namespaces: {obstacle}")
+        pytest.skip(f"the host forbids user namespaces: {obstacle}")
 
 
 @pytest.fixture

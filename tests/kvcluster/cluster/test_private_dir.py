@@ -131,7 +131,7 @@ def test_the_contents_of_mounts_stay(tmp_path: Path):
     command = ["unshare", "--mount", *([] if os.getuid() == 0 else ["--map-root-user"])]
     ended = subprocess.run([*command, sys.executable, "-c", MOUNT, tmp_path], capture_output=True, text=True)
     if "unshare failed" in ended.stderr:
-        pytest.skip(f"the host does not allow namespaces: {ended.stderr[-200:]}")
+        pytest.skip(f"the host forbids namespaces: {ended.stderr[-200:]}")
     assert (ended.stdout, (tmp_path / "letter").read_text()) == ("removed True\n", "mine"), ended.stderr
 
 

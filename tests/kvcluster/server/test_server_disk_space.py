@@ -33,7 +33,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         if not process.stdout.readline():
-            pytest.skip("needs user namespaces")
+            pytest.skip("the host forbids user namespaces")
         yield Path(f"/proc/{process.pid}/cwd")
 
 

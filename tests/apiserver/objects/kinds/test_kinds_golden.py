@@ -152,7 +152,7 @@ def test_defaults_equal_those_of_kubernetes(interaction: dict[str, Any]):
     interaction = deepcopy(interaction)  # other tests use it, too
     expected = interaction["response"]
     if _resource(interaction["path"])[0].is_virtual:
-        pytest.skip("not stored; the tests of its handlers cover it")
+        pytest.skip("does not apply: the kind is not stored; the tests of its handlers cover it")
     if interaction["status"] != 201:
         with pytest.raises(StatusError) as caught:
             _create(interaction)

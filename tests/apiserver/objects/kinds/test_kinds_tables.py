@@ -21,7 +21,7 @@ MISSING_COLUMNS = {"storage.k8s.io/CSIDriver": 4}
 def test_columns_equal_those_of_kubernetes(resource: Resource):
     name = f"{'' if resource.group == 'events.k8s.io' else resource.group}/{resource.kind}"
     if name == "apiregistration.k8s.io/APIService":
-        pytest.skip("columns.json does not have the kinds of Kubernetes' aggregator")
+        pytest.skip("does not apply: columns.json does not have the kinds of Kubernetes' aggregator")
     expected = COLUMNS.get(name)
     if expected is None or resource.kind == "CSIStorageCapacity":  # its storage does not use its printer
         assert resource.columns == ONLY_NAME.columns

@@ -155,7 +155,7 @@ async def test_a_container_can_use_a_device_of_the_node(pods):
 
 async def test_a_device_that_the_user_may_not_use_is_named(variant, pods):
     if variant[0] == "cri" or variant[1] == 0:
-        pytest.skip("root may use all devices")
+        pytest.skip("does not apply: root may use all devices")
     await pods.open()
     with pytest.raises(RuntimeFailure, match="permission denied: /dev/loop-control"):
         await pods.start("true", devices=[DeviceNode("/dev/loop-control", "/dev/gpu0")])

@@ -1,0 +1,50 @@
+"""CI is not green if something that its tests need is missing."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.integration
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+@pytest.mark.parametrize(
+    ("code", "workers", "exit_code"),
+    [
+        ("def test(): pytest.skip('the kernel has no IPv6')", "0", 0),
+        ("def test(): pytest.skip('nginx is not installed')", "1", 1),
+        ("pytest.importorskip('a_missing_library')", "1", 1),
+    ],
+)
+def test_only_a_listed_reason_may_skip_a_test(tmp_path: Path, code: str, workers: str, exit_code: int):
+    (tmp_path / "test_passing.py").write_text("def test(): pass")
+    (tmp_path / "test_skipping.py").write_text(f"import pytest\n{code}")
+    plugins = ["--disable-plugin-autoload", "-p", "xdist.plugin", "-p", "tests.strict_skips"]
+    command = [sys.executable, "-m", "pytest", *plugins, "-n", workers]
+    run = subprocess.run(command, cwd=tmp_path, env={"PYTHONPATH": str(ROOT)}, capture_output=True, text=True)
+    assert run.returncode == exit_code, run.stdout + run.stderr
+    assert ("CI must not skip" in run.stdout) is bool(exit_code)
+
+
+def test_ci_fails_if_a_debian_package_is_missing(tmp_path: Path):
+    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
+    stubs = {
+        "apt-get": "exit 100",
+        "dpkg-query": 'case "$*" in *faketime) exit 1;; *) printf installed;; esac',
+        "git": "true",
+        "make": "true",
+    }
+    for name, script in stubs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    run = subprocess.run([tmp_path / ".ci/run"], env=environment, capture_output=True, text=True)
+    assert run.returncode == 1
+    assert "CI needs these Debian packages: faketime\n" in run.stderr

@@ -52,38 +52,44 @@ plugins:
 
 nav:
   - Home: [index.md, installation.md, comparison.md]
-  - Tutorials: [testing.md, explore.md, explore-kubebuilder.md, explore-kopf.md, store.md, bench.md, load.md, teaching.md]
+  - Tutorials: [testing.md, explore.md, explore-scenario.md, explore-kubebuilder.md, explore-kopf.md, store.md, bench.md]
   - How-to guides:
-      - faults.md
-      - launching-pods.md
-      - etcd-incidents.md
-      - versions.md
-      - real-cluster.md
-      - bench-kubernetes.md
-      - custom-resources.md
-      - webhooks.md
-      - policies.md
-      - test-api.md
-      - envtest.md
-      - kind.md
-      - try.md
-      - cluster.md
-      - embedding.md
-      - watching.md
-      - client.md
-      - raft.md
-      - store-service.md
-      - store-embedding.md
-      - scheduler.md
-      - trace-replay.md
-      - autoscaling.md
-      - access.md
-      - audit.md
-      - devices.md
-      - nodes.md
-      - real-machines.md
-      - fast.md
-      - adding-a-kind.md
+      - Tests:
+          - faults.md
+          - launching-pods.md
+          - custom-resources.md
+          - webhooks.md
+          - policies.md
+          - autoscaling.md
+          - devices.md
+          - versions.md
+          - real-cluster.md
+          - test-api.md
+          - envtest.md
+      - The store:
+          - etcd-fixture.md
+          - etcd-incidents.md
+          - client.md
+          - store-operations.md
+          - store-service.md
+          - store-embedding.md
+          - raft.md
+      - Load tests:
+          - bench-kubernetes.md
+          - watch-experiments.md
+      - A local cluster:
+          - cluster.md
+          - watching.md
+          - nodes.md
+          - real-machines.md
+          - access.md
+          - audit.md
+          - teaching.md
+      - Extensions:
+          - embedding.md
+          - scheduler.md
+          - trace-replay.md
+          - adding-a-kind.md
   - Reference:
       - commands.md
       - Python API:
@@ -99,6 +105,8 @@ nav:
           - api/bench.md
           - api/raft.md
       - testing-reference.md
+      - simulated-pods.md
+      - failover.md
       - bench-reference.md
       - apiserver.md
       - explore-reference.md
@@ -110,4 +118,5 @@ nav:
       - limits.md
       - glossary.md
       - releasing.md
-  - Explanation: [security.md, how-it-is-tested.md, watch-experiments.md, decisions/index.md]
+  - Explanation: [security.md, how-it-is-tested.md, decisions/index.md]
+  - Experimental: [kind.md, load.md, load-reference.md, try.md, fast.md]

@@ -37,7 +37,7 @@ class Row(NamedTuple):
         title: The operation, or what else was measured.
         unit: The unit of the figure. "/s" is a throughput. With any other unit the figure is a cost, and less is better.
         cpu_figure: The name of the figure with the server's CPU time per operation in microseconds, if there is one.
-        is_common: Whether the project's README.md shows the row even if kvcluster wins it.
+        is_common: Whether the summary shows the row even if kvcluster wins it.
     """
 
     figure: str

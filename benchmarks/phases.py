@@ -50,7 +50,7 @@ def list_rows(titles: Mapping[str, str], common: Collection[str], subject: str) 
 
     Args:
         titles: The title of each phase.
-        common: The phases that the project's README.md always shows.
+        common: The phases that the summary always shows.
         subject: What the row about the peak memory calls the servers.
     """
     rows = []

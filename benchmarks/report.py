@@ -1,4 +1,4 @@
-"""Turns results into ratios, tables and plots, and writes them into benchmarks/README.md and the project's README.md."""
+"""Turns results into ratios, tables and plots, and writes them into benchmarks/README.md."""
 
 from __future__ import annotations
 
@@ -18,24 +18,22 @@ PLOTS_PER_LINE = 3
 
 
 def publish(case: Case, result: Result, cases: Sequence[Case], root: Path) -> None:
-    """Saves the result and the picture of one of `cases` in the checkout `root`, and updates both pages."""
+    """Saves the result and the picture of one of `cases` in the checkout `root`, and updates the page."""
     path = _result_path(case, root)
     result.write(path)
     if case.curves:
         draw_curves(case, result, path.with_suffix(".png"))
-    for page, text in build_pages(cases, root).items():
-        page.write_text(text)
+    (root / "benchmarks/README.md").write_text(build_page(cases, root))
 
 
-def build_pages(cases: Sequence[Case], root: Path) -> dict[Path, str]:
-    """Returns the text of both pages in the checkout `root`, with the tables of the results that are saved there."""
-    details_path = root / "benchmarks/README.md"
-    details = details_path.read_text()
+def build_page(cases: Sequence[Case], root: Path) -> str:
+    """Returns benchmarks/README.md in the checkout `root`, with the tables of the results that are saved there."""
+    page = (root / "benchmarks/README.md").read_text()
     measured = []
     for case in cases:
         path = _result_path(case, root)
         if not path.exists():
-            details = _replace_section(details, case.name, "This case has not been measured yet.")
+            page = _replace_section(page, case.name, "This case has not been measured yet.")
             continue
         result = Result.read(path)
         measured.append((case, result))
@@ -43,11 +41,9 @@ def build_pages(cases: Sequence[Case], root: Path) -> dict[Path, str]:
             body = f"![{case.question}](results/{case.name}.png)"
         else:
             body = build_table(case, result)
-        details = _replace_section(details, case.name, f"{describe_run(result)}\n\n{body}")
+        page = _replace_section(page, case.name, f"{describe_run(result)}\n\n{body}")
 
-    summary_path = root / "README.md"
-    summary = _replace_section(summary_path.read_text(), "speed", build_summary(measured))
-    return {details_path: details, summary_path: summary}
+    return _replace_section(page, "speed", build_summary(measured))
 
 
 def describe_run(result: Result) -> str:
@@ -96,7 +92,7 @@ def build_table(case: Case, result: Result) -> str:
 
 
 def build_summary(measured: Sequence[tuple[Case, Result]]) -> str:
-    """Builds the table of the project's README.md: the common rows, and then all other rows that kvcluster loses.
+    """Builds the summary: the common rows, and then all other rows that kvcluster loses.
 
     The ratio of a cost is inverted, so that in each row a ratio above 1 is in kvcluster's favor.
     """

@@ -1,6 +1,6 @@
 #!/bin/sh
 # An object of kr8s needs many times the memory of the decoded JSON that it wraps.
-# In the comparison of docs/load.md, a cached pod of 5 KB took 249 KB with kr8s, and 25 KB with lightkube.
+# In a load test, a cached pod of 5 KB took 249 KB with kr8s, and 25 KB with lightkube.
 #
 # Guess: kr8s keeps the dict of the response, so an object is about as large as that dict.
 # Seen with kr8s 0.20.15 and python-box 8.3.0: kr8s turns every nested dict and list into a Box, and each Box has settings of its

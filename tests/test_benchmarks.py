@@ -17,7 +17,7 @@ from benchmarks.case import ROOT, Case, Curve, Figures, Row, Side
 from benchmarks.cases import CASES, kubernetes, ordinary
 from benchmarks.meters import INSTRUCTIONS
 from benchmarks.phases import run_phases
-from benchmarks.report import build_pages
+from benchmarks.report import build_page
 
 pytestmark = [pytest.mark.integration, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
 
@@ -27,13 +27,13 @@ needs_valgrind = pytest.mark.skipif(shutil.which("valgrind") is None, reason="ne
 
 @pytest.fixture
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A directory with both pages, for the cases "demo-one" and "demo-two", and with the empty packages of "old"."""
+    """A directory with the page for the cases "demo-one" and "demo-two", and with the empty packages of "old"."""
     monkeypatch.setattr("compileall.compile_dir", lambda directory, quiet: True)  # the cases here start no Python
     for directory in ("benchmarks/results", "old/apiserver", "old/kvcluster"):
         (tmp_path / directory).mkdir(parents=True)
     markers = "<!-- {0}: begin -->\n<!-- {0}: end -->\n"
-    (tmp_path / "README.md").write_text(markers.format("speed"))
-    (tmp_path / "benchmarks/README.md").write_text(markers.format("demo-one") + markers.format("demo-two"))
+    sections = [markers.format(name) for name in ("speed", "demo-one", "demo-two")]
+    (tmp_path / "benchmarks/README.md").write_text("".join(sections))
     return tmp_path
 
 
@@ -68,7 +68,7 @@ def test_the_summary_has_the_common_rows_and_all_rows_that_we_lose(checkout: Pat
 
     main(["all"], [build_case("demo-one", {"now": [4], "peer": [1]}, rows)], checkout)
 
-    summary = re.findall(r"\| (\w+) \| etcd 3.6.6 \| (.+) × \|", (checkout / "README.md").read_text())
+    summary = re.findall(r"\| (\w+) \| etcd 3.6.6 \| (.+) × \|", (checkout / "benchmarks/README.md").read_text())
     assert summary == [("common", "4.00"), ("lost", "0.25")]
 
 
@@ -181,9 +181,8 @@ def test_a_table_names_the_build_of_python(checkout: Path):
     assert re.search(r"CPython \S+ (of \w|with(out)? profile-guided optimization)", page)
 
 
-def test_both_pages_show_the_saved_results():
-    for path, text in build_pages(CASES, ROOT).items():
-        assert path.read_text() == text
+def test_the_page_shows_the_saved_results():
+    assert (ROOT / "benchmarks/README.md").read_text() == build_page(CASES, ROOT)
 
 
 def test_each_phase_of_the_go_clients_has_a_row():

@@ -333,7 +333,7 @@ def test_tutorial_testing(directory: Path):
 def test_tutorial_explore(directory: Path):
     for name in ("site-crd.yaml", "site.yaml", "api.py", "controller.py", "manifests.py"):
         shutil.copy(ROOT / "examples/faulty_operators" / name, directory)
-    for name, code in zip(("sites.py", "test_sites.py"), snippets("explore.md", "python"), strict=False):
+    for name, code in zip(("sites.py", "test_sites.py"), snippets("explore-scenario.md", "python"), strict=False):
         (directory / name).write_text(code)
     assert "1 passed" in run(directory, "pytest")
 

@@ -192,7 +192,7 @@ class LocalBackend:
                 waiting times. `AsyncLocalCluster` has only the real time of its caller's event loop.
             delays: With "realistic", effects take as long as in Kubernetes, such as 5 s for deleting a namespace, so that a
                 missing wait fails (docs/limits.md). With "observed", a pod also keeps each state until the client under
-                test, the observer, has seen it (docs/testing-reference.md). A shorthand for `server`.
+                test, the observer, has seen it (docs/simulated-pods.md). A shorthand for `server`.
             observer_user_agent: The observer's User-Agent, as `user_agent` of a fault. By default, every client counts.
             observer_user: The observer's user name, as `user` of a fault.
             observer_timeout_s: How long a state waits for the observer, in seconds of real time.

@@ -19,7 +19,7 @@ Each side decides from the two HELLOs whether it accepts the other (identity.py)
 Messages go one way, except for PONGs and ACKs; each direction has its own connection.
 
 The dialer uses the newest protocol version that both sides support, and sends nothing if there is none.
-Rules for changes, which make rolling upgrades possible (docs/store.md):
+Rules for changes, which make rolling upgrades possible (docs/store-operations.md):
 
 - The handshake never changes, except that a RESPONSE may get more bytes at its end.
 - A new optional message has a first byte of FIRST_OPTIONAL_KIND or more. Members skip unknown optional messages.

@@ -23,8 +23,10 @@ def list_commands(page: Path) -> list[str]:
     return re.findall(r"(?:^    .+\n)+", FENCED.sub("", page.read_text()), re.M)
 
 
-def test_the_first_command_of_the_readme_starts_a_cluster():
-    assert list_commands(ROOT / "README.md")[0].strip() == "make up"
+def test_the_readme_installs_with_pip_before_its_two_make_commands():
+    install, up, _, test = list_commands(ROOT / "README.md")
+    assert "pip install ." in install
+    assert (up.strip(), test.strip()) == ("make up", "make test")
 
 
 def copy_repository(directory: Path) -> Path:
@@ -62,8 +64,8 @@ def test_no_page_installs_the_project_from_pypi():
     assert [page.name for page in PAGES if re.search(r"pip install (?!\./)\S*kvcluster", page.read_text())] == []
 
 
-def check_first_commands_of_the_readme(clone: Path, environment: dict[str, str]) -> None:
-    up, in_another_terminal = list_commands(ROOT / "README.md")[:2]
+def check_cluster_of_the_readme(clone: Path, environment: dict[str, str]) -> None:
+    up, in_another_terminal = list_commands(ROOT / "README.md")[1:3]
     with subprocess.Popen(
         ["sh", "-ec", up], cwd=clone, env=environment, stdout=subprocess.PIPE, text=True, start_new_session=True
     ) as cluster:
@@ -77,7 +79,7 @@ def check_first_commands_of_the_readme(clone: Path, environment: dict[str, str])
 
 
 @pytest.mark.integration
-def test_the_first_commands_of_the_readme_work(tmp_path_factory: pytest.TempPathFactory):
+def test_the_cluster_of_the_readme_works(tmp_path_factory: pytest.TempPathFactory):
     """With the environment of this test run, so that `make up` has nothing to install."""
     clone = tmp_path_factory.mktemp("new")  # short: the README's command needs the store's Unix socket in the clone
     for name in ("Makefile", "pyproject.toml", "constraints.txt", "examples"):
@@ -86,18 +88,19 @@ def test_the_first_commands_of_the_readme_work(tmp_path_factory: pytest.TempPath
     (clone / ".venv/bin").symlink_to(Path(sys.executable).parent)
     for stamp in (".installed-project", ".installed"):
         (clone / ".venv" / stamp).touch()
-    check_first_commands_of_the_readme(clone, clean_environment(clone / "home"))
+    check_cluster_of_the_readme(clone, clean_environment(clone / "home"))
 
 
-@pytest.mark.third_party  # it downloads kubectl, etcdctl and all libraries, for two environments
+@pytest.mark.third_party  # it downloads kubectl, etcdctl and all libraries, for three environments
 @pytest.mark.timeout(1800)
 def test_readme_and_tutorial_work_from_the_top(tmp_path_factory: pytest.TempPathFactory):
     tmp_path = tmp_path_factory.mktemp("new")
     clone = copy_repository(tmp_path / "kvcluster")
     environment = clean_environment(tmp_path / "home")
-    check_first_commands_of_the_readme(clone, environment)
+    check_cluster_of_the_readme(clone, environment)
 
-    install = list_commands(clone / "docs/testing.md")[0]
-    for name, code in list_test_files()["testing"].items():
-        (tmp_path / name).write_text(code)
-    subprocess.run(["sh", "-ec", f"{install}\nmv ../test_*.py .\npytest"], cwd=clone, env=environment, check=True)
+    for page in (clone / "README.md", clone / "docs/testing.md"):
+        install = list_commands(page)[0]
+        for name, code in list_test_files()[page.stem].items():
+            (tmp_path / name).write_text(code)
+        subprocess.run(["sh", "-ec", f"{install}\nmv ../test_*.py .\npytest"], cwd=clone, env=environment, check=True)

@@ -147,9 +147,8 @@ def test_the_tutorial_about_load_tests(tmp_path: Path):
     "heading", ["A fake cluster in tests", "A three-member store on a laptop", "Load tests of watches"]
 )
 def test_the_examples_of_the_readme_print_what_it_shows(heading: str, tmp_path: Path):
-    """tests/apiserver/explore/test_explore_docs.py runs the example about an operator."""
+    """Each runs in an empty directory."""
     section = (ROOT / "README.md").read_text().partition(f"\n## {heading}\n")[2].partition("\n##")[0]
-    (tmp_path / "examples").symlink_to(ROOT / "examples")
     for code in re.findall(r"^```python\n(.*?)^```", section, re.M | re.S):
         (tmp_path / "test_site.py").write_text(code)
     [commands] = re.findall(r"^```sh\n(.*?)^```", section, re.M | re.S)
@@ -160,13 +159,6 @@ def test_the_examples_of_the_readme_print_what_it_shows(heading: str, tmp_path: 
     printed = re.sub(r"killed m\d", "killed m2", printed)  # any member can be the leader
     [shown] = OUTPUT.findall(section)
     assert [line for line in shown.splitlines() if line not in printed] == [], printed
-
-
-def test_the_embedded_store_of_the_readme_prints_what_it_shows(tmp_path: Path):
-    first_screen = (ROOT / "README.md").read_text().partition("\n## ")[0]
-    [code] = re.findall(r"^```python\n(.*?)^```", first_screen, re.M | re.S)
-    [shown] = re.findall(r"# prints (.+)", code)
-    assert run(tmp_path, "python", "-c", code) == f"{shown}\n"
 
 
 def test_the_compatibility_page_has_the_tested_versions_of_third_party_software():

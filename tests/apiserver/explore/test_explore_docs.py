@@ -9,7 +9,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-import textwrap
 from pathlib import Path
 
 import pytest
@@ -20,7 +19,7 @@ from apiserver import LocalCluster
 from tests.apiserver.explore.commands import run_explore
 
 ROOT = Path(__file__).resolve().parents[3]
-TUTORIAL, README = ((ROOT / page).read_text() for page in ("docs/explore.md", "README.md"))
+TUTORIALS = (ROOT / "docs/explore.md").read_text() + (ROOT / "docs/explore-scenario.md").read_text()
 
 pytestmark = [pytest.mark.integration, pytest.mark.recorded]
 
@@ -38,9 +37,9 @@ def blocks(page: str, opening: str) -> list[str]:
 @pytest.fixture
 def directory(tmp_path: Path) -> Path:
     """The reader's directory, with the copied files and the faulty operator."""
-    [copy] = re.findall(r"^    (cp .*)", TUTORIAL, re.M)
+    [copy] = re.findall(r"^    (cp .*)", TUTORIALS, re.M)
     subprocess.run(["bash", "-c", copy.replace("CHECKOUT", '"$0"'), ROOT], cwd=tmp_path, check=True)
-    [operator] = blocks(TUTORIAL, 'python title="sites.py"')
+    [operator] = blocks(TUTORIALS, 'python title="sites.py"')
     (tmp_path / "sites.py").write_text(operator)
     return tmp_path
 
@@ -56,7 +55,7 @@ def test_the_tutorial_leads_from_a_passing_test_to_a_bug_and_its_fix(
     kube: LocalCluster, directory: Path, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.chdir(directory)
-    Path("test_sites.py").write_text("\n\n".join(blocks(TUTORIAL, 'python title="test_sites.py"')))
+    Path("test_sites.py").write_text("\n\n".join(blocks(TUTORIALS, 'python title="test_sites.py"')))
     tests = runpy.run_path("test_sites.py")
 
     def run_test(name: str) -> None:
@@ -67,9 +66,9 @@ def test_the_tutorial_leads_from_a_passing_test_to_a_bug_and_its_fix(
     run_test("test_a_site_gets_its_settings")
     with pytest.raises(AssertionError) as caught:
         run_test("test_the_operator_survives_faults")
-    assert_shows_report(TUTORIAL, str(caught.value))
+    assert_shows_report(TUTORIALS, str(caught.value))
 
-    [diff] = blocks(TUTORIAL, 'diff title="sites.py"')
+    [diff] = blocks(TUTORIALS, 'diff title="sites.py"')
     before, after = (re.sub(r"(?m)^.", "", re.sub(rf"(?m)^[{sign}].*\n", "", diff)) for sign in "+-")
     operator = directory / "sites.py"
     operator.write_text(operator.read_text().replace(before, after))
@@ -91,13 +90,11 @@ def read_job_command(page: str, selection: str) -> str:
     return command.replace("explore --setup", f"explore {selection} --setup")
 
 
-def test_the_one_command_shows_the_alarm_of_the_tutorial_and_of_the_readme():
-    [command] = re.findall(r"^    (apiserver explore .*BUG=.*\n.*)", TUTORIAL, re.M)
-    assert textwrap.dedent(f"    {command}") in README
+def test_the_one_command_shows_the_alarm_of_the_tutorial():
+    [command] = re.findall(r"^    (apiserver explore .*BUG=.*\n.*)", TUTORIALS, re.M)
     result = run_command(command, ROOT / "examples/website_operator")
     assert result.exit_code == 1, result.stderr
-    for page in (TUTORIAL, README):
-        assert_shows_report(page, result.stdout, 'text title="report"')
+    assert_shows_report(TUTORIALS, result.stdout, 'text title="report"')
 
 
 def test_the_job_for_kubebuilder_passes(tmp_path: Path):

@@ -110,7 +110,7 @@ class Administrator:
         return next(member.id for member in members if member.peer_urls == [self.urls[name]])
 
     async def replace(self, name: str, via: str) -> None:
-        """Takes the steps that the messages and docs/store.md name."""
+        """Takes the steps that the messages and docs/store-operations.md name."""
         client = self.servers[via].client()
         await client.get(b"waits for a leader")
         id = await self.find_id(name, via)

@@ -13,7 +13,7 @@ from apiserver import LocalCluster
 from tests.apiserver.nodes.scenarios.player import Player, Target
 from tests.apiserver.nodes.scenarios.scenarios import EXCLUSIVE_SCENARIOS, RECORDING, SCENARIOS
 
-# docs/limits.md names these two differences.
+# docs/simulated-pods.md names these two differences.
 WORDS_OF_CONTAINERD = (
     r"failed to (create containerd task|exec in container).*?failed: (unable to start container process: )?(?=exec:|args)"
     r'|: unknown(?=")'

@@ -1,7 +1,7 @@
 """KubeCluster: what a test can do with any cluster, fake or real.
 
                                       blocking                    asynchronous
-    any cluster (a protocol)          KubeCluster                 AsyncKubeCluster    kube_async.py
+    any cluster (abstract)            KubeCluster                 AsyncKubeCluster    kube_async.py
     the fake cluster                  LocalCluster    local.py    AsyncLocalCluster   local_async.py
     a namespace of a real cluster     RealCluster                 AsyncRealCluster    real/cluster.py
 
@@ -12,14 +12,15 @@ with the same name. The blocking methods have the full docstrings, and the other
 from __future__ import annotations
 
 import builtins
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Any, Protocol, Self, overload
+from typing import Any, Self, overload
 
 from apiserver.client import Client, Manifests, Object, PatchType
 from apiserver.testing.env_blocks import EnvBlock
-from apiserver.testing.kube_async import AsyncKubeCluster, CheckedByInheritance
+from apiserver.testing.kube_async import AsyncKubeCluster
 from apiserver.testing.objects import WAIT_S, MaybeNone, Patch
 from apiserver.testing.states import Until
 from apiserver.testing.webhooks import WebhookEndpoint
@@ -29,10 +30,10 @@ from kvcluster.support.process.callers import BlockingCaller
 from kvcluster.support.reprs import format_repr
 
 
-class KubeCluster(Protocol, metaclass=CheckedByInheritance):
+class KubeCluster(ABC):
     """What a test can do with any cluster: the fake one, or a namespace of a real one (`pytest --kvcluster-kubeconfig=FILE`).
 
-    Use this protocol in the annotations of tests, fixtures and helpers that must work on both kinds of cluster. A type
+    Use this abstract class in the annotations of tests, fixtures and helpers that must work on both kinds of cluster. A type
     checker then rejects the methods that only `LocalCluster` has, such as `advance`. On a real cluster, a call of such a
     method skips the test.
 
@@ -55,9 +56,9 @@ class KubeCluster(Protocol, metaclass=CheckedByInheritance):
     _checks: Checks
 
     @property
+    @abstractmethod
     def aio(self) -> AsyncKubeCluster:
         """The same cluster, for coroutines: `await kube.aio.wait(…)` does not block the caller's event loop."""
-        ...
 
     def __repr__(self) -> str:
         return format_repr(self, lambda: self.aio._backend.summary)

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import builtins
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol, Self, overload
+from typing import Any, Self, overload
 
 from apiserver.client import Client, Manifests, Object, PatchType
 from apiserver.testing.backend import Backend
@@ -21,23 +22,10 @@ from kvcluster.support.process.callers import AsyncCaller, in_cluster_loop, must
 from kvcluster.support.reprs import format_repr
 
 
-class CheckedByInheritance(type(Protocol)):  # type: ignore[misc]
-    """The metaclass of a protocol for which `isinstance` looks only at the base classes.
-
-    With `runtime_checkable`, Python 3.11 would read each property, and `url` raises an error before a cluster has started.
-    """
-
-    def __instancecheck__(cls, instance: object) -> bool:
-        return cls in type(instance).__mro__
-
-    def __subclasscheck__(cls, subclass: type) -> bool:
-        return cls in subclass.__mro__
-
-
-class AsyncKubeCluster(Protocol, metaclass=CheckedByInheritance):
+class AsyncKubeCluster(ABC):
     """The asynchronous form of `KubeCluster`: what a coroutine can do with the fake cluster and with a real one.
 
-    `kube.aio` is an instance, and so is each `AsyncLocalCluster`. Use this protocol in the annotations of coroutines that
+    `kube.aio` is an instance, and so is each `AsyncLocalCluster`. Use this abstract class in the annotations of coroutines that
     must work on both kinds of cluster.
 
     Example:
@@ -56,7 +44,9 @@ class AsyncKubeCluster(Protocol, metaclass=CheckedByInheritance):
     _environment: ClientEnvironment
 
     @property
-    def _backend(self) -> Backend: ...
+    @abstractmethod
+    def _backend(self) -> Backend:
+        """The fake cluster, or the namespace of a real one, that does the work."""
 
     def __repr__(self) -> str:
         return format_repr(self, lambda: self._backend.summary)

@@ -30,6 +30,12 @@ def test_aio_is_an_instance_of_the_asynchronous_class_and_no_cluster_whose_metho
     assert issubclass(LocalCluster, KubeCluster)
 
 
+@pytest.mark.parametrize("base", [KubeCluster, AsyncKubeCluster])
+def test_the_base_classes_of_clusters_are_abstract(base: type):
+    with pytest.raises(TypeError, match="abstract class"):
+        base()
+
+
 def test_a_misspelt_method_is_an_attribute_error():
     with pytest.raises(AttributeError, match="'LocalCluster' object has no attribute 'aply'"):
         LocalCluster().aply  # noqa: B018

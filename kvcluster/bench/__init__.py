@@ -26,6 +26,7 @@ from kvcluster.bench.dask import run_on_dask
 from kvcluster.bench.environment import describe_host
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import (
+    SATURATED,
     STOPPED_BY_USER,
     GeneratorUsage,
     GroupResult,
@@ -58,7 +59,7 @@ from kvcluster.bench.report.metrics import (
     is_latency,
     metrics_of,
 )
-from kvcluster.bench.result import SATURATED, Result, build_result
+from kvcluster.bench.result import Result, build_result
 from kvcluster.bench.sweep import Curve, Step, Sweep, run_sweep
 from kvcluster.bench.sweep.settings import build_search, parse_slo
 from kvcluster.bench.sweep.steps import MIN_SENT_SHARE, evaluate_step

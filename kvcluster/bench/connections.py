@@ -17,6 +17,7 @@ from kvcluster.errors import AuthFailedError, ConnectionLostError, KvClusterErro
 from kvcluster.support.security.tls import build_grpc_client_context
 from kvcluster.wire import CLIENT_LIMITS, ClientStream, Outcome, Pipeline, WireLimits
 
+STATUS = "/etcdserverpb.Maintenance/Status"
 CONNECT_TIMEOUT_S = 5.0
 """It allows for two retransmitted SYNs (after 1 and 3 s), when many connections open at once. Then the attempt fails."""
 

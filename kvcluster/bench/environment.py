@@ -14,7 +14,7 @@ import platform
 from collections.abc import AsyncIterator
 
 from kvcluster import pb
-from kvcluster.bench.connections import open_channels
+from kvcluster.bench.connections import STATUS, open_channels
 from kvcluster.bench.engine.preparation import DRIVERS
 from kvcluster.bench.measurements import Host
 from kvcluster.bench.plan import Plan
@@ -22,7 +22,6 @@ from kvcluster.bench.server_metrics import ReadMetrics, etcd_sources
 from kvcluster.client import STATUS_MARKER
 from kvcluster.errors import KvClusterError
 
-STATUS = "/etcdserverpb.Maintenance/Status"
 VERSION_TIMEOUT_S = 5.0
 """As the timeout for connecting. The version is only for the report, so it must not hold up the run."""
 

@@ -8,8 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from kvcluster import pb
-from kvcluster.bench.connections import LoadError, open_channels
-from kvcluster.bench.environment import STATUS
+from kvcluster.bench.connections import STATUS, LoadError, open_channels
 from kvcluster.bench.plan import Plan
 
 MEMBER_LIST = "/etcdserverpb.Cluster/MemberList"

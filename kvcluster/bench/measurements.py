@@ -19,6 +19,12 @@ SLOW_EVENTS = "slow_events"
 STOPPED_BY_USER = "stopped by the user"
 """The value of `Result.interrupted` after Ctrl-C or SIGTERM."""
 
+SATURATED = 0.9
+"""The share of a core above which a worker is saturated.
+
+Below 1, because a worker's own queueing distorts latencies before it is fully busy.
+"""
+
 
 @dataclass(frozen=True, kw_only=True)
 class Latency(Record):

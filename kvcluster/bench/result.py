@@ -13,6 +13,7 @@ from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import (
     READS,
+    SATURATED,
     WRITES,
     GeneratorUsage,
     Host,
@@ -31,8 +32,6 @@ from kvcluster.support.claims import Claim, Outcome, derive_outcome
 
 VERSION = 2
 """The version of the JSON. A file with another version is rejected."""
-SATURATED = 0.9
-"""Below 1, because a worker's own queueing distorts latencies before it is fully busy."""
 REQUIRED_KEYS = ("version", "workload", "throughput", "unit", "latency_ms", "errors", "duration_s")
 """The keys without which a file is no result."""
 

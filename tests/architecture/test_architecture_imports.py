@@ -215,7 +215,7 @@ def find_from_imports(node: ast.AST) -> Iterator[ast.ImportFrom]:
 
 @pytest.mark.integration
 def test_no_modules_import_each_other():
-    """Imports inside of functions count, too."""
+    """Imports inside of functions count, too. So do the drivers and workloads that the load tester imports by name."""
     files = [path for top in ("kvcluster", "apiserver") for path in sorted((ROOT / top).rglob("*.py"))]
     names = {".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path for path in files}
     imports: dict[str, set[str]] = {name: set() for name in names}
@@ -226,4 +226,9 @@ def test_no_modules_import_each_other():
                 imported = submodule if submodule in names else node.module
                 if imported in names and imported != name:
                     imports[name].add(imported)
+        if name.startswith("kvcluster.bench."):
+            quoted_names = re.findall(r'"(kvcluster\.bench\.[\w.]+)"', path.read_text())
+            imports[name].update(quoted_names)
+        if name.startswith("kvcluster.bench.workloads."):
+            imports["kvcluster.bench.workloads"].add(name)  # `import_workload` computes these names
     TopologicalSorter(imports).prepare()  # raises CycleError with the modules

@@ -11,6 +11,7 @@ from kvcluster.bench.engine.catch_up import CatchUpReport
 from kvcluster.bench.engine.checker import Tally
 from kvcluster.bench.engine.lists import ListTally
 from kvcluster.bench.measurements import (
+    SATURATED,
     GroupResult,
     PartialOutage,
     Percentiles,
@@ -19,7 +20,6 @@ from kvcluster.bench.measurements import (
     Violation,
     WatchResult,
 )
-from kvcluster.bench.result import SATURATED
 
 NOT_CHECKED = "the deliveries were not checked, because the run ended before all writers had reported their writes"
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 
 from kvcluster import pb
-from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
+from kvcluster.bench.connections import STATUS, BenchChannel, LoadError, open_channels
 from kvcluster.bench.driver import (
     Deliveries,
     DriverContext,
@@ -21,7 +21,6 @@ from kvcluster.bench.driver import (
     Write,
     WriteDone,
 )
-from kvcluster.bench.environment import STATUS
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.failover import find_other_endpoint, read_key
 from kvcluster.bench.etcd.watchers import EtcdWatchers

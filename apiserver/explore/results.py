@@ -201,9 +201,8 @@ class Run(NamedTuple):
         is_late: Whether the state became right only after a delay, such as a retry timer.
         is_applicable: False if the run is "not checked" because there is nothing to check. For example, a sample has
             no image that could be broken.
-        was_not_checked: Whether the run would be "not checked", if it had not shown a missing RBAC rule or a stack trace.
-        has_hidden_doubt: Whether the run is undecided although `tolerance` does not say so. For example, it has failed
-            before it got to its fault.
+        superseded: The run's other verdicts, each with its tolerance or "". For example, a run that has missed its fault
+            and lacked an RBAC rule has the verdict "permission denied", which supersedes "not checked".
     """
 
     fault: PlannedFault | None
@@ -221,18 +220,17 @@ class Run(NamedTuple):
     tolerance: str = ""
     is_late: bool = False
     is_applicable: bool = True
-    was_not_checked: bool = False
-    has_hidden_doubt: bool = False
+    superseded: Sequence[tuple[Verdict, str]] = ()
 
     @property
     def is_evidence(self) -> bool:
         """Whether the run has tested its fault or its check."""
-        return self.verdict != "not checked" and not self.was_not_checked
+        return all(verdict != "not checked" for verdict, _ in list_verdicts(self))
 
     @property
     def is_undecided(self) -> bool:
         """Whether the run has failed, but its fault or its check is not known to be the cause."""
-        return self.tolerance in DOUBTS or self.has_hidden_doubt
+        return any(tolerance in DOUBTS for _, tolerance in list_verdicts(self))
 
     @property
     def trial(self) -> PlannedFault | Check | None:
@@ -243,6 +241,11 @@ class Run(NamedTuple):
     def symptoms(self) -> list[str]:
         """What went wrong, in sentences: the error, and then the differences."""
         return [*filter(None, [self.error]), *map(str, self.differences)]
+
+
+def list_verdicts(run: Run) -> tuple[tuple[Verdict, str], ...]:
+    """Returns the verdict of a run and those that it supersedes, each with its tolerance."""
+    return ((run.verdict, run.tolerance), *run.superseded)
 
 
 class Alarm(NamedTuple):

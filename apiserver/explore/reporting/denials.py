@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 
 from apiserver.explore.planning.plan import COMMANDS_CLIENT
-from apiserver.explore.results import FAILURES, Run
+from apiserver.explore.results import FAILURES, Run, list_verdicts
 from apiserver.objects.kinds.builtin import catalog
 from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.permissions import MissingRule, list_missing_rules
@@ -34,8 +34,7 @@ def blame_missing_rules(run: Run, usual: Iterable[MissingRule]) -> Run:
         remark=remark,
         tolerance="",
         is_late=False,
-        was_not_checked=not run.is_evidence,
-        has_hidden_doubt=run.is_undecided,
+        superseded=list_verdicts(run),
     )
 
 

@@ -47,7 +47,8 @@ def describe_miss(case: Case, recording: Recording) -> Run:
     reason = ""
     if recording.has_failed and not recording.last.is_tested:
         reason = "; ".join(["the run failed before it got there", *run.symptoms[:1]])
-        run = run._replace(has_hidden_doubt=True)
+        # The failure has needed no fault, so the case stays undecided.
+        run = run._replace(superseded=((run.verdict, ALSO_WITHOUT_FAULT.id),))
     elif case.planned.kind == "stale-cache" and _has_reached_point(case, recording):
         return mark_not_checked(run, "", is_applicable=False)  # no event has followed the write, so none was held back
     return mark_not_checked(run, reason)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from apiserver.explore.reporting.evidence import describe_failure
-from apiserver.explore.results import DOUBTS, FAILURES, Check, PlannedFault, Run, Verdict
+from apiserver.explore.results import FAILURES, Check, PlannedFault, Run, Verdict, list_verdicts
 from apiserver.explore.running.experiment import Ending, Recording
 from apiserver.explore.running.stack_traces import find_stack_traces
 from apiserver.explore.tolerances import (
@@ -48,7 +48,7 @@ def summarize(recording: Recording, planned: PlannedFault | Check | None = None)
     warnings = [warning for each in recording.checkpoints if each.is_tested for warning in each.assessment.warnings]
     if not warnings:
         return run
-    run = run._replace(has_hidden_doubt=any(warning.tolerance in DOUBTS for warning in warnings[1:]))
+    run = run._replace(superseded=tuple(("warning", warning.tolerance) for warning in warnings[1:]))
     differences = {warning.difference.key: warning.difference for warning in reversed(warnings)}
     return run._replace(
         verdict="warning", tolerance=warnings[0].tolerance, differences=list(reversed(differences.values()))
@@ -110,8 +110,7 @@ def report_stack_traces(run: Run, recording: Recording, tolerances: Tolerances) 
         error=error,
         tolerance="",
         log=_quote_log(recording, recording.log),
-        was_not_checked=not run.is_evidence,
-        has_hidden_doubt=run.is_undecided,
+        superseded=list_verdicts(run),
     )
     return tolerate(crashed, STACK_TRACE, tolerances)
 

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import inspect
+from collections.abc import Callable
+from typing import Any
 
 
 def list_public_names(owner: type) -> set[str]:
     return {name for name in dir(owner) if not name.startswith("_")}
+
+
+def list_methods(owner: type) -> dict[str, Callable[..., Any]]:
+    return {name: method for name, method in inspect.getmembers(owner, inspect.isfunction) if not name.startswith("_")}
 
 
 def find_differences(model: type, other: type) -> set[str]:

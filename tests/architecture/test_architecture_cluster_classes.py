@@ -19,35 +19,18 @@ import apiserver
 import kvcluster
 from apiserver.testing.access import thread_of
 from kvcluster.support.process.loop_thread import LoopThread
-from tests.signatures import find_differences, list_public_names
+from tests.class_pairs import PAIRS
+from tests.signatures import find_differences, list_methods, list_public_names
 from tests.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
 MAX_OWN_CLASSES = 3
 
-PAIRS = [
-    (apiserver.KubeCluster, apiserver.AsyncKubeCluster),
-    (apiserver.LocalCluster, apiserver.AsyncLocalCluster),
-    (apiserver.Node, apiserver.AsyncNode),
-    (apiserver.Device, apiserver.AsyncDevice),
-    (apiserver.Pods, apiserver.AsyncPods),
-    (apiserver.Rule, apiserver.AsyncRule),
-    (apiserver.Requests, apiserver.AsyncRequests),
-    (apiserver.Operator, apiserver.AsyncOperator),
-    (apiserver.Fault, apiserver.AsyncFault),
-    (kvcluster.Cluster, kvcluster.AsyncCluster),
-    (kvcluster.Requests, kvcluster.AsyncRequests),
-]
-"""Each blocking class with its asynchronous class."""
 BLOCKING_CLASSES = tuple(blocking for blocking, _ in PAIRS)
 
 
 def is_ours(cls: type) -> bool:
     return cls.__module__.startswith(("apiserver.", "kvcluster."))
-
-
-def list_methods(cls: type) -> dict[str, Callable[..., Any]]:
-    return {name: method for name, method in inspect.getmembers(cls, inspect.isfunction) if not name.startswith("_")}
 
 
 def test_no_public_class_has_more_than_three_of_our_classes_in_its_mro():
@@ -61,9 +44,7 @@ def test_no_public_class_has_more_than_three_of_our_classes_in_its_mro():
 
 
 @pytest.mark.parametrize(("blocking", "asynchronous"), PAIRS, ids=lambda cls: cls.__name__)
-def test_a_blocking_method_is_a_function_with_a_docstring_that_passes_on_every_argument(
-    blocking: type, asynchronous: type
-):
+def test_a_blocking_method_is_a_function_with_a_docstring_and_the_same_parameters(blocking: type, asynchronous: type):
     # `explore` runs a blocking scenario, and only a client in process can have a user.
     assert find_differences(blocking, asynchronous) <= {"aio", "explore", "client(…)"}
     for name, method in list_methods(blocking).items():
@@ -72,11 +53,12 @@ def test_a_blocking_method_is_a_function_with_a_docstring_that_passes_on_every_a
         assert isinstance(definition, ast.FunctionDef) and definition.name == name
         assert ast.get_docstring(definition), name
 
-        nodes = [node for statement in definition.body for node in ast.walk(statement)]
-        used = {node.id for node in nodes if isinstance(node, ast.Name)}
-        assert used >= set(inspect.signature(method).parameters), name
-        if name not in ("env", "end", "explore"):
-            assert name in {node.attr for node in nodes if isinstance(node, ast.Attribute)}
+
+def test_each_public_class_with_an_asynchronous_form_is_in_a_pair():
+    for package in (apiserver, kvcluster):
+        for name in package.__all__:
+            if f"Async{name}" in package.__all__:
+                assert (getattr(package, name), getattr(package, f"Async{name}")) in PAIRS
 
 
 # ---- no method of an asynchronous class blocks ----

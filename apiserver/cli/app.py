@@ -30,8 +30,14 @@ from kvcluster.cli.click_flags import (
 )
 from kvcluster.support.configuration.settings import arguments_of, split_list
 
+EXPERIMENTAL = "This command is experimental: any release may change or remove it."
 
-@click.group(cls=Group, sections=help_sections.COMMANDS)
+
+@click.group(
+    cls=Group,
+    sections=help_sections.COMMANDS,
+    epilog="Also experimental: `scheduler simulate`, device plugins on real nodes, and the compiled build. Any release may change or remove what is experimental.",
+)
 @version_option(lambda: f"Kubernetes {KUBERNETES_VERSION}")
 def app() -> None:
     """Run a Kubernetes control plane in Python: a whole cluster (up), or a single component. For development and tests."""
@@ -239,7 +245,7 @@ def down(state_dir: Path | None) -> None:
     sys.exit(run_down(state_dir))
 
 
-@app.command(name="try")
+@app.command(name="try", epilog=EXPERIMENTAL)
 @click.argument(
     "sources",
     type=PATH,
@@ -403,7 +409,12 @@ def explore(
     sys.exit(run_explore(steps, setup, version=kubernetes_version, **options))
 
 
-@app.command(cls=CommandWithSections, sections=help_sections.LOAD, context_settings={"allow_interspersed_args": False})
+@app.command(
+    cls=CommandWithSections,
+    sections=help_sections.LOAD,
+    epilog=EXPERIMENTAL,
+    context_settings={"allow_interspersed_args": False},
+)
 @click.argument(
     "command",
     nargs=-1,
@@ -574,7 +585,7 @@ def envtest(
     sys.exit(run_envtest(flags, bin_dir))
 
 
-@app.command()
+@app.command(epilog=EXPERIMENTAL)
 @option("--bin-dir", type=PATH, help="Directory to create the new one in. Default: $XDG_CACHE_HOME/kvcluster/kind.")
 def kind(bin_dir: Path | None) -> None:
     """Write a stand-in for kind, which needs no Docker. Its directory is printed.
@@ -587,7 +598,7 @@ def kind(bin_dir: Path | None) -> None:
     sys.exit(run_kind(bin_dir))
 
 
-@app.group(invoke_without_command=True)
+@app.group(invoke_without_command=True, sections=help_sections.SCHEDULER_COMMANDS)
 @option("--kubeconfig", type=PATH, help="Kubeconfig file of the API server to connect to.")
 @with_flags("options", SchedulerOptions)
 @leader_elect_option
@@ -612,7 +623,7 @@ def scheduler(
     sys.exit(run_scheduler(kubeconfig, options, log_level, leader_elect=leader_elect, feature_gates=feature_gates))
 
 
-@scheduler.command()
+@scheduler.command(epilog=EXPERIMENTAL)
 @option(
     "--nodes",
     type=PATH,

@@ -24,7 +24,9 @@ def run_envtest(flags: Sequence[str], parent: Path | None) -> int:
         version = _check_flags(flags)
     except (ConfigError, ValueError) as error:
         return fail(str(error), 2)
-    scripts = build_scripts(flags, etcd_help=etcd_flags.help_text(), server_help=serve_flags.help_text())
+    scripts = build_scripts(
+        flags, etcd_help=etcd_flags.help_text(shows_all=False), server_help=serve_flags.help_text(shows_all=False)
+    )
     directory = choose_directory(parent or default_parent("envtest"), version, scripts)
     return write_and_print(directory, scripts)
 
@@ -35,7 +37,7 @@ def _check_flags(flags: Sequence[str]) -> str:
     Raises ConfigError or ValueError.
     """
     options, _ = serve_flags.parse_flags(flags)
-    if options.shows_help or options.shows_version:
+    if options.shows_help or options.shows_all_help or options.shows_version:
         raise ConfigError(
             "-h and --version would make the API server exit at once; see --help and --kubernetes-version"
         )

@@ -1,17 +1,20 @@
 """The sections in the --help of `apiserver`, and of its commands with many flags.
 
-Each table has the title of a section, and the names of its subcommands or flags. --help keeps this order, so the common
-ones come first.
+Each table has the title of a section, and the names of its subcommands or flags. The help keeps this order. Of the
+flags, --help shows only the "Common options", which must fit into 50 lines; --help-all shows all sections.
 """
 
 COMMANDS = {
     "Run a cluster": "up status down run",
     "Observe a cluster": "why top watch history dashboard",
-    "Test manifests and operators": "try explore load envtest kind",
+    "Test operators": "explore envtest",
     "Inject faults": "kill pause start",
     "Run a single component": "serve scheduler controllers nodes",
     "Credentials and images": "kubeconfig image",
+    "Experimental": "try load kind",
 }
+
+SCHEDULER_COMMANDS = {"Experimental": "simulate"}
 
 _API_SERVER = {
     "APIs and admission": """
@@ -46,11 +49,11 @@ _API_SERVER = {
 _DELAYS = "delays observer-user-agent observer-user observer-timeout"
 
 UP = {
-    "Common options": "nodes apply detach kubernetes-version runtime kubeconfig port log-level help",
+    "Common options": "nodes apply detach kubernetes-version runtime data-dir kubeconfig port log-level help",
     "Nodes, scheduler and controllers": """
         devices runtime-socket extra-mount allow-host-namespaces scheduler-plugin scheduler-config controllers cloud
     """,
-    "Data and processes": "data-dir from-snapshot members processes state-dir",
+    "Data and processes": "from-snapshot members processes state-dir",
     "Tests and scripts": f"test-api time {_DELAYS} seed json ready-file exit-with-stdin",
     "Addresses": "host store-port",
     **_API_SERVER,
@@ -58,41 +61,42 @@ UP = {
 
 RUN = {
     **UP,
-    "Common options": "nodes apply kubernetes-version runtime assume-success kubeconfig port log-level help",
+    "Common options": "nodes apply kubernetes-version runtime assume-success log-level help",
     "Data and processes": "data-dir from-snapshot members processes",
     "Tests and scripts": f"test-api time {_DELAYS} seed",
+    "Addresses": "kubeconfig host port store-port",
 }
 
 SERVE = {
-    "Common options": "etcd-servers port admin-kubeconfig kubernetes-version log-level v version help",
+    "Common options": "etcd-servers port secure-port admin-kubeconfig kubernetes-version log-level v version help help-all",
     "Connection to the store": "etcd-cafile etcd-certfile etcd-keyfile etcd-prefix",
-    "Addresses": "host bind-address secure-port",
+    "Addresses": "host bind-address",
     "Other components": "controllers nodes node-metrics default-service-accounts control-socket",
     "Tests": f"test-api time {_DELAYS} envtest",
     **_API_SERVER,
 }
 
 NODES = {
-    "Common options": "kubeconfig count first runtime log-level help",
-    "Simulated nodes": "rules devices delays assume-success",
+    "Common options": "kubeconfig count first runtime rules devices log-level help",
+    "Simulated nodes": "delays assume-success",
     "Real nodes": "runtime-socket extra-mount allow-host-namespaces host",
     "The cluster": "feature-gates control-socket",
 }
 
 EXPLORE = {
-    "Common options": "setup sample budget jobs help",
-    "The operator": "deployment env patience clock-rate",
-    "Properties": "properties all-fields",
-    "Faults": "steps faults only skip list all-writes shard",
-    "Results": "output accepted mask disable-tolerance strict artifacts rbac",
+    "Common options": "setup sample env properties faults only budget jobs output help",
+    "The operator": "deployment patience clock-rate",
+    "Properties": "all-fields",
+    "Faults": "steps skip list all-writes shard",
+    "Results": "accepted mask disable-tolerance strict artifacts rbac",
     "The cluster": "nodes controllers kubernetes-version",
 }
 
 LOAD = {
-    "Common options": "sample setup objects rate duration help",
-    "Changes and incidents": "change churn incident",
+    "Common options": "sample setup objects rate duration change fail-if json sweep help",
+    "Changes and incidents": "churn incident",
     "The client": "deployment env metrics-url reaction timeout log",
-    "Results": "fail-if json csv html png",
-    "The highest rate": "sweep slo max",
+    "Results": "csv html png",
+    "The highest rate": "slo max",
     "The cluster": "nodes controllers kubernetes-version",
 }

@@ -15,8 +15,9 @@ def main_serve(arguments: Sequence[str]) -> int:
     except ConfigError as error:
         echo(f"apiserver: {error}", file=sys.stderr)
         return 2
-    if options.shows_help or options.shows_version:
-        text = help_text() if options.shows_help else f"Kubernetes v{options.release}"
+    shows_help = options.shows_help or options.shows_all_help
+    if shows_help or options.shows_version:
+        text = help_text(shows_all=options.shows_all_help) if shows_help else f"Kubernetes v{options.release}"
         echo(f"{text}\n", end="")  # in one write, because `head` may close the pipe
         return 0
     from apiserver.cli.serving import run_serve  # noqa: PLC0415 - --help needs no server

@@ -117,6 +117,7 @@ class ServeOptions(NamedTuple):
         int,
         Flag(f"Log verbosity: warnings, from {INFO_VERBOSITY} info, from {DEBUG_VERBOSITY} debug.", name="v", min=0),
     ] = 0
+    shows_all_help: Annotated[bool, Flag("Show all flags and exit.", name="help-all")] = False
     shows_version: Annotated[bool, Flag("Show the Kubernetes version and exit.", name="version")] = False
     shows_help: Annotated[bool, Flag("Show this help and exit.", name="help")] = False
 
@@ -212,7 +213,7 @@ def _split_flag(argument: str) -> tuple[str, str | None]:
     switch = name.removeprefix("no-")
     if switch in _settings() and _is_switch(switch) and not equals:
         return switch, "false"
-    raise ConfigError(f"unknown flag: --{flag}; see apiserver serve --help")
+    raise ConfigError(f"unknown flag: --{flag}; see apiserver serve --help-all")
 
 
 def _is_switch(name: str) -> bool:
@@ -261,8 +262,8 @@ def _parse_value(setting: Setting, raw: str) -> object:
     return raw
 
 
-def help_text() -> str:
-    """Returns the output of --help."""
+def help_text(*, shows_all: bool) -> str:
+    """Returns the output of --help, or of --help-all."""
     from apiserver.cli.help_sections import SERVE  # noqa: PLC0415 - only --help needs it
     from kvcluster.support.configuration.flag_help import format_flags  # noqa: PLC0415 - only --help needs it
 
@@ -275,8 +276,8 @@ def help_text() -> str:
     lines = [
         "Usage: apiserver serve [flags]",
         "",
-        "Run only the API server, on an existing etcd or kvcluster store. It takes kube-apiserver's flags, in Go's notation.",
-        "",
-        *format_flags(supported, SERVE, ignored, rejected),
+        "Run only the API server, on an existing etcd or kvcluster store. It takes",
+        "kube-apiserver's flags, in Go's notation.",
+        *format_flags(supported, SERVE, ignored, rejected, shows_all=shows_all),
     ]
     return "\n".join(lines)

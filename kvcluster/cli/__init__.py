@@ -27,7 +27,7 @@ def main() -> None:
     """Entry point of the console script."""
     with fast_exit():
         arguments = sys.argv[1:]
-        if arguments[:1] == ["up"] and "--help" not in arguments:
+        if arguments[:1] == ["up"] and {"--help", "--help-all"}.isdisjoint(arguments):
             from kvcluster.support.process.spares import forking_spares  # noqa: PLC0415 - only `up` forks
 
             with forking_spares(SPARES, MEMBER_MODULES):

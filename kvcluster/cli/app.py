@@ -20,7 +20,11 @@ def _etcd_version() -> str:
     return f"etcd {SERVER_VERSION}"
 
 
-@click.group(cls=Group, sections=help_sections.COMMANDS)
+@click.group(
+    cls=Group,
+    sections=help_sections.COMMANDS,
+    epilog="The compiled build is experimental; --version shows whether this is one.",
+)
 @version_option(_etcd_version)
 def app() -> None:
     """Run an etcd-compatible key-value store in Python, and load-test any etcd."""

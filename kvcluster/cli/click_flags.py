@@ -23,20 +23,46 @@ Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 PASS_ON_UNKNOWN = {"ignore_unknown_options": True, "allow_extra_args": True}
 """The context settings of a command that finds all other arguments in `context.args`."""
 
+_SHOWS_ALL = "kvcluster.shows_all"
+"""The key in `context.meta` that --help-all sets."""
+
 
 def _write_sections(
-    formatter: click.HelpFormatter, rows: Mapping[str, tuple[str, str]], sections: Mapping[str, str]
+    formatter: click.HelpFormatter, rows: Mapping[str, tuple[str, str]], sections: Mapping[str, str], *, shows_all: bool
 ) -> None:
     """Writes the rows of flags or subcommands, which are given by name, under the titles of their sections."""
-    from kvcluster.support.configuration.flag_help import divide_into_sections  # noqa: PLC0415 - only --help needs it
+    from kvcluster.support.configuration import flag_help  # noqa: PLC0415 - only --help needs it
 
-    for title, section in divide_into_sections(rows, sections).items():
+    divided = flag_help.divide_into_sections(rows, sections)
+    hint = ""
+    if not shows_all:
+        divided, hint = flag_help.select_common(divided)
+    for title, section in divided.items():
         with formatter.section(title):
             formatter.write_dl(section)
+    if hint:
+        formatter.write_paragraph()
+        formatter.write_text(hint)
+
+
+def _show_all_help(context: click.Context, _: click.Parameter, is_set: bool) -> None:
+    if is_set and not context.resilient_parsing:
+        context.meta[_SHOWS_ALL] = True
+        echo(f"{context.get_help()}\n", end="")  # in one write, because `head` may close the pipe
+        context.exit()
 
 
 class Command(click.Command):
     """A command that rejects a repeated flag which takes a single value. click would ignore all values but the last."""
+
+    def __init__(self, *arguments: Any, **attributes: Any) -> None:
+        super().__init__(*arguments, **attributes)
+        if self.add_help_option:
+            # Every command accepts the flag, but only a --help that leaves options out mentions it.
+            help_all = click.Option(
+                ["--help-all"], is_flag=True, is_eager=True, expose_value=False, hidden=True, callback=_show_all_help
+            )
+            self.params.append(help_all)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         _, _, given = self.make_parser(ctx).parse_args(list(args))
@@ -48,7 +74,7 @@ class Command(click.Command):
 
 
 class CommandWithSections(Command):
-    """A command with many flags, which --help shows in sections.
+    """A command with many flags. --help shows the common ones, and --help-all shows all of them in sections.
 
     Args:
         sections: A table of `help_sections.py`, with the names of the flags.
@@ -64,7 +90,7 @@ class CommandWithSections(Command):
             row = parameter.get_help_record(ctx)
             if isinstance(parameter, click.Option) and row is not None:
                 rows[parameter.opts[0].removeprefix("--")] = row
-        _write_sections(formatter, rows, self.sections)
+        _write_sections(formatter, rows, self.sections, shows_all=_SHOWS_ALL in ctx.meta)
 
 
 class Group(Command, click.Group):
@@ -92,7 +118,7 @@ class Group(Command, click.Group):
             # click would cut the summary off at the end of the line. Without a limit, a long summary is wrapped.
             summary = command.get_short_help_str(limit=sys.maxsize)
             rows[name] = name.ljust(name_width), summary  # the summaries of all sections start in the same column
-        _write_sections(formatter, rows, self.sections or {"Commands": " ".join(rows)})
+        _write_sections(formatter, rows, self.sections or {"Commands": " ".join(rows)}, shows_all=True)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

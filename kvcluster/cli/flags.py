@@ -190,20 +190,21 @@ def _split(argument: str) -> tuple[str, str | None]:
     if not flag.startswith("-") or not name:
         raise ConfigError(f'"{argument}" is not a flag; see kvcluster serve --help')
     if name not in FLAGS and name not in IGNORED and name not in REJECTED:
-        raise ConfigError(f"unknown flag --{name}; see kvcluster serve --help")
+        raise ConfigError(f"unknown flag --{name}; see kvcluster serve --help-all")
     return full, value if equals else None
 
 
-def help_text() -> str:
+def help_text(*, shows_all: bool) -> str:
+    """Returns the output of --help, or of --help-all."""
     from kvcluster.cli.help_sections import SERVE  # noqa: PLC0415 - only --help needs it
     from kvcluster.support.configuration.flag_help import format_flags  # noqa: PLC0415 - only --help needs it
 
     lines = [
         "Usage: kvcluster serve [flags]",
         "",
-        "Run one member of an etcd-compatible store. It accepts etcd's flags, and keeps its data in memory without --data-dir.",
-        "A flag can also be set by an environment variable: --listen-client-urls by ETCD_LISTEN_CLIENT_URLS.",
-        "",
-        *format_flags(FLAGS, SERVE, IGNORED, REJECTED),
+        "Run one member of an etcd-compatible store. It accepts etcd's flags, and keeps",
+        "its data in memory without --data-dir. A flag can also be set by an",
+        "environment variable: --listen-client-urls by ETCD_LISTEN_CLIENT_URLS.",
+        *format_flags(FLAGS, SERVE, IGNORED, REJECTED, shows_all=shows_all),
     ]
     return "\n".join(lines)

@@ -1,7 +1,7 @@
 """The sections in the --help of `kvcluster`, and of its commands with many flags.
 
-Each table has the title of a section, and the names of its subcommands or flags. --help keeps this order, so the common
-ones come first.
+Each table has the title of a section, and the names of its subcommands or flags. The help keeps this order. Of the
+flags, --help shows only the "Common options", which must fit into 50 lines; --help-all shows all sections.
 """
 
 COMMANDS = {
@@ -13,14 +13,16 @@ COMMANDS = {
 }
 
 SERVE = {
-    "Common options": "name data-dir listen-client-urls advertise-client-urls config-file log-level",
+    # envtest passes --unsafe-no-fsync only if it finds that flag in `etcd --help`.
+    "Common options": """
+        name data-dir listen-client-urls advertise-client-urls listen-peer-urls initial-advertise-peer-urls
+        initial-cluster initial-cluster-state unsafe-no-fsync config-file log-level
+    """,
     "Cluster": """
-        listen-peer-urls initial-advertise-peer-urls initial-cluster initial-cluster-token initial-cluster-state
-        force-new-cluster strict-reconfig-check max-learners heartbeat-interval election-timeout
+        initial-cluster-token force-new-cluster strict-reconfig-check max-learners heartbeat-interval election-timeout
     """,
     "Storage": """
         auto-compaction-mode auto-compaction-retention quota-backend-bytes snapshot-count snapshot-catchup-entries
-        unsafe-no-fsync
     """,
     "TLS for clients": "cert-file key-file trusted-ca-file client-cert-auth client-crl-file auto-tls",
     "Security between members": """
@@ -38,16 +40,19 @@ SERVE = {
 }
 
 BENCH = {
-    "Common options": "endpoints kubeconfig file clients conns rate duration total put-total warm-up help",
-    "Sweep": "slo vary start max precision max-steps",
-    "Workload": """
-        mode txn-ops read-ratio consistency range-keys range-limit count-only keys-only leases
-        watchers streams watch-per-stream watched watched-keys prev-kv progress-notify lease-ttl keys-per-lease
+    "Common options": "endpoints kubeconfig clients conns rate duration total put-total slo vary json html help",
+    "Common options of the workload": """
+        mode txn-ops read-ratio consistency range-keys leases watchers streams watch-per-stream
+        resource objects informers val-size
     """,
-    "Objects and informers": "resource manifest namespace namespaces objects preload informers selector sync encoding",
+    "Sweep": "start max precision max-steps",
+    "Workload": """
+        file warm-up range-limit count-only keys-only watched watched-keys prev-kv progress-notify lease-ttl keys-per-lease
+    """,
+    "Objects and informers": "manifest namespace namespaces preload selector sync encoding",
     "Scenarios": "scenario affected-streams outage read-rate",
-    "Test data": "prefix key-size val-size key-space-size sequential-keys seed delete yes",
-    "Results": "json csv html png runs fail-if server-pid no-server-metrics no-progress",
+    "Test data": "prefix key-size key-space-size sequential-keys seed delete yes",
+    "Results": "csv png runs fail-if server-pid no-server-metrics no-progress",
     "Load generator": "workers dask max-conns watches-per-conn http1 target-leader timeout",
     "TLS and authentication": "cacert cert key insecure-skip-tls-verify user password ca-file token-file",
 }

@@ -42,8 +42,9 @@ Python's default, 5 ms, is longer than most fsyncs.
 
 def main_serve(arguments: Sequence[str]) -> int:
     """Parses the flags and runs the member. Returns the exit code; 2 for an invalid flag."""
-    if {"--help", "-help", "-h"} & set(arguments):
-        echo(f"{help_text()}\n", end="")  # in one write, because `head` may close the pipe
+    if {"--help", "-help", "-h", "--help-all"} & set(arguments):
+        text = help_text(shows_all="--help-all" in arguments)
+        echo(f"{text}\n", end="")  # in one write, because `head` may close the pipe
         return 0
     if {"--version", "-version"} & set(arguments):
         echo(f"etcd Version: {SERVER_VERSION}\nkvcluster, Python {sys.version.split()[0]}")

@@ -1,4 +1,4 @@
-"""--help shows long lists of subcommands and flags in sections, cuts no summary off, and imports no application.
+"""--help is short, cuts no summary off, and imports no application. --help-all shows all flags, in sections.
 
 If a test here reports a new subcommand or flag, add its name to `help_sections.py` of its command line.
 """
@@ -13,14 +13,15 @@ import pytest
 from click.testing import CliRunner
 
 from apiserver.cli import help_sections as apiserver_sections
-from apiserver.cli import serve_flags as apiserver_serve
 from apiserver.cli.app import app as apiserver_app
-from kvcluster.cli import flags as kvcluster_serve
+from apiserver.cli.kind.commands import kind
 from kvcluster.cli import help_sections as kvcluster_sections
 from kvcluster.cli.app import app as kvcluster_app
 from kvcluster.support.configuration.flag_help import UNGROUPED
 from tests.processes import list_modules
 
+LONGEST_HELP = 50
+"""In lines, on a terminal with 80 columns."""
 LONGEST_SECTION = 12
 """A longer list of subcommands or flags must be divided."""
 LISTS_OF_UNSUPPORTED_FLAGS = ("Accepted without effect", "Not supported")
@@ -33,7 +34,7 @@ APPLICATIONS = (
     "apiserver.real_nodes",
 )
 APPS = {"kvcluster": kvcluster_app, "apiserver": apiserver_app}
-GO_HELP = {"kvcluster serve": kvcluster_serve.help_text, "apiserver serve": apiserver_serve.help_text}
+GO_HELP = ("kvcluster serve", "apiserver serve")
 
 
 def walk(path: str, command: click.Command) -> Iterator[tuple[str, click.Command]]:
@@ -44,30 +45,71 @@ def walk(path: str, command: click.Command) -> Iterator[tuple[str, click.Command
 
 
 COMMANDS = dict([*walk("kvcluster", kvcluster_app), *walk("apiserver", apiserver_app)])
+WITH_STAND_INS = COMMANDS | dict(walk("kind", kind))
+"""The stand-ins for etcd and kube-apiserver are the two `serve` commands."""
 GROUPS = [path for path, command in COMMANDS.items() if isinstance(command, click.Group)]
 
 
-def read_help(path: str, width: int = 80) -> str:
-    if path in GO_HELP:
-        return GO_HELP[path]()
+def read_help(path: str, width: int = 80, flag: str = "--help") -> str:
     executable, *subcommands = path.split()
-    result = CliRunner().invoke(APPS[executable], [*subcommands, "--help"], terminal_width=width)
+    result = CliRunner().invoke(
+        WITH_STAND_INS[executable], [*subcommands, flag], prog_name=executable, terminal_width=width - 2
+    )  # click leaves two columns of a real terminal empty
     assert result.exit_code == 0, result.output
     return result.output
 
 
-def read_sections(path: str) -> dict[str, list[str]]:
-    """Returns the subcommands and flags, without dashes, that --help shows under each title."""
+def read_sections(path: str, flag: str = "--help-all") -> dict[str, list[str]]:
+    """Returns the subcommands and flags, without dashes, that the help shows under each title."""
     sections = {}
-    for title, body in re.findall(r"^(\S.*):\n((?:  .*\n)+)", read_help(path) + "\n", re.MULTILINE):
+    for title, body in re.findall(r"^(\S.*):\n((?:  .*\n)+)", read_help(path, flag=flag) + "\n", re.MULTILINE):
         if title not in LISTS_OF_UNSUPPORTED_FLAGS:
             names = re.findall(r"^  (?:-\w, )?(?:--)?([^\s,]+)", body, re.MULTILINE)
             sections[title] = names
     return sections
 
 
-def read_names(path: str) -> list[str]:
-    return [name for names in read_sections(path).values() for name in names]
+def read_names(path: str, flag: str = "--help-all") -> list[str]:
+    return [name for names in read_sections(path, flag).values() for name in names]
+
+
+@pytest.mark.parametrize("path", WITH_STAND_INS)
+def test_help_fits_on_a_screen(path: str):
+    lines = read_help(path).splitlines()
+    assert lines[0].startswith(f"Usage: {path}")
+    assert len(lines) <= LONGEST_HELP
+    assert [line for line in lines if len(line) > 80] == []
+
+
+@pytest.mark.parametrize("path", COMMANDS)
+def test_help_shows_the_required_flags_and_says_if_it_leaves_others_out(path: str):
+    shown = read_names(path, "--help")
+    is_complete = shown == read_names(path, "--help-all")
+    assert ("Use --help-all" in read_help(path)) != is_complete
+    for parameter in COMMANDS[path].params:
+        if isinstance(parameter, click.Option) and parameter.required:
+            assert parameter.opts[0].removeprefix("--") in shown
+
+
+@pytest.mark.parametrize(
+    ("group", "names"), [("apiserver", ["try", "load", "kind"]), ("apiserver scheduler", ["simulate"])]
+)
+def test_experimental_commands_are_marked_and_listed_last(group: str, names: list[str]):
+    assert list(read_sections(group, "--help").items())[-1] == ("Experimental", names)
+    for name in COMMANDS[group].commands:
+        assert ("This command is experimental" in read_help(f"{group} {name}")) == (name in names)
+
+
+@pytest.mark.parametrize(
+    ("path", "note"),
+    [
+        ("kind", "The stand-in is experimental"),
+        ("kvcluster", "The compiled build is experimental"),
+        ("apiserver up", "Device plugins on real nodes are experimental"),
+    ],
+)
+def test_other_experimental_features_are_marked(path: str, note: str):
+    assert note in " ".join(read_help(path).split())
 
 
 @pytest.mark.parametrize("path", COMMANDS)
@@ -80,7 +122,7 @@ def test_every_subcommand_and_flag_is_in_one_short_section(path: str):
     command = COMMANDS[path]
     expected = list(command.commands) if isinstance(command, click.Group) else []
     for parameter in command.params:
-        if isinstance(parameter, click.Option):
+        if isinstance(parameter, click.Option) and parameter.name != "help_all":
             expected.append(parameter.opts[0].removeprefix("--"))
     shown = read_names(path)
     assert [name for name in expected if shown.count(name) != 1] == []

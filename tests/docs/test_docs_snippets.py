@@ -162,12 +162,15 @@ def commands() -> list[tuple[str, str]]:
 
 @functools.cache
 def read_help(command: str) -> str:
-    """The output of a command with --help. Runs in this process, because forty processes would take half a minute."""
+    """The output of a command with --help-all. Runs in this process, because forty processes would take half a minute."""
     executable, *subcommands = command.split()
     if command == "kvcluster serve":
-        main, arguments = main_serve, ["--help"]  # not a click command
+        main, arguments = main_serve, ["--help-all"]  # not a click command
     else:
-        main, arguments = {"kvcluster": kvcluster_app, "apiserver": apiserver_app}[executable], [*subcommands, "--help"]
+        main, arguments = (
+            {"kvcluster": kvcluster_app, "apiserver": apiserver_app}[executable],
+            [*subcommands, "--help-all"],
+        )
     with redirect_stdout(io.StringIO()) as printed, suppress(SystemExit):
         main(arguments)
     return printed.getvalue()

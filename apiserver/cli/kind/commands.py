@@ -102,6 +102,8 @@ def kind(context: click.Context) -> None:
     """kvcluster's stand-in for kind. Its clusters need no Docker, and by default they run no images.
 
     The variable KVCLUSTER_KIND_OPTIONS takes flags of `apiserver up`, such as --runtime cri, which runs images.
+
+    The stand-in is experimental: any release may change or remove it.
     """
     if context.invoked_subcommand is None:
         echo(context.get_help())

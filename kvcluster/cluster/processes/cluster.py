@@ -94,7 +94,7 @@ class ProcessCluster(ClusterMethods[str]):
             not prevent the start.
         snapshot: A snapshot of etcd or kvcluster to restore. The data directory must be empty; without one, `stop`
             removes the data.
-        serve_args: Additional flags for every member. See `kvcluster serve --help`.
+        serve_args: Additional flags for every member. See `kvcluster serve --help-all`.
         client_urls: The client URLs of each member, instead of ports derived from `base_port`. Port 0 means any free
             port. The first URL is used for health checks.
         faults: Route peer traffic through a proxy, which `partition`, `delay_member` and `drop` need.

@@ -15,6 +15,10 @@ T = TypeVar("T")
 
 UNGROUPED = "Ungrouped"
 """The title of the section for entries that the table lacks. They are still shown, and a test reports them."""
+COMMON = "Common options"
+"""--help shows the sections of flags whose title begins with these words. --help-all shows all sections."""
+WIDTH = 78
+"""The width of click's help on a terminal with 80 columns."""
 
 
 def divide_into_sections(entries: Mapping[str, T], sections: Mapping[str, str]) -> dict[str, list[T]]:
@@ -36,11 +40,27 @@ def divide_into_sections(entries: Mapping[str, T], sections: Mapping[str, str]) 
     return divided
 
 
+def select_common(sections: Mapping[str, T]) -> tuple[dict[str, T], str]:
+    """Returns the sections that --help shows, and a sentence that refers to --help-all for the others."""
+    common = {title: section for title, section in sections.items() if title.startswith(COMMON)}
+    other_titles = [title for title in sections if title not in common]
+    return common, f"Use --help-all for more options: {'; '.join(other_titles)}."
+
+
+def _wrap(text: str, indent: int = 0) -> str:
+    margin = " " * indent
+    return textwrap.fill(
+        text, WIDTH, initial_indent=margin, subsequent_indent=margin, break_on_hyphens=False, break_long_words=False
+    )
+
+
 def format_flags(
     supported: Mapping[str, tuple[Value, str]],
     sections: Mapping[str, str],
     ignored: Iterable[str],
     rejected: Mapping[str, str],
+    *,
+    shows_all: bool,
 ) -> list[str]:
     """Returns the lines of --help for flags in Go's notation.
 
@@ -49,6 +69,7 @@ def format_flags(
         sections: The sections of the supported flags, as for `divide_into_sections`.
         ignored: The names of the flags that are accepted without effect.
         rejected: The reason for each flag that is not supported.
+        shows_all: True for --help-all. Otherwise, only the common flags are shown.
     """
     entries = {}
     for name, (default, description) in supported.items():
@@ -56,12 +77,17 @@ def format_flags(
         heading = f"  --{name}"
         if shown not in ("", "false"):
             heading += f" (default {shown})"
-        entries[name] = f"{heading}\n      {description}"
+        entries[name] = f"{heading}\n{_wrap(description, indent=6)}"
+
+    divided = divide_into_sections(entries, sections)
+    divided["Accepted without effect"] = [_wrap(" ".join(f"--{name}" for name in ignored), indent=2)]
+    divided["Not supported"] = [f"  --{name}: {reason}" for name, reason in rejected.items()]
+    footer = []
+    if not shows_all:
+        divided, hint = select_common(divided)
+        footer = ["", _wrap(hint)]
 
     lines = []
-    for title, section in divide_into_sections(entries, sections).items():
-        lines += [f"{title}:", *section, ""]
-    names = " ".join(f"--{name}" for name in ignored)
-    lines.append("Accepted without effect:")
-    lines += textwrap.wrap(names, 100, initial_indent="  ", subsequent_indent="  ", break_on_hyphens=False)
-    return [*lines, "", "Not supported:", *(f"  --{name}: {reason}" for name, reason in rejected.items())]
+    for title, section in divided.items():
+        lines += ["", f"{title}:", *section]
+    return lines + footer

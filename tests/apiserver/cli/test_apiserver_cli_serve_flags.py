@@ -105,7 +105,7 @@ def test_exactly_the_honoured_flags_have_a_setting():
 
 
 def test_help_names_every_flag():
-    assert UPSTREAM_FLAGS.keys() <= set(re.findall(r"--([a-z0-9-]+)", help_text()))
+    assert UPSTREAM_FLAGS.keys() <= set(re.findall(r"--([a-z0-9-]+)", help_text(shows_all=True)))
 
 
 def test_the_documentation_has_every_flag_with_its_treatment():

@@ -196,7 +196,7 @@ def test_random_arguments_are_parsed_or_rejected(arguments: list[str]) -> None:
 
 
 def test_help_lists_every_flag() -> None:
-    text = help_text()
+    text = help_text(shows_all=True)
     assert all(f"--{name}" in text for name in (*FLAGS, *IGNORED, *REJECTED))
 
 

@@ -22,7 +22,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Two runs of pip must not change one environment at the same time.
 .NOTPARALLEL:
 
-.PHONY: help up demo test integration test-core fast test-fast slow third-party real-images repeat explore-recordings load-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz mutants differential decisions dist constraints clean
+.PHONY: help up demo test integration test-oldest test-core fast test-fast slow third-party real-images repeat explore-recordings load-recordings lint proto kinds bench sim torture conformance compatibility pictures docs fuzz mutants differential decisions dist constraints clean
 
 help:  ## Show the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -72,6 +72,19 @@ test: $(TEST_STAMP)  ## Test the core, and each application once, on all cores (
 
 integration: $(INTEGRATION_STAMP)  ## Run the tests that `make test` leaves out, except the slow ones (ARGS='tests/docs' for a part)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m 'integration and not slow and not third_party' -n auto --dist worksteal $(ARGS)
+
+SITE_PACKAGES := -c 'import sysconfig; print(sysconfig.get_path("purelib"))'
+OLDEST_TESTS := tests/architecture/test_architecture_help.py tests/kvcluster/cli/test_cli_commands.py \
+  tests/apiserver/cli/test_apiserver_cli.py tests/apiserver/cli/test_apiserver_cli_kind.py \
+  tests/kvcluster/rpc/test_rpc_auth.py tests/kvcluster/rpc/test_rpc_passwords.py
+
+# The environment has only these two packages. It finds the checkout and all other packages through a .pth file.
+test-oldest: $(TEST_STAMP)  ## Test the command lines and authentication with the oldest click and bcrypt that are accepted
+	$(BIN)/python -m venv --clear --without-pip build/oldest
+	$(BIN)/python -m pip --python build/oldest/bin/python install --quiet --disable-pip-version-check bcrypt==4.0.1 click==8.1.8
+	{ pwd; $(BIN)/python $(SITE_PACKAGES); } >"$$(build/oldest/bin/python $(SITE_PACKAGES))/shared.pth"
+	ln -s "$(CURDIR)/$(BIN)/kubectl" "$(CURDIR)/$(BIN)/etcdctl" build/oldest/bin  # `up` looks for them beside Python
+	PATH="$(CURDIR)/$(BIN):$$PATH" build/oldest/bin/python -m pytest -p tests.oldest_versions -p tests.without_integration $(OLDEST_TESTS) $(ARGS)
 
 APPLICATIONS := kvcluster/bench apiserver/dashboard apiserver/explore apiserver/load apiserver/manifest_check apiserver/real_nodes
 

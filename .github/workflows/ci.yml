@@ -49,7 +49,7 @@ jobs:
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends nftables iproute2 uidmap busybox-static nginx-light containernetworking-plugins podman docker-registry faketime valgrind
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: make --keep-going test integration
+      - run: make --keep-going test test-oldest integration
 
   # These runners allow no user namespaces, so the test of real nodes is skipped.
   test-on-arm-and-macos:

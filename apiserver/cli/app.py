@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from apiserver.cli import help_sections, images
 from apiserver.cli.options import RuntimeOptions, SchedulerOptions, UpOptions
@@ -25,6 +26,7 @@ from kvcluster.cli.click_flags import (
     list_option,
     non_blank,
     option,
+    positional,
     version_option,
     with_flags,
 )
@@ -36,7 +38,8 @@ EXPERIMENTAL = "This command is experimental: any release may change or remove i
 @click.group(
     cls=Group,
     sections=help_sections.COMMANDS,
-    epilog="Also experimental: `scheduler simulate`, device plugins on real nodes, and the compiled build. Any release may change or remove what is experimental.",
+    epilog="Also experimental: `scheduler simulate`, device plugins on real nodes, and the compiled build. "
+    "Any release may change or remove what is experimental.",
 )
 @version_option(lambda: f"Kubernetes {KUBERNETES_VERSION}")
 def app() -> None:
@@ -131,7 +134,7 @@ def up(context: click.Context, options: UpOptions, detach: bool, state_dir: Path
         from apiserver.cli.up import run_up
 
         source = context.get_parameter_source("kubernetes_version")
-        code = run_up(options, log_level, is_version_given=source is not click.ParameterSource.DEFAULT)
+        code = run_up(options, log_level, is_version_given=source is not ParameterSource.DEFAULT)
     sys.exit(code)
 
 
@@ -141,7 +144,7 @@ def up(context: click.Context, options: UpOptions, detach: bool, state_dir: Path
     # Existing suites were written for real clusters, which have RBAC and TLS.
     context_settings={"allow_interspersed_args": False, "default_map": {"authorization_mode": ["RBAC"]}},
 )
-@click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...", help="The command, such as a test suite.")
+@positional("command", nargs=-1, required=True, metavar="-- COMMAND...", help="The command, such as a test suite.")
 @with_flags("options", UpOptions, without=("json", "ready-file", "exit-with-stdin"))
 @log_level_option
 @click.pass_context
@@ -157,7 +160,7 @@ def run(context: click.Context, command: tuple[str, ...], options: UpOptions, lo
     _import_aiohttp_for(options)
     from apiserver.cli.run import run_with_cluster
 
-    is_version_given = context.get_parameter_source("kubernetes_version") is not click.ParameterSource.DEFAULT
+    is_version_given = context.get_parameter_source("kubernetes_version") is not ParameterSource.DEFAULT
     sys.exit(run_with_cluster(options, command, log_level, is_version_given=is_version_given))
 
 
@@ -172,7 +175,7 @@ def status(state_dir: Path | None, json: bool) -> None:
 
 
 @app.command()
-@click.argument(
+@positional(
     "object",
     default="",
     metavar="[OBJECT]",
@@ -199,9 +202,7 @@ def dashboard(namespace: str | None, kubeconfig: Path | None) -> None:
 
 
 @app.command()
-@click.argument(
-    "object", default="", metavar="[OBJECT]", help="Such as deployment/web. Default: all that are not ready."
-)
+@positional("object", default="", metavar="[OBJECT]", help="Such as deployment/web. Default: all that are not ready.")
 @namespace_of_object_option
 @running_cluster_option
 def why(object: str, namespace: str | None, kubeconfig: Path | None) -> None:
@@ -222,7 +223,7 @@ def top(namespace: str | None, kubeconfig: Path | None) -> None:
 
 
 @app.command()
-@click.argument("object", metavar="OBJECT", help="Such as deployment/web.")
+@positional("object", metavar="OBJECT", help="Such as deployment/web.")
 @option("--namespace", "-n", default="default", help="Namespace of the object.")
 @running_cluster_option
 def history(object: str, namespace: str, kubeconfig: Path | None) -> None:
@@ -246,7 +247,7 @@ def down(state_dir: Path | None) -> None:
 
 
 @app.command(name="try", epilog=EXPERIMENTAL)
-@click.argument(
+@positional(
     "sources",
     type=PATH,
     nargs=-1,
@@ -287,7 +288,7 @@ def try_(**values: Any) -> None:
 @app.command(
     cls=CommandWithSections, sections=help_sections.EXPLORE, context_settings={"allow_interspersed_args": False}
 )
-@click.argument(
+@positional(
     "operator",
     nargs=-1,
     required=True,
@@ -415,7 +416,7 @@ def explore(
     epilog=EXPERIMENTAL,
     context_settings={"allow_interspersed_args": False},
 )
-@click.argument(
+@positional(
     "command",
     nargs=-1,
     required=True,
@@ -514,7 +515,7 @@ def load(**values: Any) -> None:
     sys.exit(run_load(**values))
 
 
-component_names_argument = click.argument(
+component_names_argument = positional(
     "names",
     nargs=-1,
     required=True,

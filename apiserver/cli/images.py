@@ -11,14 +11,14 @@ from pathlib import Path
 
 import click
 
-from kvcluster.cli.click_flags import PATH, Group, option
+from kvcluster.cli.click_flags import PATH, Group, option, positional
 from kvcluster.support.terminal import echo
 
 app = Group("image", help="Build, load, run and list images for `up --runtime cri`.")
 
 
 @app.command()
-@click.argument("directory", type=PATH, help="Directory with the Dockerfile.")
+@positional("directory", type=PATH, help="Directory with the Dockerfile.")
 @option("--tag", "-t", required=True, help="Name of the image, such as web:1.")
 def build(directory: Path, tag: str) -> None:
     """Build an image from a Dockerfile, with buildah, podman or docker. Pods then find it by its name."""
@@ -28,7 +28,7 @@ def build(directory: Path, tag: str) -> None:
 
 
 @app.command()
-@click.argument("file", type=PATH, help="Archive as `docker save` writes it, or an OCI archive.")
+@positional("file", type=PATH, help="Archive as `docker save` writes it, or an OCI archive.")
 def load(file: Path) -> None:
     """Load images from a file. Pods then find them by their names."""
     from apiserver.real_nodes.runtimes.cri import ImageArchives
@@ -64,8 +64,8 @@ def _parse_port(text: str) -> tuple[int, int]:
 
 
 @app.command(context_settings={"allow_interspersed_args": False})  # flags after the image belong to the command
-@click.argument("name", metavar="IMAGE", help="Name of the image, such as web:1.")
-@click.argument("command", nargs=-1, metavar="[COMMAND…]", help="Command to run instead of that of the image.")
+@positional("name", metavar="IMAGE", help="Name of the image, such as web:1.")
+@positional("command", nargs=-1, metavar="[COMMAND…]", help="Command to run instead of that of the image.")
 @option("--port", "-p", multiple=True, help="8080:80 publishes container port 80 on host port 8080. Can be repeated.")
 def run(name: str, command: tuple[str, ...], port: tuple[str, ...]) -> None:
     """Run one container of an image, without a cluster, until it exits or you press Ctrl-C."""

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args, get_origin
 
 import click
+from click.core import ParameterSource
 
 from kvcluster.cli import help_sections
 from kvcluster.cli.bench_compare import NOT_RUN, compare_command, print_claims
@@ -337,7 +338,7 @@ def build_plan(workload: str, values: dict[str, Any], output: Mapping[str, Any])
     from kvcluster.bench.model_file import read_manifest
 
     context = click.get_current_context()
-    given = {name for name in context.params if context.get_parameter_source(name) is click.ParameterSource.COMMANDLINE}
+    given = {name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE}
     values = {name: value for name, value in values.items() if value is not None}  # absent arguments
     if "range_key" in values and (unused := [name for name in OWN_KEYS if name in given]):
         raise ConfigError(f"{_flag_name(unused[0])} has no effect with KEY, because the run then writes no keys")

@@ -18,6 +18,7 @@ from kvcluster.cli.click_flags import (
     PATH,
     Command,
     option,
+    positional,
 )
 from kvcluster.cli.running import fail
 from kvcluster.errors import ConfigError
@@ -33,8 +34,8 @@ FAIL_IF_HELP = (
 
 
 @click.command("compare", cls=Command)
-@click.argument("a", type=PATH, help="The baseline: a result file (--runs 5 --json), or a directory of them.")
-@click.argument("b", type=PATH, help="Result file or directory to compare with the baseline.")
+@positional("a", type=PATH, help="The baseline: a result file (--runs 5 --json), or a directory of them.")
+@positional("b", type=PATH, help="Result file or directory to compare with the baseline.")
 @option("--fail-if", multiple=True, help=FAIL_IF_HELP)
 @option("--html", type=PATH, help="Write the comparison as an HTML page.")
 def compare_command(a: Path, b: Path, fail_if: tuple[str, ...], html: Path | None) -> None:

@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from kvcluster.cli import help_sections
 from kvcluster.cli.bench import (
@@ -87,7 +88,7 @@ def _add_command(workload: str, help_text: str, fields: dict[str, Flag]) -> None
     @sweep.command(workload, help=help_text, cls=CommandWithSections, sections=help_sections.BENCH)
     @with_options(*build_arguments(workload), groups, *options)
     def command(**values: Any) -> None:
-        has_rate = click.get_current_context().get_parameter_source("rate") is click.ParameterSource.COMMANDLINE
+        has_rate = click.get_current_context().get_parameter_source("rate") is ParameterSource.COMMANDLINE
         if has_rate and values["start"] and values["vary"] == "rate":
             sys.exit(fail("--start and --rate both set the rate of the first step; use one of them", 2))
         sys.exit(run_sweeps(workload, values))

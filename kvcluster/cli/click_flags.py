@@ -11,6 +11,7 @@ from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin
 
 import click
+from click.core import ParameterSource
 
 from kvcluster.errors import ConfigError
 from kvcluster.support.configuration.settings import Setting, build, settings_of
@@ -52,6 +53,14 @@ def _show_all_help(context: click.Context, _: click.Parameter, is_set: bool) -> 
         context.exit()
 
 
+class _DescribedArgument(click.Argument):
+    """A positional argument with a description, which `Command` shows. The arguments of click 8.1 have no `help`."""
+
+    def __init__(self, *arguments: Any, description: str, **attributes: Any) -> None:
+        super().__init__(*arguments, **attributes)
+        self.description = description
+
+
 class Command(click.Command):
     """A command that rejects a repeated flag which takes a single value. click would ignore all values but the last."""
 
@@ -63,6 +72,13 @@ class Command(click.Command):
                 ["--help-all"], is_flag=True, is_eager=True, expose_value=False, hidden=True, callback=_show_all_help
             )
             self.params.append(help_all)
+
+    def format_help_text(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        super().format_help_text(ctx, formatter)
+        arguments = [parameter for parameter in self.params if isinstance(parameter, _DescribedArgument)]
+        if arguments:
+            with formatter.section("Positional arguments"):
+                formatter.write_dl([(argument.human_readable_name, argument.description) for argument in arguments])
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         _, _, given = self.make_parser(ctx).parse_args(list(args))
@@ -108,6 +124,12 @@ class Group(Command, click.Group):
         super().__init__(*arguments, **attributes)
         self.sections = sections
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not args and self.no_args_is_help and not ctx.resilient_parsing:
+            echo(ctx.get_help(), file=sys.stderr)
+            ctx.exit(2)  # click 8.1 would exit with 0
+        return super().parse_args(ctx, args)
+
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)
 
@@ -126,7 +148,7 @@ class Group(Command, click.Group):
         """Rejects the options of a group that is also a command before a subcommand, which would ignore them."""
         name, command, rest = super().resolve_command(ctx, args)
         for parameter in self.params:
-            if ctx.get_parameter_source(parameter.name or "") is click.ParameterSource.COMMANDLINE:
+            if ctx.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE:
                 ctx.fail(f"{parameter.opts[0]} has no effect before {name}.")
         return name, command, rest
 
@@ -143,6 +165,11 @@ class Group(Command, click.Group):
             message = f"this command needs the package {error.name}, which is not part of this installation"
             echo(f"{parent}: {message}", file=sys.stderr)
             sys.exit(2)  # as for an invalid flag, because 1 is a verdict
+
+
+def positional(name: str, *, help: str, **attributes: Any) -> Decorator:
+    """Like `click.argument`, with a description for --help."""
+    return click.argument(name, cls=_DescribedArgument, description=help, **attributes)
 
 
 def option(*names: str, **attributes: Any) -> Decorator:

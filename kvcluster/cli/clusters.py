@@ -19,8 +19,9 @@ from pathlib import Path
 from typing import Any, Never
 
 import click
+from click.core import ParameterSource
 
-from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, PATH, Command, Group, option
+from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, PATH, Command, Group, option, positional
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.flags import env_var_name, parse_flags
 from kvcluster.cli.running import STOP_S, UsageError, fail, run_command
@@ -88,8 +89,8 @@ timeout_option = option(
     metavar="SECONDS",
     help="How long to wait for the cluster to be ready.",
 )
-name_argument = click.argument("name", metavar="NAME", help="A member, such as m0, leader or follower.")
-names_argument = click.argument(
+name_argument = positional("name", metavar="NAME", help="A member, such as m0, leader or follower.")
+names_argument = positional(
     "names", nargs=-1, required=True, metavar="NAME", help="Members, such as m0 m1, leader or follower."
 )
 
@@ -186,7 +187,7 @@ def up(
     from kvcluster.cli.status import show_status  # noqa: PLC0415 - rich is slow to load
 
     def if_given(name: str) -> Any:
-        return None if context.get_parameter_source(name) is click.ParameterSource.DEFAULT else context.params[name]
+        return None if context.get_parameter_source(name) is ParameterSource.DEFAULT else context.params[name]
 
     async def command() -> int:
         credentials = _read_credentials(user, password)
@@ -285,7 +286,7 @@ def run(
             try:
                 data_dir = _read_serve_flags(context.args).get("data-dir") or None
                 # A cluster that is already in the data directory keeps its members and ports.
-                has_default_members = context.get_parameter_source("members") is click.ParameterSource.DEFAULT
+                has_default_members = context.get_parameter_source("members") is ParameterSource.DEFAULT
                 cluster = ProcessCluster(
                     members=None if has_default_members else members,
                     base_port=0 if base_port is None and not _has_data(data_dir) else base_port,
@@ -413,7 +414,7 @@ def status(watch: bool, timeline: bool, state_dir: Path | None, json: bool) -> N
 
 
 @_cluster_command
-@click.argument("name", default="", metavar="[NAME]", help="Connect to this member only, such as m0 or leader.")
+@positional("name", default="", metavar="[NAME]", help="Connect to this member only, such as m0 or leader.")
 async def env(cluster: ProcessCluster, name: str) -> Done:
     """Print the environment variables for etcdctl. Use it as in: eval "$(kvcluster env)"."""
     if name:
@@ -427,7 +428,7 @@ def _to_shell(variables: Mapping[str, str]) -> str:
 
 
 @clusters.command()
-@click.argument("names", nargs=-1, metavar="[NAME]", help="Members, such as m0 or leader; by default all.")
+@positional("names", nargs=-1, metavar="[NAME]", help="Members, such as m0 or leader; by default all.")
 @option("--follow", "-f", is_flag=True, help="Keep printing new lines, until Ctrl-C.")
 @state_dir_option
 @json_option
@@ -536,7 +537,7 @@ async def resume(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
 
 
 @_admin_command
-@click.argument("name", default="", metavar="[NAME]", help="The new leader, such as m0; by default any follower.")
+@positional("name", default="", metavar="[NAME]", help="The new leader, such as m0; by default any follower.")
 async def move_leader(cluster: ProcessCluster, name: str) -> Done:
     """Transfer leadership to another member."""
     leader = await cluster.move_leader(name or None)
@@ -570,7 +571,7 @@ async def remove(cluster: ProcessCluster, names: tuple[str, ...]) -> Done:
 
 
 @_cluster_command
-@click.argument("groups", nargs=-1, required=True, metavar="GROUP", help="Comma-separated members, such as: m0 m1,m2")
+@positional("groups", nargs=-1, required=True, metavar="GROUP", help="Comma-separated members, such as: m0 m1,m2")
 async def partition(cluster: ProcessCluster, groups: tuple[str, ...]) -> Done:
     """Partition the network between groups of members, until `heal`.
 
@@ -605,7 +606,7 @@ def _parse_percentage(argument: str) -> float:
 
 @_cluster_command
 @name_argument
-@click.argument("time", type=_parse_delay, metavar="TIME", help="For example 50ms; 0 removes the delay.")
+@positional("time", type=_parse_delay, metavar="TIME", help="For example 50ms; 0 removes the delay.")
 async def delay(cluster: ProcessCluster, name: str, time: float) -> Done:
     """Delay all messages from and to a member."""
     (name,) = await cluster.resolve(name)
@@ -616,7 +617,7 @@ async def delay(cluster: ProcessCluster, name: str, time: float) -> Done:
 
 @_cluster_command
 @name_argument
-@click.argument("fraction", type=_parse_percentage, metavar="SHARE", help="For example 10%; 0% stops the loss.")
+@positional("fraction", type=_parse_percentage, metavar="SHARE", help="For example 10%; 0% stops the loss.")
 async def drop(cluster: ProcessCluster, name: str, fraction: float) -> Done:
     """Drop a percentage of the messages from and to a member."""
     (name,) = await cluster.resolve(name)

@@ -156,6 +156,18 @@ def test_the_summary_of_a_subcommand_is_its_whole_first_sentence(path: str, widt
         assert name + "".join(first_sentence.split()) in shown
 
 
+def test_a_positional_argument_is_described_once():
+    assert read_help("apiserver history").count("Positional arguments:\n  OBJECT  Such as deployment/web.\n") == 1
+
+
+@pytest.mark.parametrize("path", GROUPS)
+def test_a_missing_subcommand_is_a_usage_error(path: str):
+    executable, *subcommands = path.split()
+    result = CliRunner().invoke(APPS[executable], subcommands)
+    assert result.exit_code == 2
+    assert result.stderr.startswith("Usage: ")
+
+
 def test_the_common_subcommands_and_flags_come_first():
     for path in APPS:
         assert read_names(path)[:4] == ["version", "help", "up", "status"]

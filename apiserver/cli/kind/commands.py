@@ -95,6 +95,16 @@ def _failing_to(action: str) -> Iterator[None]:
         raise KindError(f"failed to {action}: {error}") from error
 
 
+class _Verb(click.Group):
+    """A command such as `kind create`. Without a subcommand it fails, as in kind."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not args:
+            _say(ctx.get_help())
+            raise KindError("Subcommand is required")
+        return super().parse_args(ctx, args)
+
+
 @click.group(context_settings={"help_option_names": ["-h", "--help"]}, invoke_without_command=True)
 @click.version_option(VERSION, message="kind version %(version)s")
 @click.pass_context
@@ -124,7 +134,7 @@ def _describe_version() -> str:
 # -- create and delete --------------------------------------------------------------------------------------------------
 
 
-@kind.group()
+@kind.group(cls=_Verb)
 def create() -> None:
     """Create a cluster."""
 
@@ -176,7 +186,7 @@ def _read_options() -> list[str]:
         raise KindError(f"{OPTIONS_VARIABLE}: {error}") from None
 
 
-@kind.group()
+@kind.group(cls=_Verb)
 def delete() -> None:
     """Delete clusters."""
 
@@ -226,7 +236,7 @@ def _delete(clusters: Clusters, name: str, kubeconfig: str) -> None:
 # -- get and export -----------------------------------------------------------------------------------------------------
 
 
-@kind.group()
+@kind.group(cls=_Verb)
 def get() -> None:
     """Print the clusters, their nodes or a kubeconfig."""
 
@@ -284,7 +294,7 @@ def _find_kubeconfig(clusters: Clusters, name: str, *, internal: bool) -> dict[s
     return cluster.kubeconfig
 
 
-@kind.group()
+@kind.group(cls=_Verb)
 def export() -> None:
     """Write a kubeconfig or the logs."""
 
@@ -380,7 +390,7 @@ def _diagnose(cluster: ClusterInfo | None) -> bytes:
 # -- images -------------------------------------------------------------------------------------------------------------
 
 
-@kind.group()
+@kind.group(cls=_Verb)
 def load() -> None:
     """Load images into a cluster. They are run only with --runtime cri."""
 
@@ -512,8 +522,6 @@ def main(state_dir: Path, arguments: Sequence[str], launcher: Launcher | None = 
         kind.main(arguments, "kind", standalone_mode=False, obj=Clusters(state_dir, launcher or Launcher()))
     except click.Abort:
         return INTERRUPTED
-    except click.exceptions.NoArgsIsHelpError as error:
-        _say(f"{error.format_message()}\nERROR: Subcommand is required")
     except click.ClickException as error:
         _say(f"ERROR: {error.format_message()}")
     except (KvClusterError, OSError) as error:

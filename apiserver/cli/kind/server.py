@@ -24,6 +24,7 @@ import sys
 from functools import partial
 
 import click
+from click.core import ParameterSource
 
 from apiserver.cli.background import STOP_S
 from apiserver.cli.kind import objects
@@ -84,7 +85,7 @@ def serve(context: click.Context, options: UpOptions, ignored: tuple[str, ...], 
     for field in config.unsupported:
         echo(f" • Ignoring {field}: {UNSUPPORTED[field].reason}", file=sys.stderr)
     server = options.server._replace(has_metrics_api=False)
-    if context.get_parameter_source("kubernetes_version") is click.ParameterSource.DEFAULT:
+    if context.get_parameter_source("kubernetes_version") is ParameterSource.DEFAULT:
         server = server._replace(version=find_version(config) or server.version)  # type: ignore[arg-type]
     names = tuple(node.name for node in config.nodes)
     options = options._replace(nodes=len(names), node_names=names, json=True, server=server)

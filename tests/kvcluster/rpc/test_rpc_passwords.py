@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Callable
 from typing import Any
 
@@ -132,3 +133,8 @@ def test_new_passwords_over_72_bytes_are_rejected() -> None:
 def test_longer_passwords_from_the_data_of_an_etcd_still_work() -> None:
     hashed = passwords.hash_password("x" * 72, COST).encode()
     assert passwords.check_password("x" * 80, hashed) and not passwords.check_password("x" * 71, hashed)
+
+
+@pytest.mark.parametrize("damaged", [b"", b"plain", b"$2b$04$short", b"$2b$99$" + b"." * 53])
+def test_no_password_matches_a_damaged_hash(damaged: bytes):
+    assert not passwords.check_password("secret", base64.b64encode(damaged))

@@ -48,11 +48,16 @@ class ControlPlane:
     Args:
         kubeconfig: An administrator's kubeconfig.
         pids: A function that returns the IDs of its current processes.
+        restart_api_server: A function that kills the API server, waits until a new one is ready, and returns its process ID.
+            The port in `kubeconfig` may change. None if that is not supported.
     """
 
-    def __init__(self, kubeconfig: Path, pids: Callable[[], Collection[int]]) -> None:
+    def __init__(
+        self, kubeconfig: Path, pids: Callable[[], Collection[int]], restart_api_server: Callable[[], int] | None = None
+    ) -> None:
         self.kubeconfig = kubeconfig
         self.pids = pids
+        self.restart_api_server = restart_api_server
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[Client]:
@@ -93,7 +98,10 @@ def up(nodes: int, *flags: str, packages: Path = ROOT, meter: Meter = CPU_TIME) 
 
 
 def start_api_server(packages: Path | None, meter: Meter = CPU_TIME) -> AbstractContextManager[ControlPlane]:
-    """Runs only an API server and its store: ours from a directory of packages, or kube-apiserver and etcd for None."""
+    """Runs only an API server and its store: ours from a directory of packages, or kube-apiserver and etcd for None.
+
+    The CA for client certificates is beside the kubeconfig, in ca.crt and ca.key.
+    """
     if packages is None:
         return kubernetes("--feature-gates=WatchList=true", only_api=True)
     return serve(*SECURE_FLAGS, packages=packages, meter=meter)
@@ -106,14 +114,30 @@ def serve(*flags: str, packages: Path, meter: Meter = CPU_TIME) -> Iterator[Cont
         kubeconfig = Path(directory) / "kubeconfig"
         command = [*python_with(packages, meter), "-m", "apiserver", "serve", *flags]
         command += [f"--etcd-servers=http://{store.endpoint}", "--port=0", f"--admin-kubeconfig={kubeconfig}"]
-        with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        if "--tls" in flags:
+            command.append(f"--cert-dir={directory}")
+        processes: list[subprocess.Popen[bytes]] = []
+
+        def start() -> int:
+            process = subprocess.Popen(command, stdout=subprocess.PIPE)
+            processes.append(process)
             assert process.stdout is not None
-            try:
-                if not process.stdout.readline():
-                    raise RuntimeError("the API server did not start")
-                yield ControlPlane(kubeconfig, lambda: [*store.pids, process.pid])
-            finally:
-                stop([process])
+            if not process.stdout.readline():
+                raise RuntimeError("the API server did not start")
+            return process.pid
+
+        def restart() -> int:
+            processes[-1].kill()
+            processes[-1].wait()
+            return start()
+
+        try:
+            start()
+            yield ControlPlane(kubeconfig, lambda: [*store.pids, processes[-1].pid], restart)
+        finally:
+            stop(processes)
+            for process in processes:
+                process.communicate()  # closes the pipe
 
 
 @contextmanager
@@ -155,19 +179,31 @@ def kubernetes(
         }
         if not controllers:
             del flags["kube-controller-manager"]
-        processes = []
+        processes: dict[str, subprocess.Popen[bytes]] = {}
+
+        def start(name: str) -> int:
+            with (directory / f"{name}.log").open("wb") as log:
+                command = [find_binary(name), *flags[name].split()]
+                processes[name] = subprocess.Popen(command, stdout=log, stderr=log, cwd=directory)
+            _wait_for("--raw=/readyz", directory, processes.values())  # kube-controller-manager would wait only 10 s
+            return processes[name].pid
+
+        def restart() -> int:
+            processes["kube-apiserver"].kill()
+            processes["kube-apiserver"].wait()
+            return start("kube-apiserver")
+
+        def list_pids() -> list[int]:
+            return [*store.pids, *(process.pid for process in processes.values())]
+
         try:
             for name in ["kube-apiserver"] if only_api else flags:
-                with (directory / f"{name}.log").open("wb") as log:
-                    command = [find_binary(name), *flags[name].split()]
-                    processes.append(subprocess.Popen(command, stdout=log, stderr=log, cwd=directory))
-                _wait_for("--raw=/readyz", directory, processes)  # kube-controller-manager would wait only 10 s
+                start(name)
             if controllers and not only_api:  # pods need the default ServiceAccount, which a controller creates
-                _wait_for("serviceaccount/default", directory, processes)
-            pids = [*store.pids, *(process.pid for process in processes)]
-            yield ControlPlane(directory / "kubeconfig", lambda: pids)
+                _wait_for("serviceaccount/default", directory, processes.values())
+            yield ControlPlane(directory / "kubeconfig", list_pids, restart)
         finally:
-            stop(processes)
+            stop(list(processes.values()))
 
 
 @contextmanager
@@ -220,7 +256,7 @@ def _write_files(directory: Path, url: str) -> None:
     (directory / "kubeconfig").write_text(json.dumps(kubeconfig))
 
 
-def _wait_for(what: str, directory: Path, processes: list[subprocess.Popen[bytes]]) -> None:
+def _wait_for(what: str, directory: Path, processes: Collection[subprocess.Popen[bytes]]) -> None:
     """Waits until `kubectl get` succeeds with the argument `what`."""
     command = [find_binary("kubectl"), f"--kubeconfig={directory / 'kubeconfig'}", "get", what]
     deadline = time.monotonic() + START_TIMEOUT_S

@@ -1,6 +1,7 @@
 """The cases of the benchmarks. A new case also needs its two marker lines in benchmarks/README.md."""
 
 from benchmarks.cases import (
+    fleet,
     growth_apiserver,
     growth_store,
     kubernetes,
@@ -20,6 +21,7 @@ CASES = (
     replication.CASE,
     memory.CASE,
     *kubernetes.CASES,
+    fleet.CASE,
     simulate.CASE,
     scale.CASE,
     *startup.CASES,

@@ -1,7 +1,6 @@
 """The Node authorizer: a kubelet may read its own Node, and the Secrets, ConfigMaps, PVCs and PVs of its pods.
 
-`NodeGraph` is the graph of which node needs which object. `set` and `replace` are called with every change of these
-resources:
+`NodeGraph` is the graph of which node needs which object. Its edges come from these resources:
 
     pods                → Secrets, ConfigMaps, PVCs, ResourceClaims, the ServiceAccount
     persistentvolumes   → the Secrets of the PV, for nodes whose pods use its PVC
@@ -15,8 +14,8 @@ Upstream: plugin/pkg/auth/authorizer/node.
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import NamedTuple, Protocol
 
 from apiserver.objects.meta import Object
 from apiserver.objects.placement.references import MIRROR, ObjectKey, find_references, objects_of_pod
@@ -25,57 +24,83 @@ from apiserver.server.auth.rbac import Grants
 from apiserver.server.auth.user import LEASES_NAMESPACE, kubelet_node_name
 
 
-class NodeGraph:
+class Vertex(NamedTuple):
+    """An object with its edges.
+
+    Attributes:
+        key: The object.
+        needed_by: The PVC of a PV, or the node of any other object. The name is empty if there is none.
+        needs: The objects that a pod or a PV references.
+    """
+
+    key: ObjectKey
+    needed_by: ObjectKey
+    needs: Collection[ObjectKey] = ()
+
+
+class NodeGraph(Protocol):
     """The graph of each node's objects: node → pods → Secrets and PVCs → the PVCs' PVs → their Secrets."""
 
-    def __init__(self) -> None:
-        self._needs: defaultdict[ObjectKey, set[ObjectKey]] = defaultdict(set)
-        self._needed_by: dict[ObjectKey, ObjectKey] = {}  # the node of a pod, the PVC of a PV
+    def find(self, key: ObjectKey) -> Vertex | None:
+        """Returns an object, or None if it does not exist."""
 
-    def set(self, plural: str, namespace: str, name: str, obj: Object | None) -> None:
-        """Adds or updates an object, or deletes it if `obj` is None."""
-        key = (plural, namespace, name)
-        if key in self._needed_by:
-            self._needs[self._needed_by.pop(key)].discard(key)
-        self._needs.pop(key, None)
-        if obj is None:
-            return
-        spec = obj["spec"]
-        parent = ("nodes", "", spec.get("nodeName") or "")
-        if plural == "persistentvolumes":
-            claim_ref = spec.get("claimRef") or {}
-            parent = ("persistentvolumeclaims", claim_ref.get("namespace") or "", claim_ref.get("name") or "")
-            self._needs[key] = {
-                ("secrets", reference.namespace or parent[1], reference.name)
-                for reference in find_references("PersistentVolume", obj)
-                if reference.kind == "Secret"
-            }
-        elif plural == "pods" and MIRROR not in (obj["metadata"].get("annotations") or {}):
-            self._needs[key] = objects_of_pod(obj)
-        if parent[2]:
-            self._needed_by[key] = parent
-            self._needs[parent].add(key)
+    def find_pods(self, node: str) -> Iterable[Vertex]:
+        """Returns the pods that are bound to a node."""
 
-    def replace(self, plural: str, objects: Iterable[Object]) -> None:
-        """Replaces all objects of one resource."""
-        for key in [key for key in (*self._needed_by, *self._needs) if key[0] == plural]:
-            self.set(*key, None)
-        for obj in objects:
-            self.set(plural, obj["metadata"].get("namespace", ""), obj["metadata"]["name"], obj)
+    def find_volumes(self, claim: ObjectKey) -> Iterable[Vertex]:
+        """Returns the PVs whose claimRef names a PVC."""
 
-    def needs(self, node: str, wanted: ObjectKey) -> bool:
-        return self._has_path("nodes", "", node, wanted)
 
-    def _has_path(self, plural: str, namespace: str, name: str, wanted: ObjectKey) -> bool:
-        parents = self._needs.get((plural, namespace, name), ())
-        return wanted in parents or any(self._has_path(*parent, wanted) for parent in parents)
+def read_vertex(plural: str, obj: Object) -> Vertex:
+    """Returns the edges of an object. `plural` names its resource."""
+    metadata = obj["metadata"]
+    key = (plural, metadata.get("namespace", ""), metadata["name"])
+    if plural == "persistentvolumes":
+        claim = claim_of_volume(obj)
+        secrets = {
+            ("secrets", reference.namespace or claim[1], reference.name)
+            for reference in find_references("PersistentVolume", obj)
+            if reference.kind == "Secret"
+        }
+        return Vertex(key, claim, secrets)
+    node = ("nodes", "", obj["spec"].get("nodeName") or "")
+    # A kubelet creates mirror pods itself, so their references must not give it access.
+    if plural == "pods" and MIRROR not in (metadata.get("annotations") or {}):
+        return Vertex(key, node, objects_of_pod(obj))
+    return Vertex(key, node)
+
+
+def claim_of_volume(volume: Object) -> ObjectKey:
+    """Returns the PVC in the claimRef of a PV. The name is empty if there is none."""
+    claim_ref = volume["spec"].get("claimRef") or {}
+    return "persistentvolumeclaims", claim_ref.get("namespace") or "", claim_ref.get("name") or ""
+
+
+def _has_path(graph: NodeGraph, node: str, wanted: ObjectKey) -> bool:
+    """Returns whether a node needs an object."""
+    plural = wanted[0]
+    if plural in ("pods", "volumeattachments", "resourceslices", "podcertificaterequests"):
+        vertex = graph.find(wanted)
+        return vertex is not None and vertex.needed_by == ("nodes", "", node)
+
+    claims = []
+    for pod in graph.find_pods(node):
+        if wanted in pod.needs:
+            return True
+        claims += [key for key in pod.needs if key[0] == "persistentvolumeclaims"]
+    if plural in ("persistentvolumes", "secrets"):
+        for claim in sorted(claims):
+            for volume in graph.find_volumes(claim):
+                if wanted == volume.key or wanted in volume.needs:
+                    return True
+    return False
 
 
 class NodeAuthorizer:
     """Authorizes the requests of kubelets. `rules` are those of the ClusterRole system:node."""
 
-    def __init__(self, objects: NodeGraph, rules: list[dict[str, list[str]]]) -> None:
-        self._objects = objects
+    def __init__(self, graph: NodeGraph, rules: list[dict[str, list[str]]]) -> None:
+        self._graph = graph
         self._grants = Grants(rules)
 
     def decide(self, access: AuthorizationRequest) -> Decision:
@@ -91,7 +116,7 @@ class NodeAuthorizer:
             if not access.name:
                 reason = "No Object name found"
             else:
-                is_needed = self._objects.needs(node, (access.resource, access.namespace, access.name))
+                is_needed = _has_path(self._graph, node, (access.resource, access.namespace, access.name))
                 reason = "" if is_needed else f"no relationship found between node '{node}' and this object"
         if reason is None:
             return Decision(self._grants.allows(access))

@@ -20,19 +20,13 @@ from apiserver.server.auth import (
     User,
     kubelet_node_name,
 )
+from apiserver.server.configuration.node_graph import CachedNodeGraph
 from apiserver.server.configuration.stored_index import Lag, StoredIndex
 from apiserver.server.registry import Registry
 
 MODES = get_args(AuthorizationMode)
 RBAC_GROUP = "rbac.authorization.k8s.io"
 ROLES = [(RBAC_GROUP, plural) for plural in ("roles", "clusterroles", "rolebindings", "clusterrolebindings")]
-OBJECTS_OF_NODES = [
-    ("", "pods"),
-    ("", "persistentvolumes"),
-    ("storage.k8s.io", "volumeattachments"),
-    ("resource.k8s.io", "resourceslices"),
-    ("certificates.k8s.io", "podcertificaterequests"),
-]
 
 ALWAYS_DENY = Authorizer(
     allows=lambda access: False,
@@ -43,16 +37,17 @@ ALWAYS_DENY = Authorizer(
 
 def build_authorizer(
     modes: Sequence[str], registry: Registry, rbac_lag: Lag | None
-) -> tuple[Authorizer, list[StoredIndex]]:
+) -> tuple[Authorizer, list[StoredIndex | CachedNodeGraph]]:
     """Returns the union authorizer of the modes, and the indexes that must be started before the first decision."""
     if "AlwaysAllow" in modes:
         return ALWAYS_ALLOW, []
-    indexes: list[StoredIndex] = []
+    indexes: list[StoredIndex | CachedNodeGraph] = []
     authorizers: list[Authorizer] = []
     for mode in modes:
         if mode == "AlwaysDeny":
             authorizers.append(ALWAYS_DENY)
             continue
+        index: StoredIndex | CachedNodeGraph
         if mode == "Node":
             authorizer, index = _build_node_authorizer(registry)
         else:
@@ -81,24 +76,16 @@ def _build_rbac_authorizer(registry: Registry, lag: Lag | None) -> tuple[Authori
     return Authorizer(allows, decide, rules), stored
 
 
-def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, StoredIndex]:
-    objects = auth.NodeGraph()
+def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, CachedNodeGraph]:
+    graph = CachedNodeGraph(registry)
     with using_features(registry.features):
-        authorizer = auth.NodeAuthorizer(objects, auth.read_default_role("system:node"))
-    stored = StoredIndex(registry, objects, OBJECTS_OF_NODES)
-
-    def decide(access: AuthorizationRequest) -> Decision:
-        if kubelet_node_name(access.user) is None:
-            return Decision(False)
-        stored.refresh()
-        return authorizer.decide(access)
-
+        decide = auth.NodeAuthorizer(graph, auth.read_default_role("system:node")).decide
     unknown = ResolvedRules([], "node authorizer does not support user rule resolution", is_incomplete=True)
 
     def rules(user: User, namespace: str) -> ResolvedRules:
         return ResolvedRules([]) if kubelet_node_name(user) is None else unknown
 
-    return Authorizer(lambda access: decide(access).allowed, decide, rules), stored
+    return Authorizer(lambda access: decide(access).allowed, decide, rules), graph
 
 
 def _union(authorizers: Sequence[Authorizer]) -> Authorizer:

@@ -56,6 +56,7 @@ from apiserver.server.http.pipeline import Extension, Interceptor, Pipeline, Ser
 from apiserver.server.http.query import (
     SelectionPredicate,
     collect_query,
+    field_indexer,
     parse_bool,
     parse_number,
     parse_selection,

@@ -130,6 +130,11 @@ def _content(resource: Resource, stored: Stored) -> Object:
     return (as_served(resource, stored) if resource.is_custom else stored).content
 
 
+def field_indexer(resource: Resource, field: str) -> Indexer:
+    """Returns the indexer for one of `resource.field_labels`."""
+    return Indexer((resource, field), partial(_read_field, resource, resource.field_labels[field]))
+
+
 def _read_field(resource: Resource, read: Callable[[Object], str], stored: Stored) -> tuple[str]:
     return (read(_content(resource, stored)),)
 
@@ -146,10 +151,8 @@ def _find_terms(resource: Resource, namespace: str, labels: LabelSelector, field
         terms.append(Term(BY_NAME, (name.encode(),)))
     else:
         for field, is_negated, value in fields.terms:
-            read = resource.field_labels.get(field)
-            if read is not None and not is_negated:
-                indexer = Indexer((resource, field), partial(_read_field, resource, read))
-                terms.append(Term(indexer, (value,)))
+            if field in resource.field_labels and not is_negated:
+                terms.append(Term(field_indexer(resource, field), (value,)))
         for key, operator, values in labels.requirements:
             if operator == IN:
                 terms.append(Term(BY_LABELS, tuple((key, value) for value in values)))

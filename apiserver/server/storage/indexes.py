@@ -357,6 +357,11 @@ class Indexes:
 
     # ---- reading ----
 
+    def covers_objects(self, indexer: Indexer) -> bool:
+        """Returns whether the index exists, and has all objects."""
+        index = self.by_name.get(indexer.name)
+        return index is not None and index.next_key is None
+
     def find_keys(self, terms: Iterable[Term], start: bytes, end: bytes) -> Iterator[bytes]:
         """Returns the sorted keys in [start, end) whose objects may satisfy all terms.
 

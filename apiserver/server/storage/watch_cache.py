@@ -28,7 +28,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from collections import deque
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from itertools import filterfalse, islice
 from operator import attrgetter
 from typing import NamedTuple
@@ -138,6 +138,9 @@ class WatchCache:
         self._prefix = store.prefix.encode()
         # A SortedDict would take five times as many objects, and most caches stay empty.
         self._objects: dict[bytes, Stored] = {}
+        self.last_objects: Mapping[bytes, Stored] = self._objects
+        """The objects by key. With `keeps_last_objects`, they stay between the loss of the store watch and the next list."""
+        self.keeps_last_objects = False
         self._keys: SortedList[bytes] = SortedList()
         self._ring: deque[CacheEvent] = deque()
         self._ring_bytes = 0
@@ -206,6 +209,7 @@ class WatchCache:
         """Starts an unlisted cache from a list. The store watch must not have dropped a later change of its objects."""
         self.store_watch.add(self._prefix, self)
         self.indexes.clear()  # a read may have indexed the empty cache
+        self.last_objects = self._objects
         if items:
             self._objects.update((stored.key, stored) for stored in items)  # an unlisted cache is empty
             self._keys.update(self._objects)
@@ -222,6 +226,8 @@ class WatchCache:
         if self.is_listed:
             self.is_listed = False
             self.watches.terminate_all(expired("The resourceVersion for the provided watch is too old."))
+            if self.keeps_last_objects:
+                self.last_objects = self._objects.copy()
             self._clear()
 
     def restart(self) -> None:
@@ -299,7 +305,7 @@ class WatchCache:
         if namespace:  # the keys of a namespace are adjacent, so they need no index
             terms = [term for term in terms if term.indexer is not BY_NAMESPACE]
         if terms:
-            await self.indexes.cover_objects(terms, self._keep_to_budget)
+            await self.build_indexes(terms)
         if await self._wait_until_fresh(revision):
             # The cache has only the newest state, which equals an older one if this resource has not changed since.
             if not at or self.changed_revision <= at:
@@ -339,6 +345,22 @@ class WatchCache:
         """Returns an object in the cache, which may be slightly behind the store."""
         path = f"{namespace}/{name}" if namespace else name
         return self._objects.get(self._prefix + path.encode())
+
+    def find_last(self, namespace: str, name: str) -> Stored | None:
+        """Works like `find`, but on `last_objects`."""
+        path = f"{namespace}/{name}" if namespace else name
+        return self.last_objects.get(self._prefix + path.encode())
+
+    async def build_indexes(self, terms: Sequence[Term]) -> None:
+        """Builds the indexes of these terms in steps, as far as the limits allow."""
+        await self.indexes.cover_objects(terms, self._keep_to_budget)
+
+    def find_candidates(self, term: Term) -> list[Stored] | None:
+        """Returns the objects that may satisfy a term; None if the cache is unlisted, or the index is not complete."""
+        if not self.is_listed or not self.indexes.covers_objects(term.indexer):
+            return None
+        keys = self.indexes.find_keys([term], self._prefix, prefix_end(self._prefix))
+        return [self._objects[key] for key in keys if key in self._objects]
 
     def known(self, kv: KeyValue) -> Stored | None:
         """Returns this version of the object if it is cached, and so may already be decoded."""

@@ -1,0 +1,172 @@
+"""The Node authorizer reads a node's objects from the watch caches. It must decide as a graph of all objects would."""
+
+from __future__ import annotations
+
+import itertools
+import random
+from collections import defaultdict
+from collections.abc import AsyncIterator
+
+import pytest
+
+from apiserver.config import ApiServerConfig
+from apiserver.objects.meta import Object
+from apiserver.objects.placement.references import MIRROR, ObjectKey, find_references, objects_of_pod
+from apiserver.server import ApiServer
+from apiserver.server.auth import AuthorizationRequest, User
+from apiserver.server.configuration import build_authorizer
+from apiserver.server.storage import Stored, WatchCache, encode_value
+from kvcluster import AsyncCluster
+from tests.apiserver.server.http.conftest import until
+
+NAMES = ("a", "b", "ab")
+"""The names of all nodes and objects, so that the name of a node also occurs in the objects of other nodes."""
+NAMESPACES = ("a", "b")
+GROUPS = {
+    "pods": "",
+    "persistentvolumes": "",
+    "volumeattachments": "storage.k8s.io",
+    "resourceslices": "resource.k8s.io",
+    "podcertificaterequests": "certificates.k8s.io",
+}
+REFERENCED = ("secrets", "configmaps", "persistentvolumeclaims", "serviceaccounts")
+
+
+class World:
+    """A Node authorizer, and objects that are written directly to its store, so that any field can change."""
+
+    def __init__(self, store: AsyncCluster, server: ApiServer) -> None:
+        self.kv = store.client()
+        self.registry = server.registry
+        self.authorizer, (self.graph,) = build_authorizer(["Node"], self.registry)
+        self.objects: dict[ObjectKey, Object] = {}
+
+    async def cache(self, plural: str) -> WatchCache:
+        resource = self.registry.catalog.find(GROUPS[plural], "v1", plural)
+        assert resource is not None
+        return await self.registry.cache(resource)
+
+    async def write(self, key: ObjectKey, spec: Object | None, **metadata: object) -> None:
+        """Writes an object, or deletes it if `spec` is None, and waits until the cache has the change."""
+        plural, namespace, name = key
+        cache = await self.cache(plural)
+        store_key = cache.store.key_prefix(namespace) + name.encode()
+        if spec is None:
+            self.objects.pop(key, None)
+            await self.kv.delete(store_key)
+        else:
+            self.objects[key] = {"metadata": {"namespace": namespace, "name": name, **metadata}, "spec": spec}
+            await self.kv.put(store_key, encode_value(self.objects[key]))
+        await cache.read_page("", None)
+
+    def allows(self, node: str, key: ObjectKey, verb: str = "get") -> bool:
+        user = User(f"system:node:{node}", groups=("system:nodes",))
+        return self.authorizer.allows(
+            AuthorizationRequest(user, verb, GROUPS.get(key[0], ""), *key, selected_node=node)
+        )
+
+
+@pytest.fixture
+async def world() -> AsyncIterator[World]:
+    async with AsyncCluster(members=1) as store:
+        server = ApiServer(ApiServerConfig(), store.client())
+        await server.start()
+        world = World(store, server)
+        await world.graph.start()
+        yield world
+        await world.graph.stop()
+        await server.stop()
+
+
+def find_reachable(objects: dict[ObjectKey, Object], node: str) -> set[ObjectKey]:
+    """The oracle: builds the graph of all objects, and returns those to which a path leads from the node."""
+    edges: defaultdict[ObjectKey, set[ObjectKey]] = defaultdict(set)
+    for key, obj in objects.items():
+        parent = ("nodes", "", obj["spec"].get("nodeName", ""))
+        if key[0] == "persistentvolumes":
+            claim = obj["spec"]["claimRef"]
+            parent = ("persistentvolumeclaims", claim["namespace"], claim["name"])
+            for reference in find_references("PersistentVolume", obj):
+                edges[key].add(("secrets", reference.namespace or claim["namespace"], reference.name))
+        elif key[0] == "pods" and MIRROR not in obj["metadata"]["annotations"]:
+            edges[key] = objects_of_pod(obj)
+        edges[parent].add(key)
+    reached = list(edges["nodes", "", node])
+    for key in reached:
+        reached.extend(edges[key])
+    return set(reached)
+
+
+def generate_spec(plural: str, rng: random.Random) -> Object:
+    def name() -> str:
+        return rng.choice([*NAMES, ""])
+
+    if plural == "persistentvolumes":
+        return {
+            "claimRef": {"namespace": rng.choice(NAMESPACES), "name": name()},
+            "csi": {"nodeStageSecretRef": {"namespace": rng.choice([*NAMESPACES, ""]), "name": name()}},
+        }
+    if plural != "pods":
+        return {"nodeName": name()}
+    volumes = [
+        {"name": "s", "secret": {"secretName": name()}},
+        {"name": "c", "configMap": {"name": name()}},
+        {"name": "p", "persistentVolumeClaim": {"claimName": name()}},
+    ]
+    return {"nodeName": name(), "serviceAccountName": name(), "volumes": volumes}
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_decisions_are_those_of_the_graph_of_all_objects(world: World, seed: int):
+    rng = random.Random(seed)
+    questions = list(itertools.product([*GROUPS, *REFERENCED], [*NAMESPACES, ""], [*NAMES, "a/b"]))
+    allowed_resources = set()
+    for step in range(120):
+        plural = rng.choice([*GROUPS, "pods", "pods", "persistentvolumes"])
+        namespace = rng.choice(NAMESPACES) if plural in ("pods", "podcertificaterequests") else ""
+        spec = generate_spec(plural, rng) if rng.random() < 0.85 else None
+        annotations = {MIRROR: "hash"} if rng.random() < 0.15 else {}
+        await world.write((plural, namespace, rng.choice(NAMES)), spec, annotations=annotations)
+
+        cache = await world.cache(plural)
+        accident = rng.random()
+        if accident < 0.1:
+            cache.reset()  # as if the store watch were lost
+        elif accident < 0.2:
+            cache.indexes.clear()
+
+        for node in NAMES:
+            allowed = {key for key in questions if world.allows(node, key)}
+            assert allowed == find_reachable(world.objects, node), f"step {step}, node {node}"
+            allowed_resources |= {key[0] for key in allowed}
+    assert allowed_resources == {*GROUPS, *REFERENCED}
+
+
+async def test_a_decision_decodes_only_the_pods_of_its_node(world: World, monkeypatch: pytest.MonkeyPatch):
+    for number in range(20):
+        await world.write(("pods", "a", f"p{number}"), {"nodeName": f"n{number}", "serviceAccountName": "robot"})
+    decoded = []
+    decode = Stored.decode
+
+    def record(stored: Stored) -> Object:
+        decoded.append(stored.key.rpartition(b"/")[2])
+        return decode(stored)
+
+    monkeypatch.setattr(Stored, "decode", record)
+
+    assert world.allows("n1", ("pods", "", ""), "list")
+    assert decoded == []
+    assert world.allows("n1", ("serviceaccounts", "a", "robot"))
+    assert decoded == [b"p1"]
+
+
+async def test_a_decision_makes_a_lost_cache_relist_and_build_its_index(world: World):
+    account = ("serviceaccounts", "a", "robot")
+    await world.write(("pods", "a", "web"), {"nodeName": "n1", "serviceAccountName": "robot"})
+    cache = await world.cache("pods")
+    cache.reset()
+    await world.kv.delete(cache.store.key_prefix("a") + b"web")
+
+    assert world.allows("n1", account)
+    await until(lambda: len(cache.indexes) == 1)
+    assert not world.allows("n1", account)

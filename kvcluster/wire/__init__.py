@@ -14,6 +14,7 @@ stream         the state of one stream
 messages       gRPC messages in a stream
 frames         frame constants and encoding
 blocks         HPACK header blocks
+huffman        the Huffman code of HPACK
 compression    gzip for requests
 metadata       gRPC metadata and timeouts
 codes          gRPC status codes

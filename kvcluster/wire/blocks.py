@@ -6,7 +6,7 @@ peer's dynamic table, because every literal is sent as "never indexed"; so a blo
 connection.
 
 A client of the API server sends a new path with most requests, so its blocks cannot be cached. The hpack library would need a
-tenth of the time of a get for such a block. So the table lookups are here, and the library does the Huffman decoding.
+tenth of the time of a get for such a block. So the table lookups are here, and huffman.py decodes the strings.
 
 Upstream: golang.org/x/net/http2/hpack.
 """
@@ -17,10 +17,11 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any, Final
 
-from hpack import Decoder, Encoder, HPACKError
+from hpack import Decoder, Encoder
 
 from kvcluster.support.encoding.varints import encode_varint, read_varint
 from kvcluster.wire.frames import DEFAULT_TABLE_SIZE
+from kvcluster.wire.huffman import decode_huffman
 
 MAX_CACHED_BLOCKS: Final = 64
 """A client repeats about one block for each method that it calls. Beyond the limit, the cache is cleared."""
@@ -32,8 +33,6 @@ FIELD_OVERHEAD_BYTES: Final = 32
 Field = tuple[bytes, bytes]
 _STATIC_TABLE: Final[list[Any]] = [tuple(field) for field in Decoder().decode(bytes(range(0x81, 0xBE)), raw=True)]
 """The 61 fields of RFC 7541, appendix A. The block that is decoded here names each of them by its index."""
-_HUFFMAN: Final = Decoder(max_header_list_size=2**31)
-"""It decodes only literals that are never indexed, so it has no state. BlockDecoder limits their size."""
 
 
 class BlockError(ValueError):
@@ -57,7 +56,7 @@ class BlockDecoder:
         """Returns (headers, whether they may be cached). Raises BlockError."""
         try:
             headers, is_stable = self._decode_fields(block)
-        except (HPACKError, ValueError, IndexError, OverflowError) as error:
+        except (ValueError, IndexError, OverflowError) as error:
             raise BlockError(f"header block: {error}") from error
         if not is_stable:
             self.cache.clear()
@@ -130,9 +129,7 @@ def _read_string(block: bytes, at: int) -> tuple[bytes, int]:
         raise ValueError("a string is cut off")
     if not block[at] & 0x80:
         return block[start:end], end
-    # The library decodes only whole blocks, so the string becomes the value of a literal with the name at index 1.
-    fields: Any = _HUFFMAN.decode(b"\x11" + block[at:end], raw=True)
-    return fields[0][1], end
+    return decode_huffman(block[start:end]), end
 
 
 def _read_integer(block: bytes, at: int, prefix_mask: int) -> tuple[int, int]:

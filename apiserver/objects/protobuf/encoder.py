@@ -23,7 +23,7 @@ from typing import Any
 import orjson
 
 from apiserver.features import RELEASES, current_features
-from apiserver.objects.meta import Object, parse_time
+from apiserver.objects.meta import Object, parse_time, shrink_to_fit
 from apiserver.objects.protobuf.table import WireField, fields_of
 from apiserver.objects.protobuf.wire import BYTES, FIXED64, VARINT, delimited, field_headers, tag_of
 from kvcluster.support.encoding.varints import encode_varint
@@ -33,6 +33,20 @@ Put = Callable[[Any, Chunks], None]
 """A function that appends an encoded field, with its tag, to the chunks: (value, chunks)."""
 Body = Callable[[Any], bytes]
 """A function that encodes a value, without tag and length."""
+
+REPEATED_MESSAGES = frozenset(
+    {
+        "core.v1.ContainerPort",
+        "core.v1.PodCondition",
+        "core.v1.Probe",
+        "core.v1.ProjectedVolumeSource",
+        "core.v1.ResourceRequirements",
+        "core.v1.Toleration",
+    }
+)
+"""The messages that are equal in many pods, because they come from a template, from admission, or from the same second."""
+MAX_MEMOIZED, MAX_MEMOIZED_BYTES = 256, 1024
+"""The number of results that are kept for each such message, and the largest JSON of one. Together they take at most 3 MB."""
 
 
 def encode_message(name: str, obj: Object) -> bytes:
@@ -61,8 +75,11 @@ def writer(name: str) -> Body:
             entries: dict[str, _Entry] = {}
             inlines: list[tuple[int, Body]] = []
             has_inlines = any(field.inline for field in fields)
+            write_message = _writer(entries, inlines if has_inlines else None)
+            if name in REPEATED_MESSAGES:
+                write_message = _memoize(write_message)
             # The encoder is cached before its fields are built, because messages can be recursive.
-            write_message = writers[name] = _writer(entries, inlines if has_inlines else None)
+            writers[name] = write_message
             entries.update((field.name, _entry(field)) for field in fields if not field.inline)
             inlines += [(field.number, writer(field.type)) for field in fields if field.inline]
     return write_message
@@ -99,6 +116,24 @@ def _writer(entries: dict[str, _Entry], inlines: list[tuple[int, Body]] | None) 
         return b"".join(chunks)
 
     return write if inlines is None else write_with_inlines
+
+
+def _memoize(write: Body) -> Body:
+    """Returns an encoder that keeps its results. Their key is the object's JSON, which is much cheaper to produce."""
+    bodies: dict[bytes, bytes] = {}
+
+    def write_once(obj: Object) -> bytes:
+        key = orjson.dumps(obj)
+        body = bodies.get(key)
+        if body is None:
+            body = write(obj)
+            if len(bodies) >= MAX_MEMOIZED:
+                bodies.clear()
+            if len(key) <= MAX_MEMOIZED_BYTES:
+                bodies[shrink_to_fit(key)] = body
+        return body
+
+    return write_once
 
 
 # Fields -------------------------------------------------------------------------------------------------------------

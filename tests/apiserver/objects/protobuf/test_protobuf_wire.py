@@ -35,6 +35,15 @@ def test_encoded_bytes():
     )
 
 
+def test_a_repeated_message_is_encoded_once_until_it_changes():
+    probe = {"periodSeconds": 10}
+    assert encode_message("core.v1.Probe", probe) == b"\x20\x0a"
+    probe["failureThreshold"] = 3
+    changed = encode_message("core.v1.Probe", probe)
+    assert changed == b"\x20\x0a\x30\x03"
+    assert encode_message("core.v1.Probe", probe.copy()) is changed
+
+
 def test_zeros_that_go_always_writes_are_left_out():
     go = b"\x0a\x01c\x12\x00\x80\x01\x00"  # name c, image "", stdin false
     assert decode_message("core.v1.Container", go) == {"name": "c"}

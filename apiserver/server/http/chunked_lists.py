@@ -15,9 +15,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequen
 from typing import NamedTuple, Protocol
 
 from apiserver.objects.meta import offload
-from apiserver.server.http.compression import create_compressor
+from apiserver.server.http.compression import GZIP_HEADER, GzipTrailer, crc32, deflate_chunk
 from apiserver.server.storage import EncodedLines, SharedChunks, Stored, end_of_chunk
-from kvcluster.support.timing import unpatched
 
 CHUNKED_LIST_BYTES = 1024 * 1024
 """The size of the stored objects above which a list is sent in chunks.
@@ -63,14 +62,16 @@ class ChunkedList:
         self._key = key
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
-        async for chunk in self._chunks():
+        yield EncodedLines(0, self._encoding.head, 1)
+        async for chunk, _ in self._chunks():
             yield EncodedLines(0, chunk, 1)
+        yield EncodedLines(0, self._encoding.tail, 1)
 
-    async def _chunks(self) -> AsyncIterator[bytes]:
+    async def _chunks(self) -> AsyncIterator[tuple[bytes, range]]:
+        """Yields the chunks between the head and the tail, each with the positions of its objects."""
         encoding = self._encoding
         items = self._items
         shared = self._shared
-        yield encoding.head
         start = 0
         while start < len(items):
             chunk_and_end = None if shared is None else shared.find((self._key, start))
@@ -80,9 +81,9 @@ class ChunkedList:
                 chunk_and_end = (encoding.separator + chunk if start else chunk), end
                 if shared is not None:
                     shared.put((self._key, start), *chunk_and_end)
-            chunk, start = chunk_and_end
-            yield chunk
-        yield encoding.tail
+            chunk, end = chunk_and_end
+            yield chunk, range(start, end)
+            start = end
 
     def attach(self, sink: _StreamSink) -> None:
         sink.finish()
@@ -95,14 +96,26 @@ class CompressedList(ChunkedList):
     """A ChunkedList that is compressed with gzip at level 1, as in kube-apiserver."""
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
-        compressor = create_compressor()
-        async for chunk in self._chunks():
-            if len(chunk) < THREAD_BYTES:
-                compressed = compressor.compress(chunk)
-            else:
-                compressed = await offload(len(chunk), compressor.compress, chunk)
-            if compressed:
-                yield EncodedLines(0, compressed, 1)
-            else:
-                await unpatched.sleep(0)  # as the writing of a chunk does, so that other requests are served
-        yield EncodedLines(0, compressor.flush(), 1)
+        head, tail = self._encoding.head, self._encoding.tail
+        trailer = GzipTrailer()
+        trailer.add(head)
+        yield EncodedLines(0, GZIP_HEADER + deflate_chunk(head), 1)
+        async for chunk, positions in self._chunks():
+            trailer.add(chunk)
+            yield EncodedLines(0, await self._deflate(chunk, positions), 1)
+        trailer.add(tail)
+        yield EncodedLines(0, deflate_chunk(tail) + trailer.encode(), 1)
+
+    async def _deflate(self, chunk: bytes, positions: range) -> bytes:
+        # The checksum is in the key because a webhook may convert the same objects differently for each reader.
+        shared = self._shared
+        key = None if shared is None else (self._key, positions, crc32(chunk, 0))
+        if shared is not None and (found := shared.find(key)) is not None:
+            return found[0]
+        if len(chunk) < THREAD_BYTES:
+            deflated = deflate_chunk(chunk)
+        else:
+            deflated = await offload(len(chunk), deflate_chunk, chunk)
+        if shared is not None:
+            shared.put(key, deflated, positions.stop)
+        return deflated

@@ -6,6 +6,7 @@ list of pods eight times as fast, and its result is a quarter smaller.
 
 from __future__ import annotations
 
+import struct
 import zlib
 from collections.abc import Callable
 from typing import Protocol
@@ -13,6 +14,10 @@ from typing import Protocol
 LEVEL = 1
 """Upstream's defaultGzipContentEncodingLevel."""
 _GZIP_WBITS = zlib.MAX_WBITS | 16
+GZIP_HEADER = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x04\xff"
+"""The start of a gzip stream: DEFLATE, no name, no time, the fastest level, an unknown system (RFC 1952, 2.3)."""
+_LAST_BLOCK = b"\x03\x00"
+"""An empty DEFLATE block that is marked as the last one (RFC 1951, 3.2.3)."""
 
 
 class Compressor(Protocol):
@@ -20,16 +25,19 @@ class Compressor(Protocol):
 
     def compress(self, data: bytes, /) -> bytes: ...
 
-    def flush(self) -> bytes: ...
+    def flush(self, mode: int = ..., /) -> bytes: ...
 
 
 _compressobj: Callable[[int, int, int], Compressor]
+crc32: Callable[[bytes, int], int]
 try:
     from isal import isal_zlib
 
     _compressobj = isal_zlib.compressobj
+    crc32 = isal_zlib.crc32
 except ImportError:  # it is a dependency only on the processors for which it has wheels
     _compressobj = zlib.compressobj
+    crc32 = zlib.crc32
 
 
 def create_compressor() -> Compressor:
@@ -42,3 +50,27 @@ def compress(*parts: bytes) -> bytes:
     compressed = [compressor.compress(part) for part in parts]
     compressed.append(compressor.flush())
     return b"".join(compressed)
+
+
+def deflate_chunk(chunk: bytes) -> bytes:
+    """Compresses a part of a body without references to other parts, so that responses can share the result.
+
+    A gzip stream consists of GZIP_HEADER, any number of such results, and a GzipTrailer.
+    """
+    compressor = _compressobj(LEVEL, zlib.DEFLATED, -zlib.MAX_WBITS)  # a negative size means no header or trailer
+    return compressor.compress(chunk) + compressor.flush(zlib.Z_SYNC_FLUSH)
+
+
+class GzipTrailer:
+    """The end of a gzip stream, which has the checksum and the size of the uncompressed chunks."""
+
+    def __init__(self) -> None:
+        self._checksum = 0
+        self._size_bytes = 0
+
+    def add(self, chunk: bytes) -> None:
+        self._checksum = crc32(chunk, self._checksum)
+        self._size_bytes += len(chunk)
+
+    def encode(self) -> bytes:
+        return _LAST_BLOCK + struct.pack("<II", self._checksum, self._size_bytes % 2**32)

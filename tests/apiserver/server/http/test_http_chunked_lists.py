@@ -51,6 +51,16 @@ async def test_a_long_list_has_the_same_bytes_as_a_short_one(
             assert long == short
 
 
+@pytest.mark.pure
+async def test_readers_of_the_same_list_share_its_compression(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("apiserver.server.http.responses.CHUNKED_LIST_BYTES", 1)
+    await http.create("a", text="x")
+    for expected_calls in (3, 2):  # the head and the tail are not shared
+        with CountedCalls("apiserver.server.http.compression") as calls:
+            await http.raw("GET", CONFIGMAPS, Accept_Encoding="gzip")
+        assert calls.names.count("deflate_chunk") == expected_calls
+
+
 @pytest.fixture
 async def many(http: Http) -> Http:
     """A server with a list of 24 MB, far more than the buffers of a connection."""

@@ -24,3 +24,17 @@ def test_a_body_in_parts_is_one_gzip_stream(monkeypatch: pytest.MonkeyPatch, hid
 def test_isal_is_used_where_it_is_installed():
     isal_zlib = pytest.importorskip("isal.isal_zlib")
     assert type(compression.create_compressor()) is type(isal_zlib.compressobj())
+
+
+@pytest.mark.parametrize("hides_isal", [False, True])
+def test_chunks_that_are_compressed_separately_form_one_gzip_stream(monkeypatch: pytest.MonkeyPatch, hides_isal: bool):
+    if hides_isal:
+        monkeypatch.setitem(sys.modules, "isal", None)
+    module = runpy.run_path(compression.__file__)
+    chunks = [b"", b"head", Random(1).randbytes(300_000), b"", b"item" * 300_000, b""]
+    stream = compression.GZIP_HEADER
+    trailer = module["GzipTrailer"]()
+    for chunk in chunks:
+        stream += module["deflate_chunk"](chunk)
+        trailer.add(chunk)
+    assert gzip.decompress(stream + trailer.encode()) == b"".join(chunks)

@@ -86,8 +86,7 @@ def parse_selection(resource: Resource, namespace: str, name: str, query: Mappin
             labels = parse_label_selector("")
             fields = FieldSelector(tuple(term for term in fields.terms if term not in own.terms))
     key = (namespace, str(labels), str(fields))
-    matches_fields = None if fields.is_everything else resource.bind_field_selector(fields)
-    selected = resource if any(term.field in resource.field_labels for term in fields.terms) else resource.stored
+    matches_fields = None if fields.is_everything else _bind_fields(resource, fields)
     matches_labels = None if labels.is_everything else labels.matches
     if matches_fields is None and matches_labels is None and not namespace:
         return EVERYTHING._replace(accepts_view=accepts_view)
@@ -102,12 +101,25 @@ def parse_selection(resource: Resource, namespace: str, name: str, query: Mappin
             return True  # the key was enough: the object is not decoded
         if matches_labels is not None and not matches_labels(stored.labels):
             return False
-        return matches_fields is None or matches_fields(_content(selected, stored))
+        return matches_fields is None or matches_fields(stored)
 
     return SelectionPredicate(accepts, key, _find_terms(resource, namespace, labels, fields), accepts_view)
 
 
 EVERYTHING = SelectionPredicate(None, ("", "", ""))
+
+
+def _bind_fields(resource: Resource, fields: FieldSelector) -> Callable[[Stored], bool]:
+    """Returns the predicate of a field selector. Raises BadRequest for a field that this kind does not support."""
+    matches = resource.bind_field_selector(fields)
+    if not any(term.field in resource.field_labels for term in fields.terms):
+        return lambda stored: matches(_content(resource.stored, stored))
+    field, is_negated, value = fields.terms[0]
+    if (
+        len(fields.terms) == 1 and not is_negated
+    ):  # such as a kubelet's selector, whose field the index has read already
+        return lambda stored: _read_field(resource, field, stored) == (value,)
+    return lambda stored: matches(_content(resource, stored))
 
 
 def _matches_view(
@@ -132,10 +144,13 @@ def _content(resource: Resource, stored: Stored) -> Object:
 
 def field_indexer(resource: Resource, field: str) -> Indexer:
     """Returns the indexer for one of `resource.field_labels`."""
-    return Indexer((resource, field), partial(_read_field, resource, resource.field_labels[field]))
+    return Indexer((resource, field), partial(_read_field, resource, field))
 
 
-def _read_field(resource: Resource, read: Callable[[Object], str], stored: Stored) -> tuple[str]:
+def _read_field(resource: Resource, field: str, stored: Stored) -> tuple[str]:
+    read = resource.field_labels[field]
+    if field == "spec.nodeName" and not resource.is_custom:  # after a restart, the kubelets select all pods by it
+        return (stored.read_spec_field(read),)
     return (read(_content(resource, stored)),)
 
 

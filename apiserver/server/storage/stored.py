@@ -132,7 +132,7 @@ class Stored:
 
     __slots__ = (
         "key", "revision", "origin", "message", "spec_message", "_value", "is_checked", "_encoded", "_obj", "_shared",
-        "_labels", "_views", "_metadata_bytes", "__weakref__",
+        "_labels", "_field", "_views", "_metadata_bytes", "__weakref__",
     )  # fmt: skip
 
     def __init__(self, key: bytes, value: bytes, revision: int, origin: Stored | None = None) -> None:
@@ -147,6 +147,7 @@ class Stored:
         self._obj: Object | None = None
         self._shared: Object | None = None
         self._labels: dict[str, str] | None = None
+        self._field: tuple[Callable[[Object], str], str] | None = None  # the last call of `read_spec_field`
         self._views: dict[Hashable, Stored | None] | None = None  # None: equal to this object
         self._metadata_bytes: int | None = None  # the result of `_measure_metadata`
 
@@ -313,6 +314,30 @@ class Stored:
             return 0
         return LABEL_BYTES * len(labels) + len(orjson.dumps(labels))
 
+    def read_spec_field(self, read: Callable[[Object], str]) -> str:
+        """Returns `read(content)`, for a function that needs only the spec.
+
+        The last result is kept, so that a selector does not decode again what its index has decoded.
+        """
+        field = self._field
+        if field is None or field[0] is not read:
+            field = self._field = read, read(self._shared or self._obj or self._decode_spec())
+        return field[1]
+
+    def _decode_spec(self) -> Object:
+        """Returns an object that has at least the spec. The metadata, with its managedFields, is half of a running pod."""
+        value = self.value
+        start = value.find(b',"spec":{')
+        # If the rest is valid JSON, its braces are balanced, and so the spec is at the top level.
+        if start >= 0:
+            with suppress(ValueError):
+                return orjson.loads(b"{" + value[start + 1 :])
+        return self.decode()
+
+    def peek_obj(self) -> Object:
+        """Returns `obj` without keeping it, for a caller that caches its own result."""
+        return self._obj or self.decode()
+
     def peek(self, read: Callable[[Stored], dict[Hashable, None]]) -> dict[Hashable, None]:
         """Returns `read(self)`, and drops the decoded object and the views again if only `read` has needed them."""
         was_decoded = self._obj is not None
@@ -337,7 +362,7 @@ class Stored:
     def drop_decoded(self) -> None:
         """Drops everything but the stored bytes, for objects that are rarely read again."""
         self._encoded = self._obj = self._shared = None
-        self._views = None
+        self._views = self._field = None
         self.message = self.spec_message = None
 
     def view(

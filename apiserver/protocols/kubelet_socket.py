@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Protocol
 
 from apiserver.objects.meta import Object
+from kvcluster.support.process.listening import SocketServer
 from kvcluster.support.process.local_socket import probe_local, serve_local
 from kvcluster.support.process.private_dir import PrivateDir, choose_private_path
 
@@ -72,7 +73,7 @@ class KubeletSocket:
     def __init__(self) -> None:
         self._build: Callable[[], ConnectionServer] | None = None
         self._server: ConnectionServer | None = None
-        self._listener: asyncio.Server | None = None
+        self._listener: SocketServer | None = None
         self._directory_path = choose_private_path()
         self._directory: PrivateDir | None = None
 

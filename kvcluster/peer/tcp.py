@@ -58,7 +58,7 @@ from kvcluster.peer.protocol import (
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
 from kvcluster.peer.snapshots import BEGIN, CHUNK, SnapshotAcceptor, SnapshotSender
 from kvcluster.raft import Message
-from kvcluster.support.process.listening import close_servers, start_server
+from kvcluster.support.process.listening import SocketServer, close_servers, start_server
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.histogram import NETWORK_BUCKETS_S, Histogram
 
@@ -158,7 +158,7 @@ class TcpPeerTransport:
         self.lost_links: Counter[int] = Counter()
         self.round_trips: dict[int, Histogram] = {}
         self._links: dict[int, _Link] = {}
-        self._servers: list[asyncio.Server] = []
+        self._servers: list[SocketServer] = []
         self._incoming: dict[_Incoming, None] = {}
         self.update_links()
 

@@ -9,7 +9,6 @@ Upstream: server/embed/serve.go, and stopServers in server/embed/etcd.go.
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import socket
 import stat
@@ -29,7 +28,9 @@ from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.support.process.listening import (
     BACKLOG,
     HAS_UNIX_SOCKETS,
+    Acceptor,
     PeerCredFilter,
+    SocketServer,
     close_servers,
     is_unix_socket,
     listen_tcp,
@@ -37,12 +38,8 @@ from kvcluster.support.process.listening import (
     start_server,
 )
 from kvcluster.support.process.paced_tls import PacedTls
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.security.tls import ReloadingTls
-from kvcluster.support.timing import unpatched
 from kvcluster.wire import CallCounts, Methods, ServerBacklog, ServerIntake, WireLimits
-
-log = logging.getLogger(__name__)
 
 MAX_SOCKET_PATH_BYTES = 107
 """Maximum length of a Unix socket's path on Linux; 103 on macOS."""
@@ -55,8 +52,6 @@ A window cannot be taken back, so each connection can send this much beyond the 
 """
 TLS_HANDSHAKE = b"\x16"
 """The first byte of every TLS connection (RFC 8446, 5.1)."""
-ACCEPT_BACKOFF_S = 1.0
-"""The backoff after a failed accept, as in asyncio. Without it, a lack of file descriptors would be a busy loop."""
 SHUTDOWN_GRACE_S = 0.5
 """How long a stopping port waits for clients to read the pending output.
 
@@ -146,58 +141,23 @@ def _refresh_and_build(tls: ReloadingTls, factory: Callable[[], asyncio.BaseProt
     return factory()
 
 
-class MixedServer:
-    """Accepts TLS and plaintext connections on one socket, and tells them apart by the first byte (like cmux)."""
+async def _connect_mixed(factory: Callable[[], asyncio.BaseProtocol], context: Any, accepted: socket.socket) -> None:
+    """Hands a TLS or plaintext connection to its protocol. The first byte tells them apart, as in cmux.
 
-    def __init__(self, listening: socket.socket, factory: Callable[[], asyncio.BaseProtocol], context: Any) -> None:
-        """Starts accepting connections. `context` is the ssl.SSLContext."""
-        self._listening = listening
-        self._factory = factory
-        self._context = context
-        self._loop = asyncio.get_running_loop()
-        self._tasks = Tasks()
-        self._tasks.start(self._accept())
-
-    def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        self._listening.close()
-
-    async def _accept(self) -> None:
-        while True:
-            try:
-                accepted, _ = await self._loop.sock_accept(self._listening)
-            except OSError as error:  # too many open files: some may be closed soon
-                log.warning("cannot accept a connection: %s", error.strerror)
-                await unpatched.sleep(ACCEPT_BACKOFF_S)
-                continue
-            self._tasks.start(self._serve(accepted))
-
-    async def _serve(self, accepted: socket.socket) -> None:
-        """Hands the connection to its protocol, after the TLS handshake if there is one."""
-        try:
-            if await self._peek(accepted) == TLS_HANDSHAKE:
-                await self._loop.connect_accepted_socket(partial(PacedTls, self._factory), accepted, ssl=self._context)
-            else:
-                await self._loop.connect_accepted_socket(self._factory, accepted)
-        except (OSError, TimeoutError) as error:  # ssl.SSLError is an OSError
-            log.debug("lost a new connection: %s", error)
-            accepted.close()
-        except asyncio.CancelledError:
-            accepted.close()
-            raise
-
-    async def _peek(self, accepted: socket.socket) -> bytes:
-        """Returns the first byte without consuming it. Raises TimeoutError or OSError."""
-        accepted.setblocking(False)
-        readable = asyncio.Event()
-        self._loop.add_reader(accepted, readable.set)
-        try:
-            async with asyncio.timeout(SNIFF_S):
-                await readable.wait()
-        finally:
-            self._loop.remove_reader(accepted)
-        return accepted.recv(1, socket.MSG_PEEK)
+    `context` is the ssl.SSLContext. Raises TimeoutError or OSError.
+    """
+    loop = asyncio.get_running_loop()
+    readable = asyncio.Event()
+    loop.add_reader(accepted, readable.set)
+    try:
+        async with asyncio.timeout(SNIFF_S):
+            await readable.wait()
+    finally:
+        loop.remove_reader(accepted)
+    if accepted.recv(1, socket.MSG_PEEK) == TLS_HANDSHAKE:
+        await loop.connect_accepted_socket(partial(PacedTls, factory), accepted, ssl=context)
+    else:
+        await loop.connect_accepted_socket(factory, accepted)
 
 
 class ClientListener:
@@ -252,9 +212,9 @@ class ClientListener:
             limits = replace(limits, max_concurrent_streams=max_concurrent_streams)
         self._tls = tls
         self.port = ClientPort(driver, methods, self._http1, limits, keepalive, backlog, intake, calls)
-        self._servers: list[asyncio.Server] = []
-        self._metrics_servers: list[asyncio.Server] = []
-        self._mixed_servers: list[MixedServer] = []
+        self._servers: list[SocketServer] = []
+        self._metrics_servers: list[SocketServer] = []
+        self._mixed_servers: list[Acceptor] = []
         self._socket_paths: list[str] = []
         driver.on_tick.append(self._tick)
 
@@ -266,7 +226,7 @@ class ClientListener:
         """Serves a listening socket and returns its URL. With both `is_tls` and `is_plain` it accepts both protocols."""
         if is_tls and is_plain and self._tls is not None:
             factory = partial(_refresh_and_build, self._tls, self.port)
-            self._mixed_servers.append(MixedServer(listening, factory, self._tls.context))
+            self._mixed_servers.append(Acceptor(listening, partial(_connect_mixed, factory, self._tls.context)))
             return url_of(listening, "https")
         return await self._serve(self.port, listening, is_tls, self._servers)
 
@@ -281,7 +241,7 @@ class ClientListener:
         factory: Callable[[], asyncio.BaseProtocol],
         listening: socket.socket,
         is_tls: bool,
-        servers: list[asyncio.Server],
+        servers: list[SocketServer],
     ) -> str:
         """Serves a socket, adds its server to `servers`, and returns its URL."""
         url = url_of(listening, "https" if is_tls else "http")

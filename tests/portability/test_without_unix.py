@@ -136,7 +136,9 @@ class Echo(asyncio.Protocol):
 async def test_the_substitute_for_a_unix_socket_requires_its_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(local_socket, "HAS_UNIX_SOCKETS", False)
     loop, path = asyncio.get_running_loop(), tmp_path / "kubelet.sock"
-    async with await local_socket.serve_local(Echo, path) as server:
+    server = await local_socket.serve_local(Echo, path)
+    assert isinstance(server, asyncio.Server)
+    async with server:
         assert path.stat().st_mode & 0o777 == 0o600
         with await local_socket.connect_local(str(path)) as connection:
             await loop.sock_sendall(connection, b"hello")

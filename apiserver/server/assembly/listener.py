@@ -24,7 +24,7 @@ from apiserver.server.assembly.identity import ADMIN_GROUPS, ADMIN_NAME, Credent
 from apiserver.server.assembly.initial_objects import ServerNetwork
 from apiserver.server.assembly.ports import Port, bind_port
 from apiserver.server.http import Pipeline, PipelineSwitch
-from kvcluster.support.process.listening import serve_tcp
+from kvcluster.support.process.listening import SocketServer, serve_tcp
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
 
@@ -179,7 +179,7 @@ class Listener:
             raise
         return port
 
-    async def _start_server(self, tls: ApiServerTls | None, listening: socket.socket) -> asyncio.Server:
+    async def _start_server(self, tls: ApiServerTls | None, listening: socket.socket) -> SocketServer:
         context = None if tls is None else tls.context
         # The features are for the connections, which encode outside the pipeline.
         with using_features(self.switch.pipeline.registry.features):

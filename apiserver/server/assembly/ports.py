@@ -11,7 +11,7 @@ import socket
 import sys
 from collections.abc import Awaitable, Callable
 
-from kvcluster.support.process.listening import BACKLOG, close_servers, listen_tcp
+from kvcluster.support.process.listening import BACKLOG, SocketServer, close_servers, listen_tcp
 
 CAN_REFUSE = sys.platform == "linux"
 
@@ -35,10 +35,10 @@ class Port:
         serve: Starts a server on a socket.
     """
 
-    def __init__(self, listening: socket.socket, serve: Callable[[socket.socket], Awaitable[asyncio.Server]]) -> None:
+    def __init__(self, listening: socket.socket, serve: Callable[[socket.socket], Awaitable[SocketServer]]) -> None:
         self._socket = listening
         self._serve = serve
-        self._server: asyncio.Server | None = None
+        self._server: SocketServer | None = None
         self._reopening: asyncio.Task[None] | None = None
         self._is_paused = False
         self.is_closed = False

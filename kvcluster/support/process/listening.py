@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import logging
 import os
 import re
 import socket
 import struct
 import sys
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from kvcluster.support.process.paced_tls import PacedTls
 from kvcluster.support.timing import unpatched
+
+log = logging.getLogger(__name__)
 
 HAS_UNIX_SOCKETS = hasattr(socket, "AF_UNIX")
 BACKLOG = 1024
@@ -24,6 +27,8 @@ BACKLOG = 1024
 Pass it to every asyncio function that creates a server: each calls `listen` again, by default with 100. The value lets a
 thousand clients reconnect at once.
 """
+ACCEPT_BACKOFF_S = 1.0
+"""The backoff after a failed accept, as in asyncio. Without it, a lack of file descriptors would be a busy loop."""
 UNSENT_BYTES = 128 * 1024
 """The limit on unsent bytes in the kernel per connection (TCP_NOTSENT_LOWAT).
 
@@ -77,13 +82,80 @@ def _enable_keepalive(listening: socket.socket) -> None:
                 listening.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
+class Acceptor:
+    """Accepts all waiting connections of a socket in each turn of the event loop, until it is closed.
+
+    uvloop's servers accept only one (findings/uvloop-accepts-one-connection-per-turn.sh). If a turn takes 20 ms, the last of
+    500 clients would wait 10 s, which is client-go's timeout for a TLS handshake.
+
+    Args:
+        listening: The socket, which the acceptor owns from now on.
+        connect: Hands a connection to its protocol. If it fails or is cancelled, the connection is closed.
+    """
+
+    def __init__(
+        self, listening: socket.socket, connect: Callable[[socket.socket], Coroutine[Any, Any, object]]
+    ) -> None:
+        self._listening = listening
+        self._connect = connect
+        self._loop = asyncio.get_running_loop()
+        self._connecting: dict[asyncio.Task[object], socket.socket] = {}
+        self._backoff: asyncio.TimerHandle | None = None
+        listening.setblocking(False)
+        listening.listen(BACKLOG)
+        self._resume()
+
+    def close(self) -> None:
+        """Closes the socket, and the connections that have not reached their protocol. Idempotent."""
+        if self._backoff is not None:
+            self._backoff.cancel()
+        if self._listening.fileno() >= 0:
+            self._loop.remove_reader(self._listening.fileno())
+            self._listening.close()
+        for task in self._connecting:
+            task.cancel()
+
+    def _resume(self) -> None:
+        self._loop.add_reader(self._listening.fileno(), self._accept)
+
+    def _accept(self) -> None:
+        for _ in range(BACKLOG):
+            try:
+                accepted, _ = self._listening.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                return
+            except OSError as error:  # too many open files: some may be closed soon
+                log.warning("cannot accept a connection: %s", error.strerror)
+                self._loop.remove_reader(self._listening.fileno())
+                self._backoff = self._loop.call_later(ACCEPT_BACKOFF_S, self._resume)
+                return
+            accepted.setblocking(False)
+            task = self._loop.create_task(self._connect(accepted))
+            self._connecting[task] = accepted
+            task.add_done_callback(self._on_connect_done)
+
+    def _on_connect_done(self, task: asyncio.Task[object]) -> None:
+        accepted = self._connecting.pop(task)
+        if task.cancelled():
+            accepted.close()
+        elif (error := task.exception()) is not None:
+            accepted.close()
+            if not isinstance(error, OSError):  # timeouts and the errors of TLS are OSErrors
+                raise error
+            log.debug("lost a new connection: %s", error)
+
+
+SocketServer = asyncio.Server | Acceptor
+"""What serves a listening socket until `close`."""
+
+
 async def serve_tcp(
     build: Callable[[], asyncio.BaseProtocol],
     listening: socket.socket,
     tls: Any = None,
     *,
     handshake_s: float | None = None,
-) -> asyncio.Server:
+) -> SocketServer:
     """Accepts connections until the returned server is closed.
 
     Args:
@@ -104,12 +176,15 @@ async def start_server(
     build: Callable[[], asyncio.BaseProtocol],
     listening: socket.socket,
     **options: Any,
-) -> asyncio.Server:
+) -> SocketServer:
     """Serves a listening socket with `loop.create_server` or `loop.create_unix_server`, and closes it on a cancellation.
 
     Those functions yield to the loop after they have begun to accept. If they are cancelled there, they leave a server
-    that nobody can close.
+    that nobody can close. On uvloop, an `Acceptor` takes their place.
     """
+    loop = asyncio.get_running_loop()
+    if not isinstance(loop, asyncio.BaseEventLoop):
+        return Acceptor(listening, partial(loop.connect_accepted_socket, build, **options))
     server = await create(build, sock=listening, backlog=BACKLOG, start_serving=False, **options)
     try:
         await server.start_serving()
@@ -119,7 +194,7 @@ async def start_server(
     return server
 
 
-async def close_servers(servers: Sequence[asyncio.Server]) -> None:
+async def close_servers(servers: Sequence[SocketServer]) -> None:
     """Closes servers. A connection without TLS that they have accepted has reached its protocol when this returns.
 
     asyncio sets up an accepted connection over the next two turns of the loop. If the server is closed in between, that
@@ -129,8 +204,9 @@ async def close_servers(servers: Sequence[asyncio.Server]) -> None:
     try:
         if servers and isinstance(loop, asyncio.SelectorEventLoop):
             for server in servers:
-                for listening in server.sockets:
-                    loop.remove_reader(listening.fileno())
+                if isinstance(server, asyncio.Server):
+                    for listening in server.sockets:
+                        loop.remove_reader(listening.fileno())
             await unpatched.sleep(0)
             await unpatched.sleep(0)
     finally:

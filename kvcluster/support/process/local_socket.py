@@ -14,7 +14,14 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from kvcluster.support.process.listening import BACKLOG, HAS_UNIX_SOCKETS, PeerCredFilter, listen_tcp, serve_tcp
+from kvcluster.support.process.listening import (
+    BACKLOG,
+    HAS_UNIX_SOCKETS,
+    PeerCredFilter,
+    SocketServer,
+    listen_tcp,
+    serve_tcp,
+)
 from kvcluster.support.process.private_dir import write_private_file
 from kvcluster.support.process.user_files import read_file
 
@@ -23,7 +30,7 @@ _PORT_BYTES = 2
 _TOKEN_BYTES = 32
 
 
-async def serve_local(build: Callable[[], asyncio.BaseProtocol], path: Path) -> asyncio.Server:
+async def serve_local(build: Callable[[], asyncio.BaseProtocol], path: Path) -> SocketServer:
     """Accepts connections until the returned server is closed.
 
     Args:

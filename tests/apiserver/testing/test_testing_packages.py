@@ -84,6 +84,7 @@ def test_a_chart_needs_helm(chart: Path, helm: Path, monkeypatch: pytest.MonkeyP
         LocalCluster(install=chart)
 
 
+@pytest.mark.integration  # `make test` does not install Helm
 @pytest.mark.skipif(not shutil.which("helm"), reason="needs helm")
 def test_the_real_helm_renders_a_directory_and_an_archive(kube: LocalCluster, chart: Path):
     with tarfile.open(chart.with_suffix(".tgz"), "w:gz") as archive:

@@ -143,6 +143,14 @@ def test_the_tutorial_about_load_tests(tmp_path: Path):
     assert (tmp_path / "knee.png").read_bytes().startswith(b"\x89PNG")
 
 
+def test_the_load_test_of_an_operator_that_writes(tmp_path: Path):
+    """On a busy host, the run may be inconclusive (exit code 3)."""
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+    command = snippets("load-reference.md", "sh").rstrip()
+    smaller = command.replace("--objects 500 --rate 50", "--objects 5 --rate 5 --duration 1s")
+    assert "reaction_p50_ms" in run(tmp_path, "sh", "-ec", f"{smaller} || [ $? = 3 ]")
+
+
 @pytest.mark.parametrize(
     "heading", ["A fake cluster in tests", "A three-member store on a laptop", "Load tests of watches"]
 )

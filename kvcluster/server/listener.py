@@ -214,7 +214,6 @@ class ClientListener:
         self.port = ClientPort(driver, methods, self._http1, limits, keepalive, backlog, intake, calls)
         self._servers: list[SocketServer] = []
         self._metrics_servers: list[SocketServer] = []
-        self._mixed_servers: list[Acceptor] = []
         self._socket_paths: list[str] = []
         driver.on_tick.append(self._tick)
 
@@ -226,7 +225,7 @@ class ClientListener:
         """Serves a listening socket and returns its URL. With both `is_tls` and `is_plain` it accepts both protocols."""
         if is_tls and is_plain and self._tls is not None:
             factory = partial(_refresh_and_build, self._tls, self.port)
-            self._mixed_servers.append(Acceptor(listening, partial(_connect_mixed, factory, self._tls.context)))
+            self._servers.append(Acceptor(listening, partial(_connect_mixed, factory, self._tls.context)))
             return url_of(listening, "https")
         return await self._serve(self.port, listening, is_tls, self._servers)
 
@@ -275,8 +274,6 @@ class ClientListener:
         """Makes the client URLs refuse new connections. As in etcd, the URLs for metrics stay open. Idempotent."""
         while self._socket_paths:  # before closing the sockets, because another server may use the path after that
             remove_file(self._socket_paths.pop())
-        while self._mixed_servers:
-            self._mixed_servers.pop().close()
         servers, self._servers = self._servers, []
         await close_servers(servers)
 

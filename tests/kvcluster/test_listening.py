@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import errno
 import socket
+import ssl
 from contextlib import ExitStack, closing
 
 import pytest
 import uvloop
 
-from kvcluster.support.process.listening import Acceptor, listen_tcp, serve_tcp
+from kvcluster.support.process.listening import Acceptor, close_servers, listen_tcp, serve_tcp
 from tests.waiting import WAIT_S
 
 CLIENTS = 100
@@ -41,22 +42,54 @@ def test_waiting_clients_do_not_each_need_a_turn_of_the_loop(new_loop):
         assert runner.run(count_turns()) < 10
 
 
+@pytest.mark.parametrize("is_tls", [False, True], ids=["plain", "tls"])
+@pytest.mark.parametrize("turns", range(6))
+def test_a_server_that_closes_while_a_client_connects_leaves_no_protocol_behind(turns: int, is_tls: bool):
+    transports = []
+
+    class Recorder(asyncio.Protocol):
+        def connection_made(self, transport) -> None:
+            transports.append(transport)
+
+        def connection_lost(self, error) -> None:
+            transports.clear()
+
+    async def run_turns(count: int) -> None:
+        for _ in range(count):
+            await asyncio.sleep(0)
+
+    async def connect_and_close() -> None:
+        listening = listen_tcp("127.0.0.1", 0)
+        with socket.create_connection(listening.getsockname()):
+            server = await serve_tcp(Recorder, listening, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER) if is_tls else None)
+            await run_turns(turns)
+            async with asyncio.timeout(WAIT_S):
+                await close_servers([server])
+            for transport in transports:
+                transport.abort()
+            await run_turns(10)
+            assert not transports
+
+    uvloop.run(connect_and_close())
+
+
 async def test_an_acceptor_survives_a_lack_of_files_and_closes_unfinished_connections(monkeypatch: pytest.MonkeyPatch):
     def fail_once(listening: socket.socket) -> None:
         monkeypatch.setattr(socket.socket, "accept", accept)
         raise OSError(errno.EMFILE, "Too many open files")
 
-    async def connect_forever(accepted: socket.socket) -> None:
+    async def wait_for_client(accepted: socket.socket) -> None:
         accepted.send(b"!")
-        await asyncio.Future()
+        await asyncio.get_running_loop().sock_recv(accepted, 1)
+        raise ConnectionResetError
 
     accept = socket.socket.accept
     monkeypatch.setattr(socket.socket, "accept", fail_once)
     monkeypatch.setattr("kvcluster.support.process.listening.ACCEPT_BACKOFF_S", 0)
     listening = listen_tcp("127.0.0.1", 0)
     reader, writer = await asyncio.open_connection(*listening.getsockname())
-    with closing(writer), closing(Acceptor(listening, connect_forever)) as acceptor:
+    with closing(writer), closing(Acceptor(listening, wait_for_client)) as acceptor:
         async with asyncio.timeout(WAIT_S):
             assert await reader.read(1) == b"!"
-            acceptor.close()
+            await close_servers([acceptor])
             assert await reader.read() == b""

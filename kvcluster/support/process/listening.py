@@ -90,7 +90,7 @@ class Acceptor:
 
     Args:
         listening: The socket, which the acceptor owns from now on.
-        connect: Hands a connection to its protocol. If it fails or is cancelled, the connection is closed.
+        connect: Hands a connection to its protocol. It must end once the peer is gone. If it fails, the connection is closed.
     """
 
     def __init__(
@@ -106,14 +106,21 @@ class Acceptor:
         self._resume()
 
     def close(self) -> None:
-        """Closes the socket, and the connections that have not reached their protocol. Idempotent."""
+        """Closes the socket, and shuts down the connections that are still being set up. Idempotent."""
         if self._backoff is not None:
             self._backoff.cancel()
         if self._listening.fileno() >= 0:
             self._loop.remove_reader(self._listening.fileno())
             self._listening.close()
-        for task in self._connecting:
-            task.cancel()
+        # If its task were cancelled instead, uvloop could call a protocol's `connection_made`, but never `connection_lost`.
+        for accepted in self._connecting.values():
+            with suppress(OSError):  # already disconnected
+                accepted.shutdown(socket.SHUT_RDWR)
+
+    async def wait_closed(self) -> None:
+        """Waits after `close` until each accepted connection has reached its protocol or has failed."""
+        if self._connecting:
+            await asyncio.wait(self._connecting)
 
     def _resume(self) -> None:
         self._loop.add_reader(self._listening.fileno(), self._accept)
@@ -212,6 +219,9 @@ async def close_servers(servers: Sequence[SocketServer]) -> None:
     finally:
         for server in servers:
             server.close()
+    for server in servers:
+        if isinstance(server, Acceptor):
+            await server.wait_closed()
 
 
 def acknowledged_bytes(transport: asyncio.BaseTransport) -> int:

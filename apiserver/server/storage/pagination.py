@@ -43,7 +43,8 @@ class SharedChunks:
         return self._chunks.get(key)
 
     def put(self, key: Hashable, chunk: bytes, end: int) -> None:
-        if len(chunk) <= self._capacity_bytes:
+        """Keeps a chunk if there is room. Readers that have encoded it at the same time use that room only once."""
+        if key not in self._chunks and len(chunk) <= self._capacity_bytes:
             self._capacity_bytes -= len(chunk)
             self._chunks[key] = (chunk, end)
 

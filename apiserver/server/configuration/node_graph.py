@@ -70,9 +70,8 @@ class CachedNodeGraph:
         if stored is None:
             return None
         vertex = self._read_vertex(plural, stored)
-        return (
-            vertex if vertex.key == key else None
-        )  # the name "default/web" without a namespace has the same store key
+        # The name "default/web" without a namespace has the same store key as "web" in "default".
+        return vertex if vertex.key == key else None
 
     def find_pods(self, node: str) -> Iterator[auth.Vertex]:
         if self._by_node is not None:

@@ -115,9 +115,8 @@ def _bind_fields(resource: Resource, fields: FieldSelector) -> Callable[[Stored]
     if not any(term.field in resource.field_labels for term in fields.terms):
         return lambda stored: matches(_content(resource.stored, stored))
     field, is_negated, value = fields.terms[0]
-    if (
-        len(fields.terms) == 1 and not is_negated
-    ):  # such as a kubelet's selector, whose field the index has read already
+    # A kubelet's selector has this form, and the index has already read its field.
+    if len(fields.terms) == 1 and not is_negated:
         return lambda stored: _read_field(resource, field, stored) == (value,)
     return lambda stored: matches(_content(resource, stored))
 

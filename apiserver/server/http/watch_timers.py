@@ -5,8 +5,9 @@ Upstream: apiserver/pkg/endpoints/handlers/get.go, and cacheWatcher.nextBookmark
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from random import Random
+from typing import Protocol
 
 from apiserver.server.http.query import parse_number
 from kvcluster.support.timing.timers import TimerClock, TimerHandle
@@ -29,6 +30,14 @@ def choose_timeout_s(query: Mapping[str, str], jitter: Random) -> float:
     return float(min(max(timeout_s, 0), MAX_TIMEOUT_S))
 
 
+class TimedWatch(Protocol):
+    """The watch of a `WatchTimer`. Both methods may cancel the timer."""
+
+    def send_bookmark(self) -> None: ...
+
+    def time_out(self) -> None: ...
+
+
 class WatchTimer:
     """Times the bookmarks and the end of one watch on one clock. The timeout begins when the timer is created."""
 
@@ -41,27 +50,27 @@ class WatchTimer:
         self._deadline_s = self._ticked_s + timeout_s
         self._handle: TimerHandle | None = None
 
-    def start(self, send_bookmark: Callable[[], None], time_out: Callable[[], None]) -> None:
-        """Calls `send_bookmark` for each bookmark, and finally `time_out`. Both may call `cancel`."""
+    def start(self, watch: TimedWatch) -> None:
+        """Sets the timer for the next bookmark, or else for the timeout."""
         due_s = self._deadline_s
         last_bookmark_s = self._deadline_s - LAST_BOOKMARK_S
         if self._wants_bookmarks and self._ticked_s < last_bookmark_s:
             due_s = min(self._ticked_s + BOOKMARK_S, last_bookmark_s)
         delay_s = due_s - self._clock.monotonic_s()
-        self._handle = self._clock.call_later(delay_s, self._tick, due_s, send_bookmark, time_out)
+        self._handle = self._clock.call_later(delay_s, self._tick, due_s, watch)
 
-    def _tick(self, due_s: float, send_bookmark: Callable[[], None], time_out: Callable[[], None]) -> None:
+    def _tick(self, due_s: float, watch: TimedWatch) -> None:
         # uvloop can run a timer a millisecond early. After an `advance`, a timer can be hours late.
         self._ticked_s = max(self._clock.monotonic_s(), due_s)
         if self._ticked_s < self._deadline_s:
-            self.start(send_bookmark, time_out)
-            send_bookmark()
+            self.start(watch)
+            watch.send_bookmark()
             return
         is_bookmark_due = due_s < self._deadline_s
         is_bookmark_outdated = self._ticked_s > self._deadline_s + LAST_BOOKMARK_S
         if self._wants_bookmarks and (is_bookmark_due or is_bookmark_outdated):
-            send_bookmark()
-        time_out()
+            watch.send_bookmark()
+        watch.time_out()
 
     def cancel(self) -> None:
         """Stops the timer. It is idempotent."""

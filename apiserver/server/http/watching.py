@@ -146,7 +146,7 @@ class WatchBodyStream:
             return
         if self._sink is None:
             for timer in self.timers:
-                timer.start(self._send_bookmark, self._time_out)
+                timer.start(self)
         self._sink = sink
         if self._backlog_task is not None:
             return  # the task sends its next chunk to the new sink
@@ -178,7 +178,7 @@ class WatchBodyStream:
 
     # ---- bookmarks and timeout ----
 
-    def _send_bookmark(self) -> None:
+    def send_bookmark(self) -> None:
         # A bookmark says that the client has all changes up to its revision, so it must not overtake any of them.
         self.subscriber.group.flush()
         if self._is_closed or self._backlog_task is not None:
@@ -190,7 +190,7 @@ class WatchBodyStream:
         if not self._sink.deliver(EncodedLines(revision, line, 0)):
             self._end()
 
-    def _time_out(self) -> None:
+    def time_out(self) -> None:
         self.subscriber.group.flush()  # the changes that wait for the group's batching delay
         if not self._is_closed:  # the client may have been too slow for them
             self._end()
@@ -367,7 +367,7 @@ async def open_watch(
     except StatusError as error:
         return Response(200, headers, encode_error(error, format), is_upgradable=True)
     clocks = _choose_clocks(registry, request)
-    timers = [WatchTimer(clock, timeout_s, wants_bookmarks=wants_bookmarks) for clock in clocks]
+    timers = tuple(WatchTimer(clock, timeout_s, wants_bookmarks=wants_bookmarks) for clock in clocks)
     watch = WatchBodyStream(
         cache, resource, format, subscriber, page=page, sends_initial_events_end=marks_end and wants_bookmarks,
         timers=timers, lag=request.lag,

@@ -62,10 +62,10 @@ PAUSE_PER_FRAME_S = 0.0005
 Only a huge header block is charged so much, because it cannot be decoded in parts. The pause is about three times the work.
 Other clients need several turns of the event loop for a request, and would otherwise wait for such a block in each of them.
 """
-SMALL_PIECE_BYTES = 4096
-"""Output whose pieces are at most this large on average is joined, because TLS makes a record of each piece.
+EARLY_WRITE_PIECES = 200
+"""The headers and payloads of one event for each of a connection's 100 streams. They are written before the turn ends.
 
-A record costs both sides more than a copy of this size does. The frames of a large response are larger, and are not copied.
+The client then decodes them while the server delivers the event to its other connections.
 """
 LARGE_CHUNK_BYTES = 64 * 1024
 """After a chunk of this size, the other streams of its connection take turns. Smaller ones cost less than a turn does.
@@ -187,6 +187,7 @@ class Http2Connection(asyncio.Protocol):
 
     Attributes:
         transport: The TLS transport; None after the connection is lost.
+        is_flush_scheduled: Whether the connection writes to its socket at the end of this turn of the event loop.
         closed: Done when the connection is lost, and the requests of its streams have ended.
     """
 
@@ -202,7 +203,7 @@ class Http2Connection(asyncio.Protocol):
         self._connections = connections
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_going_away = False
-        self._is_flush_scheduled = False
+        self.is_flush_scheduled = False
         self._has_large_chunk = False
         """Whether a stream has written a large chunk in this turn of the event loop."""
         self._turn = asyncio.Lock()
@@ -257,22 +258,20 @@ class Http2Connection(asyncio.Protocol):
             self.data_received(b"")
 
     def _schedule_flush(self) -> None:
-        if not self._is_flush_scheduled:
-            self._is_flush_scheduled = True
+        if not self.is_flush_scheduled:
+            self.is_flush_scheduled = True
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        self._is_flush_scheduled = False
+        self.is_flush_scheduled = False
         self._has_large_chunk = False
+        self.write_output()
+
+    def write_output(self) -> None:
+        """Passes the pending frames to the socket."""
         # While the socket is full, frames stay in the outbox, which limits them.
-        if self.transport is None or self.transport.is_closing() or not self.http2.outbox.is_writable:
-            return
-        data_bytes = self.http2.outbox.data_bytes
-        pieces = self.http2.take_output()
-        if data_bytes <= len(pieces) * SMALL_PIECE_BYTES:
-            self.transport.write(b"".join(pieces))
-        else:
-            self.transport.writelines(pieces)
+        if self.transport is not None and not self.transport.is_closing() and self.http2.outbox.is_writable:
+            self.transport.writelines(self.http2.take_output())
 
     def pause_writing(self) -> None:
         self._is_socket_full = True
@@ -652,9 +651,13 @@ class Http2Channel:
         return len(data)
 
     def write_lines(self, lines: EncodedLines) -> int:
-        if self._outbox.output:  # the connection already has a write in this turn of the event loop
+        connection = self.http2_connection
+        if connection.is_flush_scheduled:
             lines.shared_writes += 1
-        return self.write(lines.data)
+        written_bytes = self.write(lines.data)
+        if len(self._outbox.output) >= EARLY_WRITE_PIECES:
+            connection.write_output()
+        return written_bytes
 
     def end(self) -> int:
         if not self._is_cancelled:

@@ -37,7 +37,7 @@ WRITE_DELAY_S = 0.0005
 SHARED_WRITE_DELAY_S = 0.000_006
 """What a watch adds whose events share the socket write of another watch, as on one HTTP/2 connection.
 
-It is about twice the cost of such a delivery, so that a steady stream of changes leaves time for other requests.
+It is about the CPU time of such a delivery, so the delay for the socket writes begins when the deliveries are done.
 """
 MIN_BATCH_DELAY_S, MAX_BATCH_DELAY_S = 0.01, 0.05
 """The limits of the batching delay.

@@ -98,6 +98,10 @@ class PacedTls(asyncio.Protocol):
 
     def writelines(self, pieces: Iterable[Data]) -> None:
         """Joins the pieces that are encrypted now, to save TLS records. Those that have to wait are not copied."""
+        pieces = list(pieces)
+        if pieces and not self._is_full and sum(map(len, pieces)) <= CHUNK_BYTES:  # such as one event for 100 watches
+            self.write(b"".join(pieces))
+            return
         batch: list[Data] = []
         batch_bytes = 0
         for piece in pieces:

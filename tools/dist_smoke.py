@@ -331,6 +331,14 @@ def test_tutorial_testing(directory: Path):
 
 
 def test_tutorial_explore(directory: Path):
+    shutil.copytree(ROOT / "examples/website_operator", directory, dirs_exist_ok=True)
+    page = (ROOT / "docs/explore.md").read_text().replace("\\\n", "")
+    (arguments,) = re.findall(r"^    apiserver explore (.*BUG=.*)", page, re.M)
+    (only,) = re.findall(r"Replay: (.*)", page)
+    assert "ALARM 1 of 1" in run(directory, f"apiserver explore {only} {arguments} || [ $? = 1 ]")
+
+
+def test_tutorial_explore_scenario(directory: Path):
     for name in ("site-crd.yaml", "site.yaml", "api.py", "controller.py", "manifests.py"):
         shutil.copy(ROOT / "examples/faulty_operators" / name, directory)
     for name, code in zip(("sites.py", "test_sites.py"), snippets("explore-scenario.md", "python"), strict=False):

@@ -38,7 +38,7 @@ class World:
     def __init__(self, store: AsyncCluster, server: ApiServer) -> None:
         self.kv = store.client()
         self.registry = server.registry
-        self.authorizer, (self.graph,) = build_authorizer(["Node"], self.registry)
+        self.authorizer, (self.graph,) = build_authorizer(["Node"], self.registry, rbac_lag=None)
         self.objects: dict[ObjectKey, Object] = {}
 
     async def cache(self, plural: str) -> WatchCache:

@@ -15,8 +15,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequen
 from typing import NamedTuple, Protocol
 
 from apiserver.objects.meta import offload
-from apiserver.server.http.compression import GZIP_HEADER, GzipTrailer, crc32, deflate_chunk
+from apiserver.server.http.compression import GZIP_HEADER, GzipTrailer, crc32, create_compressor, deflate_chunk
 from apiserver.server.storage import EncodedLines, SharedChunks, Stored, end_of_chunk
+from kvcluster.support.timing import unpatched
 
 CHUNKED_LIST_BYTES = 1024 * 1024
 """The size of the stored objects above which a list is sent in chunks.
@@ -96,26 +97,44 @@ class CompressedList(ChunkedList):
     """A ChunkedList that is compressed with gzip at level 1, as in kube-apiserver."""
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
+        parts = self._compress_stream() if self._shared is None else self._compress_chunks(self._shared)
+        async for lines in parts:
+            yield lines
+
+    async def _compress_stream(self) -> AsyncIterator[EncodedLines]:
+        """Compresses a list that only this reader gets, such as a Table. Small chunks then share a socket write."""
+        compressor = create_compressor()
+        async for lines in super().initial():
+            if len(lines.data) < THREAD_BYTES:
+                compressed = compressor.compress(lines.data)
+            else:
+                compressed = await offload(len(lines.data), compressor.compress, lines.data)
+            if compressed:
+                yield EncodedLines(0, compressed, 1)
+            else:
+                await unpatched.sleep(0)  # as the writing of a chunk does, so that other requests are served
+        yield EncodedLines(0, compressor.flush(), 1)
+
+    async def _compress_chunks(self, shared: SharedChunks) -> AsyncIterator[EncodedLines]:
+        """Compresses each chunk by itself, so that the other readers of the list can use the result."""
         head, tail = self._encoding.head, self._encoding.tail
         trailer = GzipTrailer()
         trailer.add(head)
         yield EncodedLines(0, GZIP_HEADER + deflate_chunk(head), 1)
         async for chunk, positions in self._chunks():
             trailer.add(chunk)
-            yield EncodedLines(0, await self._deflate(chunk, positions), 1)
+            yield EncodedLines(0, await self._deflate(shared, chunk, positions), 1)
         trailer.add(tail)
         yield EncodedLines(0, deflate_chunk(tail) + trailer.encode(), 1)
 
-    async def _deflate(self, chunk: bytes, positions: range) -> bytes:
+    async def _deflate(self, shared: SharedChunks, chunk: bytes, positions: range) -> bytes:
         # The checksum is in the key because a webhook may convert the same objects differently for each reader.
-        shared = self._shared
-        key = None if shared is None else (self._key, positions, crc32(chunk, 0))
-        if shared is not None and (found := shared.find(key)) is not None:
+        key = (self._key, positions, crc32(chunk, 0))
+        if (found := shared.find(key)) is not None:
             return found[0]
         if len(chunk) < THREAD_BYTES:
             deflated = deflate_chunk(chunk)
         else:
             deflated = await offload(len(chunk), deflate_chunk, chunk)
-        if shared is not None:
-            shared.put(key, deflated, positions.stop)
+        shared.put(key, deflated, positions.stop)
         return deflated

@@ -59,6 +59,9 @@ async def test_readers_of_the_same_list_share_its_compression(http: Http, monkey
         with CountedCalls("apiserver.server.http.compression") as calls:
             await http.raw("GET", CONFIGMAPS, Accept_Encoding="gzip")
         assert calls.names.count("deflate_chunk") == expected_calls
+    with CountedCalls("apiserver.server.http.compression") as calls:
+        await http.raw("GET", CONFIGMAPS, Accept=TABLE, Accept_Encoding="gzip")
+    assert calls.names == ["create_compressor"], "a Table is not shared, so one stream saves socket writes"
 
 
 @pytest.fixture

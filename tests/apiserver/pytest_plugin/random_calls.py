@@ -174,7 +174,6 @@ CALLS: dict[str, Call] = {
     "LocalCluster.cut": lambda kube: kube.cut(**OPERATOR),
     "LocalCluster.lose_response": lambda kube: kube.lose_response(**OPERATOR),
     "LocalCluster.fence": lambda kube: kube.fence(user="alice", optional=True),
-    "LocalCluster.outage": lambda kube: kube.outage(),
     "LocalCluster.goaway": lambda kube: kube.goaway(**ANYBODY),
     "LocalCluster.silence_connections": lambda kube: kube.silence_connections(**ANYBODY),
     "LocalCluster.end_watches": lambda kube: kube.end_watches(**ANYBODY),
@@ -221,6 +220,7 @@ CALLS: dict[str, Call] = {
     "kubectl get": lambda kube: kubectl(kube, "get sites"),
     "kubectl create": lambda kube: kubectl(kube, "create namespace shop"),
     "kubectl config": lambda kube: kubectl(kube, "config set-context --current --namespace=shop"),
+    "LocalCluster.outage": lambda kube: kube.outage(),  # last, because kubectl cannot connect afterwards
 }
 """In this order, every call succeeds."""
 

@@ -127,5 +127,6 @@ def run_etcd(data_dir: Path, *flags: str) -> Iterator[str]:
 
 def list_modules(code: str) -> set[str]:
     """Runs a Python script that prints the names of its modules, and returns them."""
-    process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stderr
     return set(process.stdout.split())

@@ -28,7 +28,7 @@ async def look(server):
     os.kill(os.getpid(), signal.SIGTERM)
 
 serving._report_ready = look
-sys.exit(serving.main_serve(["--listen-client-urls", "http://127.0.0.1:0"]))
+sys.exit(serving.main_serve(["--listen-client-urls=http://127.0.0.1:0", "--listen-peer-urls=http://127.0.0.1:0"]))
 """
 
 

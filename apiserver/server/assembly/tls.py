@@ -9,7 +9,6 @@ The server creates a CA (ca.crt, ca.key) and a serving certificate (apiserver.cr
 and outside the cluster. Another CA (front-proxy-ca) signs its client certificate for aggregated API servers.
 
 Client certificates are optional: a token is enough. A certificate that the CA did not sign fails the handshake.
-HTTP/1.1 is the only protocol.
 
 Upstream: apiserver/pkg/server/dynamiccertificates and apiserver/pkg/server/options/serving.go.
 """
@@ -86,7 +85,8 @@ class ApiServerTls:
         if serving is not None:
             # Without the CA's certificate here, OpenSSL would build and verify the chain in each handshake.
             assert authority is not None
-            load_certificate(self.context, serving.certificate + authority.certificate + serving.key)
+            chain = _certificates_only(serving.certificate + authority.certificate)
+            load_certificate(self.context, chain + serving.key)
         elif self._files is not None:
             self.context.load_cert_chain(*self._files)
         proxy_ca = b""
@@ -122,7 +122,7 @@ class ApiServerTls:
 
 
 def _certificates_only(pem: bytes) -> bytes:
-    """Returns the certificates of a file, which are published in ConfigMaps. The file may also contain a private key."""
+    """Returns the certificates of a file, which may also contain a private key, or lack its final newline."""
     return b"".join(split_certificates(pem))
 
 

@@ -76,3 +76,15 @@ def test_a_key_in_the_certificate_file_is_not_published(tmp_path):
     write_pair(tmp_path, "tls", SERVING._replace(certificate=SERVING.certificate + SERVING.key))
     identity = ApiServerTls(AccessConfig(tls_cert_file=str(tmp_path / "tls.crt")), "127.0.0.1").identity
     assert identity.ca == SERVING.certificate
+
+
+@pytest.mark.parametrize(
+    "ca_file",
+    [AUTHORITY.certificate.rstrip(), AUTHORITY.certificate + AUTHORITY.key],
+    ids=["no final newline", "with its key"],
+)
+async def test_the_users_ca_signs_the_serving_certificate(start, tmp_path, ca_file):
+    server = await start(access(tmp_path, {"ca.crt": ca_file, "ca.key": AUTHORITY.key}))
+    context = build_client_context(AUTHORITY.certificate)
+    load_certificate(context, server.credentials.certificate + server.credentials.key)
+    assert await call_over_socket(server, "GET", "/readyz", context=context) == (200, "ok")

@@ -101,6 +101,21 @@ async def test_a_certificate_of_another_ca_fails_the_handshake(secure, tmp_path)
         await call_over_socket(secure, "GET", "/readyz", context=context)
 
 
+def test_the_server_has_an_explicit_certificate_chain(tmp_path):
+    # With another CA for clients, OpenSSL cannot complete the chain from the certificates that it trusts.
+    write_pair(tmp_path, "clients", make_ca("clients"))
+    tls = ApiServerTls(SECURE._replace(client_ca_file=str(tmp_path / "clients.crt")), "127.0.0.1")
+    context = trusting(tls.identity.ca)
+    context.maximum_version = ssl.TLSVersion.TLSv1_2  # which sends certificates unencrypted
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = context.wrap_bio(to_client, to_server, server_hostname="localhost")
+    server = tls.context.wrap_bio(to_server, to_client, server_side=True)
+    for side in (client, server):
+        with pytest.raises(ssl.SSLWantReadError):
+            side.do_handshake()
+    assert ssl.PEM_cert_to_DER_cert(tls.identity.ca.decode()) in to_client.read()
+
+
 async def test_clients_with_an_old_version_of_tls_are_rejected(start):
     server = await start(SECURE._replace(tls_min_version="VersionTLS13"))
     context = trusting(server.credentials.ca)

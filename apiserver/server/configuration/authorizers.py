@@ -79,7 +79,16 @@ def _build_rbac_authorizer(registry: Registry, lag: Lag | None) -> tuple[Authori
 def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, CachedNodeGraph]:
     graph = CachedNodeGraph(registry)
     with using_features(registry.features):
-        decide = auth.NodeAuthorizer(graph, auth.read_default_role("system:node")).decide
+        authorizer = auth.NodeAuthorizer(graph, auth.read_default_role("system:node"))
+
+    def decide(access: AuthorizationRequest) -> Decision:
+        if kubelet_node_name(access.user) is None:
+            return Decision(False)
+        decision = authorizer.decide(access)
+        # Also after a heartbeat, which needs no graph. Otherwise a rare request would be decided on objects that are hours old.
+        graph.relist_lost_caches()
+        return decision
+
     unknown = ResolvedRules([], "node authorizer does not support user rule resolution", is_incomplete=True)
 
     def rules(user: User, namespace: str) -> ResolvedRules:

@@ -31,7 +31,8 @@ RESOURCES = [
     ("resource.k8s.io", "resourceslices"),
     ("certificates.k8s.io", "podcertificaterequests"),
 ]
-BY_CLAIM = Indexer("claim", lambda stored: [auth.claim_of_volume(stored.content)])
+BY_CLAIM = Indexer("claim", lambda stored: [auth.claim_of_volume(stored.obj)])
+"""Indexes PVs by their PVC. It does not read `content`, which a client in this process may have modified."""
 
 
 class CachedNodeGraph:
@@ -59,13 +60,17 @@ class CachedNodeGraph:
     async def stop(self) -> None:
         await cancel_tasks(list(self._preparing.values()))
 
+    def relist_lost_caches(self) -> None:
+        """Relists the caches that have lost their watch on the store, in the background."""
+        for cache in self._caches.values():
+            if not cache.is_listed:
+                self._prepare_soon(cache)
+
     def find(self, key: ObjectKey) -> auth.Vertex | None:
         plural, namespace, name = key
         cache = self._caches.get(plural)
         if cache is None:
             return None
-        if not cache.is_listed:
-            self._prepare_soon(cache)
         stored = cache.find_last(namespace, name)
         if stored is None:
             return None

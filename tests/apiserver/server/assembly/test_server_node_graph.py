@@ -170,3 +170,31 @@ async def test_a_decision_makes_a_lost_cache_relist_and_build_its_index(world: W
     assert world.allows("n1", account)
     await until(lambda: len(cache.indexes) == 1)
     assert not world.allows("n1", account)
+
+
+async def test_any_request_of_a_kubelet_makes_a_lost_cache_relist(world: World):
+    attachment = ("volumeattachments", "", "disk")
+    await world.write(attachment, {"nodeName": "n1"})
+    cache = await world.cache("volumeattachments")
+    cache.reset()
+    await world.kv.delete(cache.store.key_prefix("") + b"disk")
+
+    assert world.allows("n1", ("nodes", "", "n1"))
+    await until(lambda: cache.is_listed)
+    assert not world.allows("n1", attachment)
+
+
+async def test_a_client_that_modifies_a_shared_volume_does_not_change_a_decision(world: World):
+    volume = ("persistentvolumes", "", "disk")
+    volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+    await world.write(("pods", "a", "web"), {"nodeName": "n1", "volumes": volumes})
+    await world.write(volume, {})
+    cache = await world.cache("persistentvolumes")
+    assert not world.allows("n1", volume)
+    await until(lambda: len(cache.indexes) == 1)
+
+    # A common bug in controllers: they update the object of their informer without copying it.
+    bound = {"claimRef": {"namespace": "a", "name": "data"}}
+    cache.find("", "disk").shared["spec"] = bound
+    await world.write(volume, bound)
+    assert world.allows("n1", volume)

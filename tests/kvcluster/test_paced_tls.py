@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+import sys
 import tracemalloc
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import uvloop
@@ -106,3 +108,24 @@ def test_closing_does_not_wait_for_ever(run: Run, tmp_path: Path, monkeypatch: p
 
     monkeypatch.setattr(paced_tls, "CLOSE_S", 0.0)
     run(test())
+
+
+def test_small_pieces_are_joined_without_python_code_for_each_of_them():
+    pieces = [b"header", b"event"] * 100
+    written = []
+    paced = paced_tls.PacedTls(asyncio.Protocol)
+    paced.connection_made(Mock(asyncio.Transport, write=written.append))
+    calls = []
+
+    def record_call(frame, event: str, function) -> None:
+        if event == "c_call" and frame.f_globals is vars(paced_tls):
+            calls.append(function)
+
+    profiler = sys.getprofile()
+    sys.setprofile(record_call)
+    try:
+        paced.writelines(pieces)
+    finally:
+        sys.setprofile(profiler)
+    assert written == [b"".join(pieces)]
+    assert 0 < len(calls) < len(pieces)

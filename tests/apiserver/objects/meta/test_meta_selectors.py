@@ -192,3 +192,12 @@ def test_a_serialized_selector_keeps_expressions_as_sets_after_the_labels_of_the
     ]
     selector = {"matchLabels": {"b": "2"}, "matchExpressions": expressions}
     assert serialize_label_selector(selector) == "a notin (2,3),b=2,b in (1),!c"
+
+
+@pytest.mark.parametrize("parse", [parse_label_selector, parse_field_selector])
+def test_only_recent_selectors_are_cached(parse):
+    selector = parse("app=web")
+    assert parse("app=web") is selector
+    for number in range(100):
+        parse(f"app=other-{number}")
+    assert parse("app=web") is not selector

@@ -191,6 +191,26 @@ async def test_the_batching_delay_of_100_watches_follows_their_socket_writes(
     assert (max(delays_s) > 0) is is_delayed
 
 
+async def test_an_event_for_all_streams_is_written_before_the_next_connection_is_served(
+    http: Http, monkeypatch: pytest.MonkeyPatch
+):
+    unwritten_pieces = []
+    write_lines = http2.Http2Channel.write_lines
+
+    def record_output(channel: http2.Http2Channel, lines: watch_groups.EncodedLines) -> int:
+        written_bytes = write_lines(channel, lines)
+        unwritten_pieces.append(len(channel.http2_connection.http2.outbox.output))
+        return written_bytes
+
+    async with connect_http2(await open_tls(http.server)) as client:
+        streams = [await watch(client, "a") for _ in range(http2.DEFAULT_MAX_STREAMS)]
+        monkeypatch.setattr(http2.Http2Channel, "write_lines", record_output)
+        await http.create("a")
+        for stream in streams:
+            assert (await stream.read_event())["type"] == "ADDED"
+    assert unwritten_pieces.index(0) == len(streams) - 1
+
+
 async def test_a_handshake_issues_no_session_ticket(client: Http2Client):
     await check_usable(client)
     assert not client.writer.get_extra_info("ssl_object").session.has_ticket

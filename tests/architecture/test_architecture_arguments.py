@@ -15,7 +15,7 @@ from contextlib import AsyncExitStack
 from importlib import import_module
 from pathlib import Path
 from types import UnionType
-from typing import Annotated, Any, ForwardRef, Literal, NamedTuple, Union, Unpack, get_args, get_origin
+from typing import Annotated, Any, ForwardRef, Literal, NamedTuple, Protocol, Union, Unpack, get_args, get_origin
 
 import pytest
 
@@ -79,7 +79,8 @@ def list_public_callables() -> Iterator[tuple[Any, str]]:
     exports = [getattr(module, name) for module in modules for name in module.__all__]
     exempt = set().union(*EXEMPT.values())
     for owner in dict.fromkeys(filter(lambda export: inspect.isclass(export) or inspect.isfunction(export), exports)):
-        if getattr(owner, "_is_protocol", False) or not owner.__module__.startswith(("apiserver", "kvcluster")):
+        is_protocol = inspect.isclass(owner) and Protocol in owner.__bases__
+        if is_protocol or not owner.__module__.startswith(("apiserver", "kvcluster")):
             continue  # a protocol has no code of its own
         if owner not in exempt:
             yield owner, ""

@@ -85,7 +85,7 @@ class Channel(Protocol):
         """Sends a part of the body, which must not be empty. Returns the size with its framing; 0 if the client is gone."""
 
     def write_lines(self, lines: EncodedLines) -> int:
-        """Like `write`, for events that many watches share. It counts their `shared_writes`."""
+        """Like `write`, for events that many watches share. Increments `lines.shared_writes` if it needs no socket write."""
 
     def end(self) -> int:
         """Completes the body. Returns the size of the framing."""

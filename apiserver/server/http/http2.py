@@ -2,7 +2,8 @@
 
     open ──idle, a shutdown, --goaway-chance──▶ going away (GOAWAY; open streams finish) ──no stream left──▶ closed
 
-All output of one turn of the event loop is one write, so the events for many watches of a client share TLS records.
+All output of one turn of the event loop is one write, so the events for many watches of a client share TLS records. Only an
+event for all of its streams is written earlier (EARLY_WRITE_PIECES).
 
 A connection's memory is bounded by its number of streams. The body of a request gets no window beyond STREAM_WINDOW_BYTES
 until the pipeline reads it, and is discarded once the response begins. uploads.py limits the bodies of all connections.

@@ -42,17 +42,17 @@ async def serve(store_client: str) -> AsyncIterator[tuple[AsyncCluster, Client, 
 @pytest.mark.parametrize(("fault", "repair"), [("kill", "start_member"), ("pause", "resume")])
 @virtual_time
 async def test_a_watch_ends_and_then_gets_429_and_410(store_client: str, fault: str, repair: str):
-    async with serve(store_client) as (etcd, client, majority):
+    async with serve(store_client) as (etcd, client, quorum):
         version = (await client.create("configmaps", config_map("a")))["metadata"]["resourceVersion"]
         watch = await client.watch("configmaps", "default", resource_version=version)
-        for member in majority:
+        for member in quorum:
             await getattr(etcd, fault)(member)
         async with asyncio.timeout(8 if fault == "kill" else 35):
             assert [event async for event in watch] == []
         with pytest.raises(StatusError, match=r"storage is \(re\)initializing"):
             await client.watch("configmaps", "default", resource_version=version)
 
-        for member in majority:
+        for member in quorum:
             await getattr(etcd, repair)(member)
         await asyncio.sleep(15)
         with pytest.raises(StatusError, match="too old resource version"):
@@ -76,13 +76,13 @@ async def test_a_change_of_the_leader_ends_no_watch(store_client: str, fault: st
 
 @virtual_time
 async def test_requests_that_need_the_cache_are_rejected_and_other_reads_wait_for_the_store():
-    async with serve("one endpoint") as (etcd, client, majority):
+    async with serve("one endpoint") as (etcd, client, quorum):
 
         async def send(method: str, path: str = "", **query: str) -> tuple[int, str | None]:
             response = await client.transport.request(method, CONFIG_MAPS + path, query=[*query.items()])
             return response.status, response.headers.get("Retry-After")
 
-        await etcd.partition(*majority)
+        await etcd.partition(*quorum)
         await asyncio.sleep(10)
         assert await send("GET", resourceVersion="0") == (429, "1")
         assert await send("GET", limit="1", labelSelector="a") == (429, "1")
@@ -96,9 +96,9 @@ async def test_requests_that_need_the_cache_are_rejected_and_other_reads_wait_fo
 
 @virtual_time
 async def test_a_watch_of_events_has_no_cache_and_gets_the_error_of_the_store():
-    async with serve("one endpoint") as (etcd, client, majority):
+    async with serve("one endpoint") as (etcd, client, quorum):
         watch = await client.watch("events", "default", bookmarks=False)
-        await etcd.partition(*majority)
+        await etcd.partition(*quorum)
         with pytest.raises(StatusError, match="etcdserver: no leader"):
             await anext(aiter(watch))
         watch = await client.watch("events", "default", resource_version="1")
@@ -124,9 +124,9 @@ async def test_the_components_and_the_waits_of_a_test_carry_on():
 @pytest.mark.parametrize("survivors", [0, 1])
 @virtual_time
 async def test_a_write_ends_within_34_seconds(store_client: str, survivors: int):
-    async with serve(store_client) as (etcd, client, majority):
+    async with serve(store_client) as (etcd, client, quorum):
         old = await client.create("configmaps", config_map("old"))
-        for member in majority if survivors else range(3):
+        for member in quorum if survivors else range(3):
             await etcd.kill(member)
         service = {"metadata": {"name": "web", "namespace": "default"}, "spec": {"ports": [{"port": 80}]}}
         event = {"metadata": {"name": "a", "namespace": "default"}, "involvedObject": {"namespace": "default"}}

@@ -12,6 +12,7 @@ backlog       the growth of latency   usage             who uses the CPUs       
 sweep/        the search for the knee leader            --target-leader         cleanup     deletes the keys
 measurements  the result's components records           results as JSON         server_metrics  reads /metrics
 ownership     which keys are ours     claims            what a pass asserts     pacer             when an operation is due
+metrics       names and conditions    report/           text, files and plots
 
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.
 The load tests for Kubernetes (apiserver/load) import only `driver` and this module, which has more names than `__all__` for them.
@@ -44,6 +45,7 @@ from kvcluster.bench.measurements import (
     Violation,
     WatchResult,
 )
+from kvcluster.bench.metrics import METRICS, FailCondition, format_number, is_latency, metrics_of
 from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watched, Watchers, Writers
 from kvcluster.bench.model_file import read_model_file
 from kvcluster.bench.pacer import Pacer
@@ -51,14 +53,7 @@ from kvcluster.bench.plan import CLIENT_WORKLOAD, Plan, PlanError
 from kvcluster.bench.progress import progress_display
 from kvcluster.bench.recorder import Recorder, merge, merge_series
 from kvcluster.bench.records import Record
-from kvcluster.bench.report.metrics import (
-    METRICS,
-    FailCondition,
-    describe_environment,
-    format_number,
-    is_latency,
-    metrics_of,
-)
+from kvcluster.bench.report.notes import describe_environment
 from kvcluster.bench.result import Result, build_result
 from kvcluster.bench.sweep import Curve, Step, Sweep, run_sweep
 from kvcluster.bench.sweep.settings import build_search, parse_slo

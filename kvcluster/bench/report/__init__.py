@@ -5,12 +5,13 @@ Every function takes a Result; `read_runs` reads results from the files of --jso
 Upstream: etcd's pkg/report.
 """
 
+from kvcluster.bench.metrics import FailCondition, parse_condition
 from kvcluster.bench.report.compare import compare, compare_text, median_run, read_sides, spread_text
 from kvcluster.bench.report.compare_page import compare_html
+from kvcluster.bench.report.files import build_csv, encode_json, read_runs
 from kvcluster.bench.report.gate import find_gate_claims, parse_gate_condition
 from kvcluster.bench.report.html import build_html
 from kvcluster.bench.report.knee_plot import draw_knee_png, draw_knee_svg
-from kvcluster.bench.report.metrics import FailCondition, build_csv, encode_json, parse_condition, read_runs
 from kvcluster.bench.report.plots import draw_png, require_matplotlib
 from kvcluster.bench.report.sweep import (
     SweepReport,

@@ -16,7 +16,8 @@ from typing import NamedTuple
 
 from kvcluster.bench.claims import find_claims
 from kvcluster.bench.doubts import collect_doubts, find_doubts
-from kvcluster.bench.report.metrics import FAULT_COUNTS, METRICS, format_number, metrics_of, read_runs
+from kvcluster.bench.metrics import FAULT_COUNTS, METRICS, format_number, metrics_of
+from kvcluster.bench.report.files import read_runs
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
 from kvcluster.support.claims import Outcome, derive_outcome

@@ -8,7 +8,7 @@ from html import escape
 from kvcluster.bench.claims import explain_claim, merge_claims
 from kvcluster.bench.report.compare import IGNORED_FIELDS, Comparison, Row, Side
 from kvcluster.bench.report.html import build_page
-from kvcluster.bench.report.metrics import describe_environment
+from kvcluster.bench.report.notes import describe_environment
 from kvcluster.bench.report.plots import BLUE, GREY, ORANGE
 from kvcluster.support.claims import Claim, Outcome
 

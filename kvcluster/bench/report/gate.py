@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from kvcluster.bench.claims import explain_claim
+from kvcluster.bench.metrics import FailCondition, format_number, is_about_condition, judge, parse_condition
 from kvcluster.bench.report.compare import Comparison, Row
-from kvcluster.bench.report.metrics import FailCondition, format_number, is_about_condition, judge, parse_condition
 from kvcluster.support.claims import Claim, Outcome
 
 

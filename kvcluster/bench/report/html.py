@@ -8,14 +8,8 @@ from typing import Any
 
 from kvcluster.bench.doubts import explain_doubts
 from kvcluster.bench.measurements import WatchResult
-from kvcluster.bench.report.metrics import (
-    METRICS,
-    describe_backlog,
-    describe_environment,
-    describe_server_metrics,
-    format_number,
-    metrics_of,
-)
+from kvcluster.bench.metrics import METRICS, format_number, metrics_of
+from kvcluster.bench.report.notes import describe_backlog, describe_environment, describe_server_metrics
 from kvcluster.bench.report.plots import draw_svgs
 from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
 from kvcluster.bench.report.tables import Table, group_table, series_table

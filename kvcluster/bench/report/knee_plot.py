@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from itertools import cycle
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from kvcluster.bench.report.metrics import LATENCIES, FailCondition, metrics_of, parse_condition
+from kvcluster.bench.metrics import LATENCIES, FailCondition, metrics_of, parse_condition
 from kvcluster.bench.report.plots import (
     COLORS,
     GREY,
@@ -24,9 +24,7 @@ from kvcluster.bench.report.sweep import (
     format_knee,
     load_unit,
 )
-
-if TYPE_CHECKING:
-    from kvcluster.bench.sweep import Curve
+from kvcluster.bench.sweep import Curve
 
 MARKERS: dict[str, dict[str, Any]] = {
     "sustained": {"marker": "o", "markersize": 5},

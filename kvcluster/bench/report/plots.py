@@ -19,7 +19,7 @@ from typing import Any
 from kvcluster.bench.doubts import find_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import TimelineRow
-from kvcluster.bench.report.metrics import describe_environment
+from kvcluster.bench.report.notes import describe_environment
 from kvcluster.bench.report.tables import titled_series
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError

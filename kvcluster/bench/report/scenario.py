@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvcluster.bench.measurements import ScenarioResult, WatchResult
-from kvcluster.bench.report.metrics import format_number
+from kvcluster.bench.metrics import format_number
 
 
 def describe_violations(watch: WatchResult | None) -> list[str]:

@@ -10,18 +10,17 @@ import io
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from html import escape
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kvcluster.bench.doubts import explain_doubts, find_doubts
+from kvcluster.bench.metrics import format_number
 from kvcluster.bench.plan import CLIENT_WORKLOAD, WATCH_WORKLOADS
 from kvcluster.bench.report.html import build_page
-from kvcluster.bench.report.metrics import describe_host, format_number
+from kvcluster.bench.report.notes import describe_host
 from kvcluster.bench.report.scenario import describe_violations
 from kvcluster.bench.result import Result
+from kvcluster.bench.sweep import Curve, Step
 from kvcluster.support.claims import Claim, Outcome, derive_outcome
-
-if TYPE_CHECKING:
-    from kvcluster.bench.sweep import Curve, Step
 
 COLUMN_WIDTH = 11
 

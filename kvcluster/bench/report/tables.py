@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Series, WatchResult
-from kvcluster.bench.report.metrics import format_number
+from kvcluster.bench.metrics import format_number
 from kvcluster.bench.result import Result
 
 Table = list[tuple[str, ...]]

@@ -10,15 +10,8 @@ from collections.abc import Iterable, Mapping
 from kvcluster.bench.doubts import explain_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import WatchResult
-from kvcluster.bench.report.metrics import (
-    METRICS,
-    SCENARIO_METRICS,
-    describe_backlog,
-    describe_environment,
-    describe_server_metrics,
-    format_number,
-    metrics_of,
-)
+from kvcluster.bench.metrics import METRICS, SCENARIO_METRICS, format_number, metrics_of
+from kvcluster.bench.report.notes import describe_backlog, describe_environment, describe_server_metrics
 from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
 from kvcluster.bench.report.tables import Table, group_table, series_table
 from kvcluster.bench.result import Result

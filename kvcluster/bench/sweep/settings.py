@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
+from kvcluster.bench.metrics import METRICS, FailCondition, FailConditionError, parse_condition
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan, PlanError
-from kvcluster.bench.report.metrics import METRICS, FailCondition, FailConditionError, parse_condition
 from kvcluster.bench.sweep.search import Search
 from kvcluster.support.configuration.argument_types import check_choices
 

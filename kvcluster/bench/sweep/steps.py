@@ -11,8 +11,8 @@ from kvcluster.bench.arrivals import NOT_SENT
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR
+from kvcluster.bench.metrics import FailCondition, format_number, is_about_condition, metrics_of
 from kvcluster.bench.plan import PlanError
-from kvcluster.bench.report.metrics import FailCondition, format_number, is_about_condition, metrics_of
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
 from kvcluster.bench.sweep.settings import offered_rate

@@ -16,8 +16,8 @@ from kvcluster.bench.engine.deliveries import Deliveries, Watcher
 from kvcluster.bench.engine.events import CREATE, DELETE, FOREIGN, PUT, UPDATE, Event
 from kvcluster.bench.engine.expiries import Lease
 from kvcluster.bench.engine.history import History, Rules, WriteLog
+from kvcluster.bench.metrics import metrics_of
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.report.metrics import metrics_of
 from tests.kvcluster.bench.lies import Message, Progress
 from tests.kvcluster.bench.lying_etcd import lying_etcd
 from tests.kvcluster.bench.stub import run_workers

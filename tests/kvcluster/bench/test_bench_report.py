@@ -10,9 +10,9 @@ import pytest
 
 from kvcluster.bench import Host, Plan, Result, ServerProcess, Violation, WatchResult, build_result
 from kvcluster.bench.measurements import ScenarioResult, TimelineRow
+from kvcluster.bench.metrics import FailConditionError
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.report import build_csv, build_html, build_text, draw_png, encode_json, parse_condition, read_runs
-from kvcluster.bench.report.metrics import FailConditionError
 from kvcluster.bench.report.plots import plot_throughput
 from kvcluster.bench.result import WorkerResult
 from kvcluster.errors import ConfigError

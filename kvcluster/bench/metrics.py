@@ -12,27 +12,17 @@ clients     those of CLIENT_METRICS
 
 from __future__ import annotations
 
-import csv
-import io
-import json
 import operator
 import re
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Any, NamedTuple
 
-from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.claims import BenchStatement
-from kvcluster.bench.doubts import collect_doubts, find_doubts
-from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Host, ServerMetrics, WatchResult
-from kvcluster.bench.plan import WATCH_WORKLOADS
-from kvcluster.bench.records import to_json
+from kvcluster.bench.doubts import collect_doubts
+from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, WatchResult
 from kvcluster.bench.result import Result
 from kvcluster.errors import ConfigError
 from kvcluster.support.claims import Claim
-from kvcluster.support.process.user_files import read_file
-
-COLUMNS = ("s", "span_s", "ops", "errors", "p50_ms", "p99_ms", "max_ms")
 
 _OPERATORS: dict[str, Callable[[float, float], bool]] = {
     ">": operator.gt,
@@ -196,86 +186,6 @@ def is_latency(metric: str) -> bool:
     return statistic in LATENCIES and (not series or series in SERIES_METRICS.values())
 
 
-def describe_environment(result: Result) -> list[str]:
-    """Returns report lines for the server's version, its unused endpoints, the host and its load."""
-    lines = [f"Server version: {result.server_version}"] if result.server_version else []
-    plan = result.plan
-    if plan.workload not in WATCH_WORKLOADS and max(plan.conns, plan.workers) < len(plan.endpoints):
-        lines.append(f"Not all of the {len(plan.endpoints)} endpoints got load: that needs as many --conns.")
-    if result.watch is not None and result.watch.transport:
-        lines.append(f"Transport: {result.watch.transport}")
-    if result.watch is not None and result.watch.flow_control:
-        lines.append(f"API Priority and Fairness: {result.watch.flow_control}")
-    if result.host is not None:
-        lines.append(describe_host(result.host))
-        if result.host.other_cores is None:
-            lines.append("It was not checked whether other processes used the CPUs.")
-    return lines
-
-
-def describe_host(host: Host) -> str:
-    loads = [f"{load:g}" for load in host.load if load is not None]
-    load = f", load average {' before and '.join(loads)} after the run" if len(loads) == 2 else ""
-    return f"Machine: {host.cpus} CPUs{load}, {host.system}, Python {host.python}"
-
-
-def describe_server_metrics(server: ServerMetrics) -> list[str]:
-    """Returns report lines with the highest values that a server reported, and with the reason if a reading failed."""
-    formats = {
-        "cpu_cores": "{:.2f} cores",
-        "rss_mb": "{:,.0f} MB resident",
-        "slow_watchers": "{:,.0f} slow watchers",
-        "terminated_watchers": "{:,.0f} terminated watchers",
-    }
-    peaks = []
-    for name, template in formats.items():
-        values = [sample[name] for sample in server.samples if sample[name] is not None]
-        if values:
-            peaks.append(template.format(max(values)))
-    lines = [f"/metrics of {server.endpoint}, at most: {', '.join(peaks)}"] if peaks else []
-    if server.error:
-        lines.append(f"/metrics of {server.endpoint} could not {'always ' if peaks else ''}be read: {server.error}")
-    return lines
-
-
-def describe_backlog(result: Result) -> list[str]:
-    """Returns a report line if the server did not keep up with an open loop."""
-    growth = result.latency_growth
-    if growth <= MAX_GROWTH:
-        return []
-    return [f"Latency grew by {growth * 1e3:,.0f} ms per second: this rate builds a backlog."]
-
-
-def _read_results(path: Path) -> list[Result]:
-    """Reads a file written by --json: one result or, after --runs, a list of them."""
-    try:
-        content = json.loads(read_file(path))
-    except OSError as error:
-        raise ConfigError(f"{path}: {error.strerror or error}") from error
-    except ValueError as error:
-        raise ConfigError(f"{path}: not JSON: {error}") from error
-    runs = content if isinstance(content, list) and content else [content]
-    try:
-        return [Result.from_json(run) for run in runs]
-    except ValueError as error:
-        raise ConfigError(f"{path}: not a result of `kvcluster bench`: {error}") from error
-
-
-def read_runs(path: Path) -> list[Result]:
-    """Reads the results in a file, or in a directory (*.json). Raises ConfigError, which names the file and the problem."""
-    if not path.is_dir():
-        return _read_results(path)
-    runs = [run for file in sorted(path.glob("*.json")) for run in _read_results(file)]
-    if not runs:
-        raise ConfigError(f"{path}: no results (*.json) in this directory")
-    return runs
-
-
-def encode_json(result: object) -> str:
-    """Encodes a Result or a list of them, for `read_runs`, or a SweepReport."""
-    return json.dumps(to_json(result), indent=1) + "\n"
-
-
 def format_number(value: float) -> str:
     """Formats a number with thousands separators, and with fewer decimals the larger it is."""
     if value == int(value) and abs(value) < 1e15:
@@ -375,14 +285,3 @@ def parse_condition(expression: str, *, is_relative: bool = False) -> FailCondit
             f"--fail-if {expression!r}: no metric is negative; for a change, write '{expression.strip()}%' in `compare`"
         )
     return FailCondition(metric, comparison, float(number))
-
-
-def build_csv(result: Result) -> str:
-    out = io.StringIO()
-    writer = csv.writer(out, lineterminator="\n")
-    writer.writerow(("workload", *COLUMNS, "doubts"))
-    interrupted = [f"interrupted: {result.interrupted}"] if result.interrupted else []
-    doubts = "; ".join([*interrupted, *find_doubts(result)])
-    for row in result.timeline:
-        writer.writerow((result.workload, *(row[column] for column in COLUMNS), doubts))
-    return out.getvalue()

@@ -1,0 +1,58 @@
+"""The lines about the environment, the server's metrics and a backlog, which the reports share."""
+
+from __future__ import annotations
+
+from kvcluster.bench.backlog import MAX_GROWTH
+from kvcluster.bench.measurements import Host, ServerMetrics
+from kvcluster.bench.plan import WATCH_WORKLOADS
+from kvcluster.bench.result import Result
+
+
+def describe_environment(result: Result) -> list[str]:
+    """Returns report lines for the server's version, its unused endpoints, the host and its load."""
+    lines = [f"Server version: {result.server_version}"] if result.server_version else []
+    plan = result.plan
+    if plan.workload not in WATCH_WORKLOADS and max(plan.conns, plan.workers) < len(plan.endpoints):
+        lines.append(f"Not all of the {len(plan.endpoints)} endpoints got load: that needs as many --conns.")
+    if result.watch is not None and result.watch.transport:
+        lines.append(f"Transport: {result.watch.transport}")
+    if result.watch is not None and result.watch.flow_control:
+        lines.append(f"API Priority and Fairness: {result.watch.flow_control}")
+    if result.host is not None:
+        lines.append(describe_host(result.host))
+        if result.host.other_cores is None:
+            lines.append("It was not checked whether other processes used the CPUs.")
+    return lines
+
+
+def describe_host(host: Host) -> str:
+    loads = [f"{load:g}" for load in host.load if load is not None]
+    load = f", load average {' before and '.join(loads)} after the run" if len(loads) == 2 else ""
+    return f"Machine: {host.cpus} CPUs{load}, {host.system}, Python {host.python}"
+
+
+def describe_server_metrics(server: ServerMetrics) -> list[str]:
+    """Returns report lines with the highest values that a server reported, and with the reason if a reading failed."""
+    formats = {
+        "cpu_cores": "{:.2f} cores",
+        "rss_mb": "{:,.0f} MB resident",
+        "slow_watchers": "{:,.0f} slow watchers",
+        "terminated_watchers": "{:,.0f} terminated watchers",
+    }
+    peaks = []
+    for name, template in formats.items():
+        values = [sample[name] for sample in server.samples if sample[name] is not None]
+        if values:
+            peaks.append(template.format(max(values)))
+    lines = [f"/metrics of {server.endpoint}, at most: {', '.join(peaks)}"] if peaks else []
+    if server.error:
+        lines.append(f"/metrics of {server.endpoint} could not {'always ' if peaks else ''}be read: {server.error}")
+    return lines
+
+
+def describe_backlog(result: Result) -> list[str]:
+    """Returns a report line if the server did not keep up with an open loop."""
+    growth = result.latency_growth
+    if growth <= MAX_GROWTH:
+        return []
+    return [f"Latency grew by {growth * 1e3:,.0f} ms per second: this rate builds a backlog."]

@@ -22,17 +22,19 @@ from kvcluster.bench.plan import Plan
 
 
 class Failure(NamedTuple):
-    """Why a write has failed.
+    """Why a write or a read has failed.
 
     Attributes:
         may_be_applied: False only if the write certainly had no effect. After a timeout or a lost connection, it is True.
         current_revision: Set for a conflict, in which the key was not in the expected state: 0 if the key does not exist,
             otherwise its revision (any positive number, if the driver's writes do not need it). The engine then retries.
+        is_timeout: Whether the driver has stopped waiting for the response.
     """
 
     message: str
     may_be_applied: bool = True
     current_revision: int | None = None
+    is_timeout: bool = False
 
 
 Write = Callable[[int, int, int, int, int], object]
@@ -45,8 +47,8 @@ PutsDone = Callable[[Sequence[int], Sequence[int]], object]
 """Completes puts that have succeeded: (tickets, revisions)."""
 Read = Callable[[int, int], object]
 """Starts a read: (ticket, key). A list has all keys of that key's kind, and is complete after its last page."""
-ReadDone = Callable[[int, str | None, Listed | None], object]
-"""Completes a read, exactly once: (ticket, error message or None, the response to a list or None)."""
+ReadDone = Callable[[int, Failure | None, Listed | None], object]
+"""Completes a read, exactly once: (ticket, failure or None, the response to a list or None)."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -36,6 +36,12 @@ PRIORITY_LEVEL_HEADER = b"x-kubernetes-pf-prioritylevel-uid"
 """A server with API Priority and Fairness names the priority level of each request in this header of the response."""
 SLOW_CLEANUP_S = 0.5
 """A cleanup that takes longer says what it is doing, and how to finish it by hand if it is aborted."""
+PROBE_SHARE = 1 / 3
+"""The share of the timeout within which a server must respond before the cleanup.
+
+The report waits for the cleanup, which would take two timeouts for each kind on a frozen server. The default of 10 s is
+twice the limit for reading /metrics, so that a server that is only busy is still cleaned up.
+"""
 
 
 class KubernetesDriver:
@@ -281,6 +287,7 @@ class KubernetesDriver:
         timer = asyncio.get_running_loop().call_later(SLOW_CLEANUP_S, lambda: echo(notice, file=sys.stderr))
         errors = []
         try:
+            await self._require_response()
             for collection in self._collections:
                 # After a failure, only the other kinds are tried. Each further namespace might take a whole timeout.
                 try:
@@ -288,6 +295,8 @@ class KubernetesDriver:
                         await self._delete_all(part)
                 except LoadError as error:
                     errors.append(error)
+        except LoadError as error:
+            errors.append(error)
         finally:
             timer.cancel()
         if errors:
@@ -295,6 +304,17 @@ class KubernetesDriver:
                 f"Some {self._plural} of this run are left ({errors[0]}). This removes them:\n  {command}",
                 file=sys.stderr,
             )
+
+    async def _require_response(self) -> None:
+        """Raises LoadError if the server is silent. By default, API Priority and Fairness does not queue /livez."""
+        timeout_s = PROBE_SHARE * self._context.plan.timeout_s
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._servers.request("GET", "/livez", accept="*/*", retries=0)
+        except RequestError:
+            pass  # a server that is unhealthy, or forbids this path, may still delete objects
+        except TimeoutError:
+            raise LoadError(f"{self._servers.urls[0]} did not respond within {timeout_s:.3g} s") from None
 
     async def _delete_all(self, collection: Collection) -> None:
         """Repeats the deletion as long as it makes progress: a server gives up on a large collection after a minute."""

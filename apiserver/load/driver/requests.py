@@ -211,7 +211,7 @@ class ObjectWriter:
         if verb != CREATE and error.status == HTTPStatus.NOT_FOUND:
             return Failure(message, may_be_applied=False, current_revision=0)
         is_rejected = error.is_unreachable or 400 <= error.status < 500
-        return Failure(message, may_be_applied=not is_rejected)
+        return Failure(message, may_be_applied=not is_rejected, is_timeout=error.is_timeout)
 
     async def _resolve_conflict(self, message: str, key: int, server: int) -> Failure:
         """Reads the object that is in the way. The engine retries the write only if the failure has a revision."""
@@ -258,13 +258,13 @@ class ObjectReader:
             async with self._pool:
                 listed = await self._send(key, server=ticket)
         except DecodeError as error:
-            self._done(ticket, str(error), None)
+            self._done(ticket, Failure(str(error)), None)
         except RequestError as error:
             if error.is_unreachable:
                 self._context.interrupt(str(error))
             # As in etcd, the read of a key that does not exist at the moment is no error.
             is_absent = self._settings.request == "get" and error.status == HTTPStatus.NOT_FOUND
-            self._done(ticket, None if is_absent else str(error), None)
+            self._done(ticket, None if is_absent else Failure(str(error), is_timeout=error.is_timeout), None)
         else:
             self._done(ticket, None, listed)
 

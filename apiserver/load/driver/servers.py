@@ -43,12 +43,16 @@ class RequestError(LoadError):
     Attributes:
         status: The HTTP status, or 0 if no response has arrived.
         is_unreachable: Whether not even a connection could be made.
+        is_timeout: Whether the response has not arrived within the timeout of the plan.
     """
 
-    def __init__(self, message: str, status: int = 0, *, is_unreachable: bool = False) -> None:
+    def __init__(
+        self, message: str, status: int = 0, *, is_unreachable: bool = False, is_timeout: bool = False
+    ) -> None:
         super().__init__(message)
         self.status = status
         self.is_unreachable = is_unreachable
+        self.is_timeout = is_timeout
 
 
 class Servers:
@@ -178,7 +182,7 @@ class Servers:
             if connection is not None:
                 connection.close()
             if isinstance(error, TimeoutError):
-                raise RequestError(f"{endpoint.url} did not respond in time") from None
+                raise RequestError(f"{endpoint.url} did not respond in time", is_timeout=True) from None
             raise
 
     def close(self) -> None:

@@ -112,7 +112,7 @@ class Writer(ABC):
     def _on_failure(self, ticket: int, failure: Failure) -> None:
         if not failure.may_be_applied:
             self.log.revisions[ticket] = REJECTED
-        self.runner.fail(failure.message, self.log.stamps[ticket])
+        self.runner.fail(failure.message, self.log.stamps[ticket], has_response=not failure.is_timeout)
 
 
 class PutWriter(Writer):
@@ -285,11 +285,11 @@ class Reader:
             self._in_flight[ticket] = (key, due_ns, sent_ns)
             self._read(ticket, key)
 
-    def _on_done(self, ticket: int, error: str | None, listed: Listed | None) -> None:
+    def _on_done(self, ticket: int, failure: Failure | None, listed: Listed | None) -> None:
         key, due_ns, sent_ns = self._in_flight.pop(ticket)
-        if error is None:
+        if failure is None:
             self.runner.succeed([due_ns])
         else:
-            self.runner.fail(error, due_ns)
+            self.runner.fail(failure.message, due_ns, has_response=not failure.is_timeout)
         if listed is not None:
             self.lists.record("reader", self._data.select(key), sent_ns if self._settings.consistent else 0, listed)

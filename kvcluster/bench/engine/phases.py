@@ -59,6 +59,7 @@ class PhaseRunner:
         self._rate = rate
         self._clients = clients
         self._offset_s = offset_s
+        self._responses = 0
         self._limit: float = 0
         self._deadline_ns: float = 0
         self._fastest_ns: float = math.inf
@@ -93,10 +94,11 @@ class PhaseRunner:
         stopping = asyncio.ensure_future(context.stop.wait())
         try:
             while not finishing.done() and not context.stop.is_set():
-                was_waiting, completed = self.in_flight > 0, self.sent - self.in_flight
+                was_waiting, responses = self.in_flight > 0, self._responses
                 timeout_s = context.plan.timeout_s
                 await asyncio.wait((finishing, stopping), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
-                if was_waiting and self.sent - self.in_flight == completed and not context.stop.is_set():
+                is_silent = was_waiting and self._responses == responses
+                if is_silent and not finishing.done() and not context.stop.is_set():
                     context.interrupt(f"no response for {timeout_s:g} s")
             self.finish()
             await asyncio.wait((finishing,), timeout=STOP_GRACE_S)
@@ -105,7 +107,7 @@ class PhaseRunner:
             stopping.cancel()
             self.finish()
         for _ in range(self.in_flight):
-            self.fail(NO_RESPONSE)
+            self.fail(NO_RESPONSE, has_response=False)
             self.is_abandoned = not self.in_flight
 
     def finish(self) -> None:
@@ -129,6 +131,7 @@ class PhaseRunner:
         if self.is_abandoned:
             return
         self.in_flight -= len(due_times_ns)
+        self._responses += len(due_times_ns)
         now_ns = self.last_ns = self._now_ns()
         self._recorder.last_success = due_times_ns[-1]
         self._recorder.final_errors = 0
@@ -146,12 +149,19 @@ class PhaseRunner:
         if not self.in_flight and not self._limit:
             self._finished.set()
 
-    def fail(self, message: str, due_ns: int | None = None) -> None:
-        """Counts a request that has failed. `due_ns` is when it was due, if the server has rejected it."""
+    def fail(self, message: str, due_ns: int | None = None, *, has_response: bool = True) -> None:
+        """Counts a request that has failed.
+
+        Args:
+            due_ns: When it was due, if the server has rejected or ignored it.
+            has_response: False if the failure does not show that the server is alive, as with a timeout.
+        """
         if self.is_abandoned:
             return
         self.in_flight -= 1
         self.failed += 1
+        if has_response:
+            self._responses += 1
         self._recorder.fail(message, due_ns)
         if not self._limit or self._until_failure:
             self.finish()
@@ -188,7 +198,7 @@ class PhaseRunner:
         if allowed:
             self._send(allowed)
         for _ in range(len(due_times_ns) - len(allowed)):
-            self.fail(NOT_SENT)
+            self.fail(NOT_SENT, has_response=False)
 
         if pacer.is_over or not self._limit:
             self.finish()

@@ -103,7 +103,7 @@ class EtcdDriver:
             ticket: int, request: pb.RangeRequest, items: list[tuple[int, bytes]], outcome: Outcome
         ) -> None:
             if outcome.code:
-                done(ticket, f"{outcome.details or 'no message'} (code {outcome.code})", None)
+                done(ticket, Failure(f"{outcome.details or 'no message'} (code {outcome.code})"), None)
                 return
             if readers.request == "get":
                 done(ticket, None, None)

@@ -13,7 +13,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.load.driver import make_driver
-from apiserver.load.driver.connection import Connection
+from apiserver.load.driver.connection import Connection, Response
 from kvcluster.bench import LoadError, Plan
 from kvcluster.bench.driver import CREATE, DELETE, UPDATE, Deliveries, DriverContext, Failure, Watcher
 from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watchers, Writers
@@ -237,11 +237,23 @@ async def test_conflicts_and_rejections_are_told_apart(start: Any, cluster: Any)
 async def test_readers_get_and_list(start: Any, cluster: Any, readers: Readers, verb: str, count: int):
     run = await start()
     await run.write((CREATE, 0), (CREATE, 1), (CREATE, 2))
-    done: asyncio.Queue[str | None] = asyncio.Queue()
+    done: asyncio.Queue[Failure | None] = asyncio.Queue()
     read = await run.driver.open_reader(readers, lambda ticket, error, listed: done.put_nowait(error))
     read(0, 1)
     assert await done.get() is None
     assert cluster.requests.count(verb=verb, resource="configmaps", user_agent="kvcluster-load") == count
+
+
+async def test_failure_says_that_a_request_has_timed_out(start: Any, cluster: Any):
+    run = await start()
+    reads: asyncio.Queue[Failure] = asyncio.Queue()
+    read = await run.driver.open_reader(Readers(), lambda ticket, failure, listed: reads.put_nowait(failure))
+    cluster.hang(resource="configmaps", optional=True)
+    run.driver._servers._timeout_s = 0.01  # in the plan, it would also apply to the set-up
+    read(0, 0)
+    (failure,) = await run.write((CREATE, 0))
+    assert failure.is_timeout
+    assert (await reads.get()).is_timeout
 
 
 # -- safety ------------------------------------------------------------------------------------------------------------
@@ -327,3 +339,11 @@ async def test_cleanup_that_fails_prints_the_command_for_the_rest(start: Any, cl
     command = f"--server {cluster.url} delete configmaps --namespace bench --selector kvcluster-load=0123456789abcdef"
     printed = capsys.readouterr().err
     assert "Some configmaps of this run are left" in printed and command in printed
+
+
+async def test_cleanup_gives_up_early_on_a_frozen_server(start: Any, capsys: Any, monkeypatch: pytest.MonkeyPatch):
+    run = await start()
+    monkeypatch.setattr("apiserver.load.driver.driver.PROBE_SHARE", 0.01 / WAIT_S)
+    monkeypatch.setattr(Connection, "send", lambda *arguments: Response())  # a response that never arrives
+    await run.driver.clean_up()
+    assert "did not respond within 0.01 s). This removes them:" in capsys.readouterr().err

@@ -12,7 +12,9 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.bench import Model, Plan, Readers, Result, Watchers, Writers
+from kvcluster.bench.driver import Failure, Write, WriteDone
 from kvcluster.bench.engine.phases import PhaseRunner
+from kvcluster.bench.etcd.driver import EtcdDriver
 from kvcluster.bench.pacer import MAX_PER_TURN
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workload import WorkerContext
@@ -159,6 +161,22 @@ def test_a_put_without_a_response_stops_the_run():
     result = run(FaultyStub(ignored=[5]))
     assert result.interrupted == "no response for 2 s"
     assert (result.errors, result.watch.delivered, result.watch.violations) == (1, 38, 0)
+
+
+@pytest.mark.parametrize(("is_timeout", "interrupted"), [(True, "no response for 2 s"), (False, None)])
+def test_timeouts_of_the_driver_do_not_count_as_responses(
+    monkeypatch: pytest.MonkeyPatch, is_timeout: bool, interrupted: str | None
+):
+    """Otherwise a run on a frozen server would last until each queued write has timed out in its turn."""
+
+    async def open_writer(driver: EtcdDriver, writers: Writers, done: WriteDone, is_preload: bool) -> Write:
+        failure = Failure("failed", is_timeout=is_timeout)
+        return lambda ticket, *_: asyncio.get_running_loop().call_later(1.9, done, ticket, 0, failure)
+
+    monkeypatch.setattr(EtcdDriver, "open_writer", open_writer)
+    model = Model(writers=(Writers(transactions=True),))
+    plan = Plan(workload="watch", model=model, put_total=100, warm_up_s=0.0, timeout_s=2)
+    assert in_virtual_time(FaultyStub(), run_workers(plan)).interrupted == interrupted
 
 
 @pytest.mark.parametrize("stopped_worker", [0, 1, 2], ids=["first watchers", "other watchers", "writer"])

@@ -67,7 +67,7 @@ _POOL = WorkerPool([__name__, "kvcluster.bench.engine.workload", DRIVERS["etcd"]
 
 
 class BenchProgress(NamedTuple):
-    """The progress of a load test, reported once a second.
+    """The progress of a load test, reported once a second. A second is skipped if a worker is late with its counts.
 
     Attributes:
         elapsed_s: The seconds since the start, including the warm-up.
@@ -132,6 +132,7 @@ class Worker(ABC):
         self.result: WorkerResult | None = None
         self.pid: int | None = None
         self.progress: dict[str, Any] = {}
+        self.is_progress_shown = False
         self.is_ready = self.is_finished = False
 
     @abstractmethod
@@ -273,6 +274,11 @@ class BenchRun:
             await asyncio.sleep(next_s - time.monotonic())
             if self._usage is not None:
                 self._usage.sample()
+            # The workers tick from the end of their warm-up, so a message may just miss this tick.
+            if any(worker.is_progress_shown and not worker.is_finished for worker in self._workers):
+                continue
+            for worker in self._workers:
+                worker.is_progress_shown = bool(worker.progress)
             reports = [worker.progress for worker in self._workers if worker.progress]
             totals = {name: sum(report[name] for report in reports) for name in ("operations", "errors", "rate")}
             is_warming_up = bool(self._plan.warm_up_s) and not reports
@@ -293,6 +299,7 @@ class BenchRun:
                     self._usage.begin()
         elif kind == "progress":
             worker.progress = data
+            worker.is_progress_shown = False
         elif kind == "broadcast":
             for other in self._workers:
                 if other is not worker:

@@ -12,7 +12,7 @@ from kvcluster.bench.metrics import METRICS, format_number, metrics_of
 from kvcluster.bench.report.notes import describe_backlog, describe_environment, describe_server_metrics
 from kvcluster.bench.report.plots import draw_svgs
 from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
-from kvcluster.bench.report.tables import Table, group_table, series_table
+from kvcluster.bench.report.tables import Table, explain_untimed_events, group_table, series_table
 from kvcluster.bench.result import Result
 from kvcluster.support.claims import Outcome
 
@@ -64,6 +64,7 @@ def build_html(result: Result) -> str:
     notes.append(f"Longest delay of the load generator itself: {delay}. The latencies include it.")
     fragments += [f'<p class="note">{escape(note)}</p>' for note in notes]
     fragments.append(_table_with_header(series_table(result)))
+    fragments += [f'<p class="note">{escape(note)}</p>' for note in explain_untimed_events(result)]
     fragments += ['<h2>Over time</h2><div class="plots">', *draw_svgs(result), "</div>"]
     fragments += ["<h2>Metrics</h2>", _metrics(result)]
     if watch := result.watch:

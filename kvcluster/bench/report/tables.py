@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WRITES, Series, WatchResult
 from kvcluster.bench.metrics import format_number
+from kvcluster.bench.recorder import EVENT_SERIES
 from kvcluster.bench.result import Result
 
 Table = list[tuple[str, ...]]
@@ -34,6 +35,17 @@ def series_table(result: Result) -> Table:
         latencies = [format_number(ms) if series.operations else "–" for ms in (latency.p50, latency.p99, latency.max)]
         table.append((title, f"{series.operations:,}", f"{series.errors:,}", *latencies))
     return table
+
+
+def explain_untimed_events(result: Result) -> list[str]:
+    """Returns a sentence if `series_table` counts fewer events than were delivered."""
+    if result.watch is None or not result.series:
+        return []
+    timed = sum(series.operations for name, series in result.series.items() if name in EVENT_SERIES)
+    untimed = result.watch.delivered - timed
+    if untimed <= 0:
+        return []
+    return [f"{untimed:,} more events have no latency: deletions, and writes from before the test, are not timed."]
 
 
 def group_table(watch: WatchResult) -> Table:

@@ -13,7 +13,7 @@ from kvcluster.bench.measurements import WatchResult
 from kvcluster.bench.metrics import METRICS, SCENARIO_METRICS, format_number, metrics_of
 from kvcluster.bench.report.notes import describe_backlog, describe_environment, describe_server_metrics
 from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
-from kvcluster.bench.report.tables import Table, group_table, series_table
+from kvcluster.bench.report.tables import Table, explain_untimed_events, group_table, series_table
 from kvcluster.bench.result import Result
 from kvcluster.support.terminal import align
 
@@ -49,6 +49,7 @@ def build_text(result: Result) -> str:
     if result.histogram:
         lines += _histogram(Histogram.decode(result.histogram))
     lines += _table(series_table(result))
+    lines += [f"  {note}" for note in explain_untimed_events(result)]
     if result.watch:
         lines += _watch(result.watch, metrics_of(result))
     if result.metrics:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kvcluster.bench import Host, Plan, Result, ServerProcess, Violation, WatchResult, build_result
-from kvcluster.bench.measurements import ScenarioResult, TimelineRow
+from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, WRITES, ScenarioResult, Series, TimelineRow
 from kvcluster.bench.metrics import FailConditionError
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.report import build_csv, build_html, build_text, draw_png, encode_json, parse_condition, read_runs
@@ -67,6 +67,14 @@ def test_reports_show_the_first_violation():
     for report in (build_text(result), build_html(result)):
         assert "guarantees of a watch: 2 lost, 1 wrong." in report
         assert "First violation: wrong, watcher 7, key bench/1, revision 12: the value differs." in report
+
+
+def test_reports_say_why_fewer_events_have_a_latency_than_were_delivered():
+    series = {HEALTHY_EVENTS: Series(operations=20), SLOW_EVENTS: Series(operations=10), WRITES: Series(operations=4)}
+    result = replace(make_result(), series=series, watch=WatchResult(delivered=40))
+    for report in (build_text(result), build_html(result)):
+        assert "10 more events have no latency: deletions" in report
+    assert "no latency" not in build_text(replace(result, watch=WatchResult(delivered=30)))
 
 
 def test_text_report():

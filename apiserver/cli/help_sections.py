@@ -16,12 +16,14 @@ COMMANDS = {
 
 SCHEDULER_COMMANDS = {"Experimental": "simulate"}
 
+_TLS_DETAILS = "cert-dir tls-cert-file tls-private-key-file tls-min-version"
+
 _API_SERVER = {
     "APIs and admission": """
         feature-gates runtime-config enable-admission-plugins disable-admission-plugins allow-privileged
         default-not-ready-toleration-seconds default-unreachable-toleration-seconds
     """,
-    "TLS": "tls cert-dir tls-cert-file tls-private-key-file tls-min-version",
+    "TLS": f"tls {_TLS_DETAILS}",
     "HTTP/2": "disable-http2-serving http2-max-streams-per-connection goaway-chance",
     "Authentication and authorization": """
         authorization-mode client-ca-file token-auth-file anonymous-auth enable-bootstrap-token-auth insecure
@@ -49,7 +51,7 @@ _API_SERVER = {
 _DELAYS = "delays observer-user-agent observer-user observer-timeout"
 
 UP = {
-    "Common options": "nodes apply detach kubernetes-version runtime data-dir kubeconfig port log-level help",
+    "Common options": "nodes apply detach kubernetes-version runtime data-dir kubeconfig port tls log-level help",
     "Nodes, scheduler and controllers": """
         devices runtime-socket extra-mount allow-host-namespaces scheduler-plugin scheduler-config controllers cloud
     """,
@@ -57,6 +59,7 @@ UP = {
     "Tests and scripts": f"test-api time {_DELAYS} seed json ready-file exit-with-stdin",
     "Addresses": "host store-port",
     **_API_SERVER,
+    "TLS": _TLS_DETAILS,
 }
 
 RUN = {
@@ -65,6 +68,7 @@ RUN = {
     "Data and processes": "data-dir from-snapshot members processes",
     "Tests and scripts": f"test-api time {_DELAYS} seed",
     "Addresses": "kubeconfig host port store-port",
+    "TLS": _API_SERVER["TLS"],
 }
 
 SERVE = {

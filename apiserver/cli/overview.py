@@ -44,10 +44,11 @@ def _members_table(members: list[dict[str, Any]], store_urls: list[str]) -> Tabl
 def _nodes_table(nodes: list[dict[str, Any]], pods: list[dict[str, Any]]) -> Table:
     table = new_table("Nodes", "NAME", "STATUS", "CPU", "MEMORY", "PODS")
     for node in nodes:
-        name, capacity = node["metadata"]["name"], node["status"]["capacity"]
+        name = node["metadata"]["name"]
+        capacity = (node.get("status") or {}).get("capacity") or {}  # no kubelet may have reported yet
         pod_count = sum(pod["spec"].get("nodeName") == name for pod in pods)
         ready = "Ready" if is_ready(node) else "NotReady"
-        table.add_row(name, ready, str(capacity["cpu"]), str(capacity["memory"]), str(pod_count))
+        table.add_row(name, ready, str(capacity.get("cpu", "")), str(capacity.get("memory", "")), str(pod_count))
     return table
 
 
@@ -61,7 +62,9 @@ def _pods_table(pods: list[dict[str, Any]]) -> Table:
 
 
 def _is_real(node: dict[str, Any]) -> bool:
-    return not node["status"]["nodeInfo"]["containerRuntimeVersion"].startswith("simulated:")
+    node_info = (node.get("status") or {}).get("nodeInfo") or {}
+    runtime = node_info.get("containerRuntimeVersion", "")
+    return bool(runtime) and not runtime.startswith("simulated:")
 
 
 def _client_tools_hint() -> str:

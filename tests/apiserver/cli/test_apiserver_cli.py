@@ -335,3 +335,12 @@ def test_an_empty_path_is_an_error(command: str):
     result = CliRunner().invoke(app, [*command.split(), ""])
     assert result.exit_code == 2
     assert "must not be empty" in result.output
+
+
+@pytest.mark.integration
+async def test_overview_shows_a_node_without_a_kubelet(tmp_path: Path):
+    manifest = tmp_path / "node.yaml"
+    manifest.write_text("{apiVersion: v1, kind: Node, metadata: {name: bare}}")
+    async with up(tmp_path, "--nodes", "0", "--tls", "--apply", str(manifest)) as (_, lines):
+        assert ["bare", "NotReady", "0"] in [line.split() for line in lines]
+        assert "Pods run processes" not in "".join(lines)

@@ -108,6 +108,11 @@ A larger batch delays them longer; a smaller one needs more turns of the event l
 """
 SHARED_CHUNK_BYTES, CHUNK_BYTES, SLOW_CHUNK_BYTES = 4 * CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES // 8
 """The chunk sizes of a long list: for stored JSON with shared chunks, for stored JSON, and for slower encodings."""
+MESSAGE_CHUNK_BYTES = CHUNKED_LIST_BYTES // 2
+"""The chunk size for cached protobuf messages, which only have to be joined. Each chunk costs a socket write.
+
+It is below CHUNK_BYTES, because an object that has changed since the list began must be encoded again.
+"""
 PARTIAL_MESSAGE = "meta.v1.PartialObjectMetadata"
 
 
@@ -378,7 +383,7 @@ class Responder:
         request, (form, media, _) = self._request, self.format
         is_indented = media == JSON and wants_pretty(request)
         if media == PROTOBUF:
-            encoding = await self._protobuf_encoding(page.items, metadata)
+            encoding = await self._protobuf_encoding(page, metadata)
         else:
             encoding = self._text_encoding(metadata, is_indented=is_indented)
             if (
@@ -421,7 +426,7 @@ class Responder:
         is_quick = form == OBJECT and media == JSON and not is_indented
         return Encoding(head, encode_batch, separator, tail, CHUNK_BYTES if is_quick else SLOW_CHUNK_BYTES)
 
-    async def _protobuf_encoding(self, items: Sequence[Stored], metadata: Object) -> Encoding:
+    async def _protobuf_encoding(self, page: Page, metadata: Object) -> Encoding:
         """Returns the protobuf encoding of a list. It is length-prefixed, so all items are encoded up front.
 
         The messages of whole objects are cached. Metadata is encoded again when it is sent.
@@ -437,17 +442,24 @@ class Responder:
         async def encode_batch(batch: Sequence[Stored]) -> bytes:
             return encode_items(await offload(self.encoding_cost(batch), list_messages, batch))
 
+        # The readers of one list share this pass. Each batch is measured by the first reader that reaches it.
+        measured = page.shared.measured if is_full_object and page.shared is not None else {}
         size = start = 0
-        while start < len(items):
-            end = end_of_chunk(items, start, SLOW_CHUNK_BYTES)
-            batch = items[start:end]
-            size += measure_items(await offload(self.encoding_cost(batch), list_messages, batch))
-            start = end
-            await unpatched.sleep(0)
-        api_version, kind = (
-            (resource.api_version, resource.list_kind) if is_full_object else (META_VERSION, PARTIAL_LIST)
-        )
-        head, tail = frame_list(api_version, kind, metadata, size)
+        while start < len(page.items):
+            key = (resource, start)
+            if key not in measured:
+                end = end_of_chunk(page.items, start, SLOW_CHUNK_BYTES)
+                batch = page.items[start:end]
+                messages = await offload(self.encoding_cost(batch), list_messages, batch)
+                measured[key] = measure_items(messages), end
+                await unpatched.sleep(0)
+            batch_bytes, start = measured[key]
+            size += batch_bytes
+
+        if is_full_object:
+            head, tail = frame_list(resource.api_version, resource.list_kind, metadata, size)
+            return Encoding(head, encode_batch, b"", tail, MESSAGE_CHUNK_BYTES)
+        head, tail = frame_list(META_VERSION, PARTIAL_LIST, metadata, size)
         return Encoding(head, encode_batch, b"", tail, SLOW_CHUNK_BYTES)
 
 

@@ -28,13 +28,17 @@ _size_bytes = attrgetter("size_bytes")
 class SharedChunks:
     """Encoded chunks of a complete list, shared by all readers until it changes.
 
-    `size_bytes` is the size of its stored objects, which the first reader sets; 0 until then.
+    Attributes:
+        size_bytes: The size of its stored objects, which the first reader sets; 0 until then.
+        measured: The encoded size of each batch of objects, and the index of the object that follows the batch. A list in
+            protobuf needs these sizes before its first chunk.
     """
 
-    __slots__ = ("size_bytes", "_chunks", "_capacity_bytes")
+    __slots__ = ("size_bytes", "measured", "_chunks", "_capacity_bytes")
 
     def __init__(self) -> None:
         self.size_bytes = 0
+        self.measured: dict[Hashable, tuple[int, int]] = {}
         self._chunks: dict[Hashable, tuple[bytes, int]] = {}
         self._capacity_bytes = MAX_SHARED_BYTES
 

@@ -44,7 +44,7 @@ async def test_a_long_list_has_the_same_bytes_as_a_short_one(
             _, short, headers = await http.raw("GET", path, Accept=accept, User_Agent=agent)
             assert "Content-Length" in headers
             with monkeypatch.context() as limits:
-                for name in ("CHUNKED_LIST_BYTES", "CHUNK_BYTES", "SLOW_CHUNK_BYTES"):
+                for name in ("CHUNKED_LIST_BYTES", "CHUNK_BYTES", "SLOW_CHUNK_BYTES", "MESSAGE_CHUNK_BYTES"):
                     limits.setattr(f"apiserver.server.http.responses.{name}", 1)
                 _, long, headers = await http.raw("GET", path, Accept=accept, User_Agent=agent)
             assert headers["Transfer-Encoding"] == "chunked"
@@ -62,6 +62,18 @@ async def test_readers_of_the_same_list_share_its_compression(http: Http, monkey
     with CountedCalls("apiserver.server.http.compression") as calls:
         await http.raw("GET", CONFIGMAPS, Accept=TABLE, Accept_Encoding="gzip")
     assert calls.names == ["create_compressor"], "a Table is not shared, so one stream saves socket writes"
+
+
+@pytest.mark.pure
+async def test_a_protobuf_list_is_measured_once_until_it_changes(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in "ab":
+        await http.create(name, text="x")
+        _, whole, _ = await http.raw("GET", CONFIGMAPS, Accept=PROTOBUF)
+        with monkeypatch.context() as patch, CountedCalls("apiserver.objects.protobuf.envelope") as calls:
+            patch.setattr("apiserver.server.http.responses.CHUNKED_LIST_BYTES", 1)
+            responses = await asyncio.gather(*(http.raw("GET", CONFIGMAPS, Accept=PROTOBUF) for _ in range(3)))
+        assert [body for _, body, _ in responses] == [whole] * 3
+        assert calls.names.count("measure_items") == 1
 
 
 @pytest.fixture

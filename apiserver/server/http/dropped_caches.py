@@ -40,6 +40,8 @@ log = logging.getLogger(__name__)
 RETRY_GROWTH_PER_S, MAX_RETRY_AFTER_S = 0.06, 30
 """Retry-After grows exponentially with the length of the outage (upstream's calculateRetryAfterForUnreadyCache)."""
 
+_Watch = WatchBodyStream | ConvertedWatch
+
 
 class DroppedCaches:
     """The state of the watch caches of one server, as its clients see it."""
@@ -49,7 +51,7 @@ class DroppedCaches:
         self.dropped_at_s: float | None = None
         """The time of the event loop at which the caches were dropped; None while they are ready."""
         self._oldest = 0  # no watch resumes before this revision
-        self._watches: WeakKeyDictionary[WatchBodyStream | ConvertedWatch, Resource] = WeakKeyDictionary()
+        self._watches: WeakKeyDictionary[_Watch, Resource] = WeakKeyDictionary()
 
     async def run(self, kv: Client) -> None:
         """Follows the quorum of the store until cancelled."""
@@ -89,15 +91,16 @@ class DroppedCaches:
                 await self._registry.catch_up()
 
         response = await handler(self._registry, request, target)
-        if not isinstance(response.stream, WatchBodyStream | ConvertedWatch):
+        if not isinstance(response.stream, _Watch):
             return response
-        revision = resumed_revision(request.query)
-        # A lagging cache lists at its own revision, so it must accept the watch that follows such a list.
-        oldest = self._oldest if request.lag is None else min(self._oldest, request.lag.revision)
-        if has_cache(resource) and 0 < revision < oldest:
-            response.close()
-            error = expired(f"too old resource version: {revision} ({oldest})")
-            return self._fail_watch(request, resource, error)
+        if self._oldest and has_cache(resource):
+            revision = resumed_revision(request.query)
+            # A lagging cache lists at its own revision, so it must accept the watch that follows such a list.
+            oldest = self._oldest if request.lag is None else min(self._oldest, request.lag.revision)
+            if 0 < revision < oldest:
+                response.close()
+                error = expired(f"too old resource version: {revision} ({oldest})")
+                return self._fail_watch(request, resource, error)
         self._watches[response.stream] = resource
         return response
 

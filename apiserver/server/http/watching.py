@@ -367,7 +367,7 @@ async def open_watch(
     except StatusError as error:
         return Response(200, headers, encode_error(error, format), is_upgradable=True)
     clocks = _choose_clocks(registry, request)
-    timers = tuple(WatchTimer(clock, timeout_s, wants_bookmarks=wants_bookmarks) for clock in clocks)
+    timers = [WatchTimer(clock, timeout_s, wants_bookmarks=wants_bookmarks) for clock in clocks]
     watch = WatchBodyStream(
         cache, resource, format, subscriber, page=page, sends_initial_events_end=marks_end and wants_bookmarks,
         timers=timers, lag=request.lag,

@@ -43,6 +43,11 @@ MAX_RECENT_READS = 64
 """A read has at most 256 KiB, so these take at most 16 MiB. At the limit, all are forgotten."""
 THROTTLE_TICK_S = 0.05
 """Slow watchers read in steps of this length."""
+SHARED_TIME_NS = 200_000
+"""Reads within this time are measured together, because a measurement costs more than a delivery.
+
+They all get the time of the last one, so a latency is never too low. The error is a fifth of the timers' resolution.
+"""
 
 
 class Reflectors:
@@ -75,6 +80,9 @@ class Reflectors:
         """The connections of each `per_connection` watchers."""
         self._must_relist = False
         self._throttle_timer: asyncio.TimerHandle | None = None
+        # The times of the reads whose deliveries have not been measured yet.
+        self._first_read_ns: int | None = None
+        self._last_read_ns = 0
 
     async def connect(self) -> None:
         if not self._reflectors:
@@ -132,9 +140,20 @@ class Reflectors:
         loop = asyncio.get_running_loop()
         self._throttle_timer = loop.call_later(THROTTLE_TICK_S, self._read_slowly, since_s, due, read_rate)
 
-    def begin_turn(self) -> None:
-        """Has the deliveries measured after all sockets that are ready now have been read: once, not once for each socket."""
-        asyncio.get_running_loop().call_soon(self.deliveries.end_turn, self.deliveries.now_ns())
+    def begin_read(self) -> None:
+        """Notes the time of a read. Its deliveries are measured at the end of this turn of the event loop, or earlier."""
+        now_ns = self.deliveries.now_ns()
+        if self._first_read_ns is None:
+            self._first_read_ns = now_ns
+            asyncio.get_running_loop().call_soon(self._end_turn)
+        elif now_ns - self._first_read_ns > SHARED_TIME_NS:
+            self._first_read_ns = now_ns
+            self.deliveries.end_turn(self._last_read_ns)
+        self._last_read_ns = now_ns
+
+    def _end_turn(self) -> None:
+        self._first_read_ns = None
+        self.deliveries.end_turn(self._last_read_ns)
 
 
 class Reflector:
@@ -297,16 +316,13 @@ class Reflector:
     def _on_body(self, data: bytes) -> None:
         """Handles the bytes of one read of the socket, or of one HTTP/2 frame. It runs for every delivery."""
         shared = self._shared
-        deliveries = shared.deliveries
-        is_first_of_turn = not deliveries.touched
+        shared.begin_read()
         recent = shared.recent_reads.get(len(data))
         if recent is not None and recent[0] == data and not self._partial and self._initial_events is None:
             for batch in recent[1]:
                 self._watcher.deliver(batch)
         else:
             self._split_and_read(data)
-        if is_first_of_turn and deliveries.touched:
-            shared.begin_turn()
 
     def _split_and_read(self, data: bytes) -> None:
         shared = self._shared

@@ -14,6 +14,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.load.driver import make_driver
 from apiserver.load.driver.connection import Connection, Response
+from apiserver.load.driver.reflector import Reflector
 from kvcluster.bench import LoadError, Plan
 from kvcluster.bench.driver import CREATE, DELETE, UPDATE, Deliveries, DriverContext, Failure, Watcher
 from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watchers, Writers
@@ -141,6 +142,23 @@ async def test_each_watcher_syncs_and_then_gets_the_events_of_its_shard(start: A
     assert run.received(0) == [(0, UPDATE, 6), (2, DELETE, 5)]
     assert run.received(1) == [(1, UPDATE, 6), (3, DELETE, 5)]
     assert not run.errors and not run.counters and not run.deliveries.strays
+
+
+async def test_a_slow_turn_of_the_event_loop_hides_no_latency(start: Any, monkeypatch: pytest.MonkeyPatch):
+    """The bytes of three watches are held back, and then read in one turn: after 1, 2 and 3 ms."""
+    held: dict[Reflector, bytes] = {}
+    read = Reflector._on_body
+    monkeypatch.setattr(Reflector, "_on_body", lambda reflector, data: held.update({reflector: data}))
+    run = await start(Watchers(count=3))
+    await run.group.connect()
+    await run.write((CREATE, 0))
+    await until(lambda: len(held) == 3)
+
+    run.deliveries.now_ns = iter([1_000_000, 2_000_000, 3_000_000]).__next__
+    for reflector, data in held.items():
+        read(reflector, data)
+    await until(lambda: run.deliveries.events == 3)
+    assert (run.deliveries.first_seen_ns, run.deliveries.last_seen_ns) == (1_000_000, 3_000_000)
 
 
 async def test_custom_resources_are_watched_but_have_no_protobuf(start: Any, cluster: Any):

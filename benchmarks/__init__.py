@@ -4,6 +4,7 @@
     case              what a case declares: its question, its rows, and a function that measures one side once
     cases/            the cases
     runner            runs the sides of a case in alternating pairs, and records the result
+    lockstep          runs two commits at the same time instead
     report            turns results into ratios, tables and plots
 
     meters            reads the CPU time of processes, or counts their instructions

@@ -15,11 +15,11 @@ from benchmarks.case import ROOT, Case
 from benchmarks.cases import CASES
 from benchmarks.meters import INSTRUCTIONS, require_valgrind
 from benchmarks.report import build_table, describe_run, publish
-from benchmarks.runner import PACKAGES, find_before, find_checkout, run_case, with_instruction_counts
+from benchmarks.runner import PACKAGES, find_before, find_checkout, for_lockstep, run_case, with_instruction_counts
 
 
 def build_parser(cases: Sequence[Case]) -> argparse.ArgumentParser:
-    epilog = ["cases (* can count instructions):"]
+    epilog = ["cases (* can run in lockstep, and count instructions):"]
     for case in cases:
         mark = "*" if case.metered_rows else " "
         epilog.append(f"  {mark} {case.name:22}{case.question}")
@@ -34,7 +34,13 @@ def build_parser(cases: Sequence[Case]) -> argparse.ArgumentParser:
     parser.add_argument("--before", metavar="COMMIT", help="also measure a commit, or a directory with both packages")
     parser.add_argument("--no-write", action="store_true", help="only print the tables")
     parser.add_argument("--quick", action="store_true", help="check the cases with one tiny pair; implies --no-write")
-    parser.add_argument(
+    method = parser.add_mutually_exclusive_group()
+    method.add_argument(
+        "--lockstep",
+        action="store_true",
+        help="compare CPU times with --before, running both commits at once on one core; implies --no-write",
+    )
+    method.add_argument(
         "--instructions",
         action="store_true",
         help="count kvcluster's instructions with valgrind, at a small size and without the peer; implies --no-write",
@@ -59,14 +65,19 @@ def main(argv: Sequence[str] | None = None, cases: Sequence[Case] = CASES, root:
     arguments = parser.parse_args(argv)
     if arguments.pairs is not None and arguments.pairs < 1:
         parser.error("--pairs must be at least 1")
+    if arguments.lockstep and not arguments.before:
+        parser.error("--lockstep needs --before")
+    is_metered = arguments.lockstep or arguments.instructions
 
     with tempfile.TemporaryDirectory(prefix="bench-before-") as directory:
         # A wrong name or a missing peer is reported now, and not after minutes of other cases.
         try:
             selected = select_cases(arguments.names, cases)
+            if is_metered and arguments.names == ["all"]:
+                selected = [case for case in selected if case.metered_rows]
+            if arguments.lockstep:
+                selected = [for_lockstep(case) for case in selected]
             if arguments.instructions:
-                if arguments.names == ["all"]:
-                    selected = [case for case in selected if case.metered_rows]
                 selected = [with_instruction_counts(case) for case in selected]
                 require_valgrind()
             for case in selected:
@@ -88,7 +99,7 @@ def main(argv: Sequence[str] | None = None, cases: Sequence[Case] = CASES, root:
             pairs = arguments.pairs or (1 if arguments.quick else case.pairs)
             began_s = time.monotonic()
             try:
-                result = run_case(case, now, before, pairs, is_quick=arguments.quick)
+                result = run_case(case, now, before, pairs, is_quick=arguments.quick, is_lockstep=arguments.lockstep)
             except Exception:  # the case keeps its old result, and the other cases still run
                 traceback.print_exc()
                 failed.append(case.name)
@@ -97,7 +108,7 @@ def main(argv: Sequence[str] | None = None, cases: Sequence[Case] = CASES, root:
             if arguments.instructions and not arguments.quick:
                 print(f"The case ran at 1/{INSTRUCTIONS.size_divisor} of its size. The titles name the full size.")
             print(f"{case.name} took {time.monotonic() - began_s:.0f} s.\n", flush=True)
-            if not (arguments.no_write or arguments.quick or arguments.instructions):
+            if not (arguments.no_write or arguments.quick or is_metered):
                 publish(case, result, cases, root)
 
     if failed:

@@ -78,8 +78,8 @@ class Case:
         describe_peer: Returns the name and the version of the peer, and raises RuntimeError if the peer is missing. None if
             the case has no peer.
         rows: The rows of its table.
-        metered_rows: The rows of its table with `--instructions`: the figures that `measure` reads with `Side.meter`. Their
-            unit is the one that they have as CPU times: "s", "ms" or "µs".
+        metered_rows: The rows of its table with `--lockstep` or `--instructions`: the figures that `measure` reads with
+            `Side.meter`. Their unit is the one that they have as CPU times: "s", "ms" or "µs".
         curves: The plots of its picture.
         pairs: The default number of pairs. The defaults keep a run of all cases near 30 minutes on two cores.
     """

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Collection
 from dataclasses import replace
 from typing import NamedTuple
 
-from benchmarks.meters import CPU_TIME, Meter, cpu_s
+from benchmarks.meters import CPU_TIME, Meter
 from benchmarks.servers import Server
 from kvcluster.bench import Plan, run_plan
 
@@ -54,7 +54,9 @@ def run_load(server: Server, plan: Plan, meter: Meter = CPU_TIME) -> Load:
     return Load(result["throughput"], work / result["operations"] * 1e6)
 
 
-async def call_all(request: Callable[[int], Awaitable[object]], numbers: range, pids: Collection[int]) -> float:
+async def call_all(
+    request: Callable[[int], Awaitable[object]], numbers: range, pids: Collection[int], meter: Meter = CPU_TIME
+) -> float:
     """Sends a request for each number, from concurrent callers.
 
     Returns:
@@ -66,6 +68,6 @@ async def call_all(request: Callable[[int], Awaitable[object]], numbers: range, 
         for number in remaining:
             await request(number)
 
-    before_s = cpu_s(pids)
+    work_before = meter.read(pids)
     await asyncio.gather(*(call() for _ in range(CALLERS)))
-    return (cpu_s(pids) - before_s) / len(numbers) * 1e6
+    return (meter.read(pids) - work_before) / len(numbers) * 1e6

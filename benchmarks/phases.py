@@ -10,6 +10,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+import threading
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
@@ -22,11 +23,17 @@ DEBIAN_GOPATH = "/usr/share/gocode"
 ETCD_CLIENT = "go.etcd.io/etcd/client/v3"
 OLD_ETCD_CLIENT = "go.etcd.io/etcd/clientv3"
 """The import path of the same client in etcd 3.4, which Debian 12 has."""
+_building = threading.Lock()
+
+
+def build_client(source: Path) -> Path:
+    """Builds a Go file together with phases.go, and returns the path of the binary. Raises RuntimeError."""
+    with _building:  # in lockstep, both sides ask for the same binary at once
+        return _build_client(source)
 
 
 @cache
-def build_client(source: Path) -> Path:
-    """Builds a Go file together with phases.go, and returns the path of the binary. Raises RuntimeError."""
+def _build_client(source: Path) -> Path:
     advice = "benchmarks/README.md lists the packages that it needs"
     if shutil.which("go") is None:
         raise RuntimeError(f"{source.name} needs a Go compiler; {advice}")

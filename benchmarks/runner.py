@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.case import ROOT, Case, Figures, Side
+from benchmarks.lockstep import measure_in_lockstep
 from benchmarks.meters import INSTRUCTIONS
 
 PACKAGES = ("apiserver", "kvcluster")
@@ -60,7 +61,9 @@ class Result:
         path.write_text(json.dumps(asdict(self), indent=1, ensure_ascii=False) + "\n")
 
 
-def run_case(case: Case, now: Version, before: Version | None, pairs: int, *, is_quick: bool = False) -> Result:
+def run_case(
+    case: Case, now: Version, before: Version | None, pairs: int, *, is_quick: bool = False, is_lockstep: bool = False
+) -> Result:
     """Measures each side once per pair. The sides are `now`, and `before` and the case's peer if they exist."""
     # `now` is in the middle, so that it runs next to both sides that it is compared with.
     sides = {}
@@ -77,9 +80,16 @@ def run_case(case: Case, now: Version, before: Version | None, pairs: int, *, is
     figures: dict[str, Samples] = {}
     order = list(sides)
     for number in range(1, pairs + 1):
-        for side in order:
-            print(f"{case.name}, pair {number} of {pairs}: {versions[side]}", flush=True)
-            for figure, value in case.measure(sides[side]).items():
+        if is_lockstep:
+            print(f"{case.name}, pair {number} of {pairs}: in lockstep", flush=True)
+            runs = measure_in_lockstep(case, sides)
+        else:
+            runs = {}
+            for side in order:
+                print(f"{case.name}, pair {number} of {pairs}: {versions[side]}", flush=True)
+                runs[side] = case.measure(sides[side])
+        for side, run in runs.items():
+            for figure, value in run.items():
                 samples = figures.setdefault(figure, {})
                 samples.setdefault(side, []).append(round(value, 3))
         order.reverse()  # so that a host that becomes slower or faster favors no side
@@ -99,6 +109,13 @@ def with_instruction_counts(case: Case) -> Case:
 
     rows = [row._replace(unit=COUNT_UNITS[row.unit]) for row in case.metered_rows]
     return replace(case, measure=measure, describe_peer=None, rows=rows, curves=(), pairs=1)
+
+
+def for_lockstep(case: Case) -> Case:
+    """Returns a case without its peer, and with only the rows that it reads from the meter. Raises ValueError if it has none."""
+    if not case.metered_rows:
+        raise ValueError(f"{case.name} cannot run in lockstep; `--help` marks the cases that can")
+    return replace(case, describe_peer=None, rows=case.metered_rows, curves=(), pairs=1)
 
 
 def find_checkout() -> Version:

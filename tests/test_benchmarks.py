@@ -167,6 +167,40 @@ def test_a_count_that_does_not_start_is_an_error_and_not_zero_instructions(
         INSTRUCTIONS.read([os.getpid()])
 
 
+def test_in_lockstep_both_commits_share_a_core_and_wait_for_each_other(checkout: Path, capsys: pytest.CaptureFixture):
+    phases = []
+    cores = set()
+
+    def measure(side: Side) -> Figures:
+        command = [*side.meter.launcher, sys.executable, "-S", "-c", "import os; print(*os.sched_getaffinity(0))"]
+        cores.update(subprocess.check_output(command).split())
+        for phase in range(3):
+            side.meter.read([])
+            phases.append(phase)
+        return {"sum": 2 if side.packages == ROOT else 1}
+
+    case = Case("demo-one", "How fast?", measure, lambda: "etcd 3.6.6", metered_rows=[Row("sum", "a sum", "ms")])
+
+    assert main(["all", "--lockstep", f"--before={checkout / 'old'}"], [case], checkout) == 0
+
+    assert phases == [0, 0, 1, 1, 2, 2]
+    assert len(cores) == 1
+    assert "| a sum | 2 ms | 1 ms | **2.00** |" in capsys.readouterr().out
+    assert not list((checkout / "benchmarks/results").iterdir())
+
+
+def test_in_lockstep_the_failure_of_one_commit_stops_the_other(checkout: Path, capsys: pytest.CaptureFixture):
+    def measure(side: Side) -> Figures:
+        if side.packages == ROOT:
+            raise RuntimeError("the server has crashed")
+        return {"sum": side.meter.read([])}
+
+    case = Case("demo-one", "How fast?", measure, None, metered_rows=[Row("sum", "a sum", "ms")])
+
+    assert main(["all", "--lockstep", f"--before={checkout / 'old'}"], [case], checkout) == 1
+    assert "the server has crashed" in capsys.readouterr().err
+
+
 def test_a_missing_valgrind_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture):
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(SystemExit, match="2"):

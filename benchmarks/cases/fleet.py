@@ -6,7 +6,7 @@ from pathlib import Path
 
 from benchmarks.case import Case, Figures, Row, Side
 from benchmarks.control_planes import kubernetes_name, start_api_server
-from benchmarks.meters import CPU_TIME, cpu_s
+from benchmarks.meters import cpu_s
 from benchmarks.phases import build_client, run_phases
 from kvcluster.support.security.pki import find_pair, issue_client, write_pair
 
@@ -29,8 +29,8 @@ def write_certificates(directory: Path, nodes: int) -> None:
 
 def measure(side: Side) -> Figures:
     client = str(build_client(CLIENT))
-    meter = CPU_TIME._replace(size_divisor=QUICK_DIVISOR) if side.is_quick else CPU_TIME
-    with start_api_server(side.packages) as plane:
+    meter = side.meter._replace(size_divisor=QUICK_DIVISOR) if side.is_quick else side.meter
+    with start_api_server(side.packages, meter) as plane:
         write_certificates(plane.kubeconfig.parent, NODES // meter.size_divisor)
         command = ["env", "KUBE_FEATURE_WatchListClient=true", client, "first", str(plane.kubeconfig)]
         first = run_phases(command, ["create", "watch-list", "patch-status"], plane.pids(), meter)
@@ -67,6 +67,11 @@ CASE = Case(
         Row("list cpu_s", "CPU time to sync 510 informers with plain lists, after a restart", "s"),
         Row("restart cpu_s", "CPU time to restart the API server and sync 510 informers with plain lists", "s"),
         Row("peak_mb", "peak memory of the control plane with 510 informers", "MB"),
+    ],
+    metered_rows=[
+        Row("watch-list cpu_s", "sync 510 informers with watch-lists", "s"),
+        Row("patch-status cpu_us", "patch a pod's status under 510 informers", "µs"),
+        Row("list cpu_s", "sync 510 informers with plain lists, after a restart", "s"),
     ],
     pairs=2,
 )

@@ -9,10 +9,10 @@ import asyncio
 from contextlib import AsyncExitStack
 
 from apiserver.client import Client
-from benchmarks.case import Case, Curve, Figures, Side
+from benchmarks.case import Case, Curve, Figures, Row, Side
 from benchmarks.control_planes import ControlPlane, kubernetes_name, start_api_server
 from benchmarks.load import STRIDE, call_all
-from benchmarks.meters import cpu_s
+from benchmarks.meters import Meter
 from benchmarks.servers import rss_mb
 
 CPU = "µs of CPU"
@@ -30,8 +30,12 @@ REQUESTS = 800
 TIMEOUT_S = 600
 
 
-async def measure_objects(plane: ControlPlane, client: Client, objects: int, existing: int, requests: int) -> Figures:
-    """Raises the number of objects from `existing` to `objects`, and measures the requests at that size."""
+async def measure_objects(
+    plane: ControlPlane, meter: Meter, client: Client, size: int, previous_size: int, requests: int
+) -> Figures:
+    """Raises the number of objects from `previous_size` to `size`, and measures the requests at that size."""
+    objects = size // meter.size_divisor
+    existing = previous_size // meter.size_divisor
 
     async def create(number: int) -> None:
         await client.create(RESOURCE, {"metadata": {"name": f"m{number}"}, "data": {"key": "x" * 256}}, NAMESPACE)
@@ -55,12 +59,12 @@ async def measure_objects(plane: ControlPlane, client: Client, objects: int, exi
     ]
     figures = {}
     for curve, request, numbers in workloads:
-        figures[curve.figure(objects)] = await call_all(request, numbers, plane.pids())
-    figures[MEMORY.figure(objects)] = rss_mb(plane.pids())
+        figures[curve.figure(size)] = await call_all(request, numbers, plane.pids(), meter)
+    figures[MEMORY.figure(size)] = rss_mb(plane.pids())
     return figures
 
 
-async def measure_watchers(plane: ControlPlane, client: Client, watchers: int, patches: int) -> float:
+async def measure_watchers(plane: ControlPlane, meter: Meter, client: Client, watchers: int, patches: int) -> float:
     """Returns the CPU time of a patch that all watchers receive, in microseconds.
 
     Each patch waits until all watchers have the previous one, so that no events are delivered together.
@@ -70,45 +74,48 @@ async def measure_watchers(plane: ControlPlane, client: Client, watchers: int, p
     version = created["metadata"]["resourceVersion"]
     watches = []
     async with AsyncExitStack() as stack:
-        for _ in range(watchers):
+        for _ in range(max(watchers // meter.size_divisor, 1)):
             stream = await client.watch(RESOURCE, NAMESPACE, resource_version=version, bookmarks=False)
             watches.append(aiter(await stack.enter_async_context(stream)))
-        before_s = cpu_s(plane.pids())
+        work_before = meter.read(plane.pids())
         for number in range(patches):
             data = {"key": f"{number:0256}"}
             await client.patch(RESOURCE, name, {"data": data}, NAMESPACE)
             for watch in watches:
                 event = await anext(watch)
                 assert event.object["data"] == data
-        return (cpu_s(plane.pids()) - before_s) / patches * 1e6
+        return (meter.read(plane.pids()) - work_before) / patches * 1e6
 
 
-async def measure_curves(plane: ControlPlane, is_quick: bool) -> Figures:
-    requests = 20 if is_quick else REQUESTS
+async def measure_curves(plane: ControlPlane, meter: Meter, is_quick: bool) -> Figures:
+    requests = 20 if is_quick else REQUESTS // meter.size_divisor
     points = 1 if is_quick else None
     figures: Figures = {}
     async with asyncio.timeout(TIMEOUT_S), plane.connect() as client:
         existing = 0
         for objects in OBJECTS[:points]:
-            figures |= await measure_objects(plane, client, objects, existing, requests)
+            figures |= await measure_objects(plane, meter, client, objects, existing, requests)
             existing = objects
         for watchers in WATCHED_PATCH.sizes[:points]:
             # Few watchers need many patches, or the server's background work would dominate the time.
             patches = requests // 2 if watchers < 100 else requests // 20
-            figures[WATCHED_PATCH.figure(watchers)] = await measure_watchers(plane, client, watchers, patches)
+            figures[WATCHED_PATCH.figure(watchers)] = await measure_watchers(plane, meter, client, watchers, patches)
     return figures
 
 
 def measure(side: Side) -> Figures:
-    with start_api_server(side.packages) as plane:
-        return asyncio.run(measure_curves(plane, side.is_quick))
+    with start_api_server(side.packages, side.meter) as plane:
+        return asyncio.run(measure_curves(plane, side.meter, side.is_quick))
 
 
+CPU_CURVES = [CREATE, GET, PATCH, PAGE, WATCHED_PATCH]
+CPU_FIGURES = [curve.figure(size) for curve in CPU_CURVES for size in curve.sizes]
 CASE = Case(
     "growth-apiserver",
     "How do the costs of the API server grow with objects and watchers?",
     measure,
     kubernetes_name,
-    curves=[CREATE, GET, PATCH, PAGE, WATCHED_PATCH, MEMORY],
+    metered_rows=[Row(figure, figure, "µs") for figure in CPU_FIGURES],
+    curves=[*CPU_CURVES, MEMORY],
     pairs=1,
 )

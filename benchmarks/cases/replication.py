@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from benchmarks.case import Case, Figures, Row, Side
 from benchmarks.load import PUTS, run_load
-from benchmarks.meters import INSTRUCTIONS
+from benchmarks.meters import CPU_TIME
 from benchmarks.servers import etcd_name, start_store
 from kvcluster.bench import Plan
 
@@ -52,7 +52,7 @@ def measure(side: Side) -> Figures:
             for title, plan in setup.plans.items():
                 if side.is_quick:
                     plan = replace(plan, total=100, warm_up_s=0)
-                elif side.meter is INSTRUCTIONS:
+                elif side.meter is not CPU_TIME:
                     # The count includes the puts that create the keys of the gets, so there are few keys.
                     plan = replace(plan, total=plan.total // side.meter.size_divisor, warm_up_s=0, key_space_size=10)
                 load = run_load(server, plan, side.meter)

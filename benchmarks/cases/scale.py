@@ -43,16 +43,22 @@ async def measure_cluster(plane: ControlPlane, nodes: int, pods: int, period_s: 
 
         # The first period has the late work of the start, such as the nodes' events. The second one is idle.
         await asyncio.sleep(period_s)
-        before_s = cpu_s(pids)
+        work_before = meter.read(pids)
         await asyncio.sleep(period_s)
-        idle_share = (cpu_s(pids) - before_s) / period_s
+        idle_share = (meter.read(pids) - work_before) / period_s
 
         # The idle share is not subtracted: a busy cluster does less of that work, so the difference could even be negative.
         work_before = meter.read(pids)
         await client.create("apps/v1/deployments", build_deployment(pods), NAMESPACE)
         await wait_for(client, "apps/v1/deployments", is_available, NAMESPACE)
         work = meter.read(pids) - work_before
-        return {"start": start_s, "idle": idle_share * 100, "pod": work / pods * 1e3, "memory": rss_mb(pids)}
+        return {
+            "start": start_s,
+            "idle": idle_share * 100,
+            "idle second": idle_share * 1e3,
+            "pod": work / pods * 1e3,
+            "memory": rss_mb(pids),
+        }
 
 
 def measure(side: Side) -> Figures:
@@ -79,6 +85,9 @@ CASE = Case(
         Row("pod", "CPU time for a pod of a Deployment, until it is available", "ms"),
         Row("memory", f"memory with {NODES:,} nodes and {PODS:,} pods", "MB"),
     ],
-    metered_rows=[Row("pod", "a pod of a Deployment, until it is available", "ms")],
+    metered_rows=[
+        Row("idle second", f"a second with {NODES:,} idle nodes", "ms"),
+        Row("pod", "a pod of a Deployment, until it is available", "ms"),
+    ],
     pairs=1,
 )

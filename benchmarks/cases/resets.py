@@ -78,6 +78,7 @@ def run_pytest(suite: Path, packages: Path, selection: str, tests: int, meter: M
     environment = {**os.environ, "TESTS": str(tests), "METER": meter.name, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)  # pytest caches the modules that it rewrites, as for a user
     command = [*python_with(packages, meter), "-m", "pytest", "-q", "-p", "kvcluster.pytest_plugin", selection]
+    meter.read([])  # the process measures itself, so in lockstep only its start can wait for the other side
     run = subprocess.run(command, cwd=suite, env=environment, stdout=subprocess.PIPE, text=True, check=False)
     if run.returncode:
         raise RuntimeError(f"the tests have failed with the packages in {packages}:\n{run.stdout}")

@@ -30,6 +30,7 @@ def measure(side: Side) -> Figures:
     for row in ROWS:
         command = [*python_with(side.packages, side.meter), str(SCRIPT)]
         command += [row.figure, str(nodes), str(pods), side.meter.name]
+        side.meter.read([])  # the process measures itself, so in lockstep only its start can wait for the other side
         figures[row.figure] = float(subprocess.check_output(command))
     return figures
 

@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Protocol
 
+from kvcluster.bench.arrivals import NOT_SENT
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
@@ -181,8 +182,10 @@ async def _run_timer(workload: BenchWorkload, context: WorkerContext, channel: W
             continue
         next_s += TICK_S * max(1, math.ceil((now() - next_s) / TICK_S))  # skips missed ticks
         recorder.tick()
-        if recorder.finished + recorder.errors > done:
-            done, responded_s = recorder.finished + recorder.errors, now()
+        # A request that was never sent does not show that the server is alive.
+        responses = recorder.finished + recorder.errors - recorder.error_messages[NOT_SENT]
+        if responses > done:
+            done, responded_s = responses, now()
         elif workload.is_timed and now() - responded_s > plan.timeout_s:
             context.interrupt(f"no response for {plan.timeout_s:g} s")
             return

@@ -269,13 +269,17 @@ class BenchRun:
             await self._changed.wait()
 
     async def _tick(self, start_s: float) -> None:
+        has_skipped = False
         while True:
             next_s = start_s + max(round(time.monotonic() - start_s), 0) + 1 + PROGRESS_LAG_S
             await asyncio.sleep(next_s - time.monotonic())
             if self._usage is not None:
                 self._usage.sample()
             # The workers tick from the end of their warm-up, so a message may just miss this tick.
-            if any(worker.is_progress_shown and not worker.is_finished for worker in self._workers):
+            # Only one tick is skipped, so that a stalled worker does not hide the progress of the others.
+            is_late = any(worker.is_progress_shown and not worker.is_finished for worker in self._workers)
+            has_skipped = is_late and not has_skipped
+            if has_skipped:
                 continue
             for worker in self._workers:
                 worker.is_progress_shown = bool(worker.progress)

@@ -12,6 +12,7 @@ import pytest
 
 from kvcluster import pb
 from kvcluster.bench import Model, Plan, Readers, Result, Watchers, Writers
+from kvcluster.bench.arrivals import NOT_SENT, OpenLoop
 from kvcluster.bench.driver import Failure, Write, WriteDone
 from kvcluster.bench.engine.phases import PhaseRunner
 from kvcluster.bench.etcd.driver import EtcdDriver
@@ -177,6 +178,14 @@ def test_timeouts_of_the_driver_do_not_count_as_responses(
     model = Model(writers=(Writers(transactions=True),))
     plan = Plan(workload="watch", model=model, put_total=100, warm_up_s=0.0, timeout_s=2)
     assert in_virtual_time(FaultyStub(), run_workers(plan)).interrupted == interrupted
+
+
+def test_requests_that_were_not_sent_do_not_count_as_responses(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setitem(OpenLoop.__init__.__kwdefaults__, "max_in_flight", 5)
+    plan = Plan(workload="put", rate=10, total=600, warm_up_s=0.0, timeout_s=2)
+    result = in_virtual_time(Stub(Queue(0.01, pause=(1, 1000))), run_workers(plan))
+    assert result.interrupted == "no response for 2 s"
+    assert result.error_messages[NOT_SENT] < 60, "the run has ended long before its 60 s"
 
 
 @pytest.mark.parametrize("stopped_worker", [0, 1, 2], ids=["first watchers", "other watchers", "writer"])

@@ -32,8 +32,8 @@ def test_counts_of_a_late_worker_are_not_reported_twice(monkeypatch: pytest.Monk
         for time_s, operations in [(1.0, 100), (2.3, 200), (3.3, 300)]:
             counts = {"operations": operations, "errors": 0, "rate": 100}
             loop.call_later(time_s, run.on_message, worker, "progress", counts)
-        loop.call_later(4.5, run.on_message, worker, "failed", "the script has ended")
+        loop.call_later(6.5, run.on_message, worker, "failed", "the script has ended")
         await run.run_until_done([worker])
 
     in_virtual_time(Stub(Queue(0.01)), main())
-    assert [report.operations for report in reports] == [100, 200, 300]
+    assert [report.operations for report in reports] == [100, 200, 300, 300], "only a stalled worker is repeated"

@@ -45,7 +45,7 @@ def _nodes_table(nodes: list[dict[str, Any]], pods: list[dict[str, Any]]) -> Tab
     table = new_table("Nodes", "NAME", "STATUS", "CPU", "MEMORY", "PODS")
     for node in nodes:
         name = node["metadata"]["name"]
-        capacity = (node.get("status") or {}).get("capacity") or {}  # no kubelet may have reported yet
+        capacity = (node.get("status") or {}).get("capacity") or {}  # empty until a kubelet reports
         pod_count = sum(pod["spec"].get("nodeName") == name for pod in pods)
         ready = "Ready" if is_ready(node) else "NotReady"
         table.add_row(name, ready, str(capacity.get("cpu", "")), str(capacity.get("memory", "")), str(pod_count))

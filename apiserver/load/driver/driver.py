@@ -39,8 +39,8 @@ SLOW_CLEANUP_S = 0.5
 PROBE_SHARE = 1 / 3
 """The share of the timeout within which a server must respond before the cleanup.
 
-The report waits for the cleanup, which would take two timeouts for each kind on a frozen server. The default of 10 s is
-twice the limit for reading /metrics, so that a server that is only busy is still cleaned up.
+The report waits for the cleanup, which would take two timeouts for each kind on a frozen server. With the default timeout,
+the share is 10 s. That is twice the limit for reading /metrics, so that a server that is only busy is still cleaned up.
 """
 
 

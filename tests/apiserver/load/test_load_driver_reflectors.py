@@ -145,7 +145,7 @@ async def test_each_watcher_syncs_and_then_gets_the_events_of_its_shard(start: A
 
 
 async def test_a_slow_turn_of_the_event_loop_hides_no_latency(start: Any, monkeypatch: pytest.MonkeyPatch):
-    """The bytes of three watches are held back, and then read in one turn: after 1, 2 and 3 ms."""
+    """The bytes of three watches are held back, and then read in one turn: after 1, 1.1 and 3 ms."""
     held: dict[Reflector, bytes] = {}
     read = Reflector._on_body
     monkeypatch.setattr(Reflector, "_on_body", lambda reflector, data: held.update({reflector: data}))
@@ -154,11 +154,11 @@ async def test_a_slow_turn_of_the_event_loop_hides_no_latency(start: Any, monkey
     await run.write((CREATE, 0))
     await until(lambda: len(held) == 3)
 
-    run.deliveries.now_ns = iter([1_000_000, 2_000_000, 3_000_000]).__next__
+    run.deliveries.now_ns = iter([1_000_000, 1_100_000, 3_000_000]).__next__
     for reflector, data in held.items():
         read(reflector, data)
     await until(lambda: run.deliveries.events == 3)
-    assert (run.deliveries.first_seen_ns, run.deliveries.last_seen_ns) == (1_000_000, 3_000_000)
+    assert (run.deliveries.first_seen_ns, run.deliveries.last_seen_ns) == (1_100_000, 3_000_000)
 
 
 async def test_custom_resources_are_watched_but_have_no_protobuf(start: Any, cluster: Any):

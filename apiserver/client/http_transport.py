@@ -17,6 +17,7 @@ from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import split_lines
 from kvcluster.support.http_writes import IdleCheckingConnector, send_writes_once
 from kvcluster.support.kubeconfig import Kubeconfig
+from kvcluster.support.process.dialing import new_tcp_socket
 from kvcluster.support.security.trust import build_client_context
 
 USER_AGENT = "kvcluster-apiserver/0.1"
@@ -154,7 +155,7 @@ class HttpTransport:
         # Created lazily, because a session is bound to the running event loop.
         if self._session is None:
             self._session = aiohttp.ClientSession(
-                connector=_Connector(limit=0),
+                connector=_Connector(limit=0, socket_factory=new_tcp_socket),
                 headers=self._headers,
                 auto_decompress=True,
                 trust_env=False,

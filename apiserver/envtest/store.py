@@ -17,6 +17,7 @@ from apiserver.envtest.placeholder import DATA_DIR_HEADER, LOCAL_ADDRESSES, SNAP
 from kvcluster import AsyncCluster
 from kvcluster.errors import CompactedError
 from kvcluster.raft import chunks_of
+from kvcluster.support.process.dialing import new_tcp_socket
 from kvcluster.support.process.own_dir import check_own_dir, read_own_file
 from kvcluster.support.process.private_dir import open_private_file, try_lock
 from kvcluster.support.timing.virtual_clock import Time
@@ -36,9 +37,10 @@ async def claim_data_dir(etcd_servers: Sequence[str]) -> Path | None:
     address, _, port = etcd_servers[0].rpartition(":")
     if address not in LOCAL_ADDRESSES:
         return None
+    connector = aiohttp.TCPConnector(socket_factory=new_tcp_socket)
     try:
         async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(PROBE_TIMEOUT_S)) as session,
+            aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(PROBE_TIMEOUT_S)) as session,
             session.get(f"http://127.0.0.1:{int(port)}/health", allow_redirects=False) as response,
         ):
             encoded_path = bytes.fromhex(response.headers[DATA_DIR_HEADER.decode()])

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from ipaddress import IPv4Address, IPv4Network
 
+from kvcluster.support.process.dialing import dial_socket, dial_streams
 from kvcluster.support.process.listening import BACKLOG
 
 _CHUNK_BYTES = 1 << 18
@@ -64,7 +65,7 @@ async def connect_socket(
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connects a non-blocking TCP socket; closes it if that fails. Raises OSError."""
     try:
-        await asyncio.get_running_loop().sock_connect(sock, (host, port))
+        await dial_socket(sock, host, port)
         return await asyncio.open_connection(sock=sock)
     except BaseException:
         sock.close()
@@ -86,7 +87,7 @@ async def connect_for_pod(host: str, port: int) -> tuple[asyncio.StreamReader, a
     except OSError as error:
         if error.errno != errno.EINVAL:  # EINVAL: the destination is not a local address
             raise
-    return await asyncio.open_connection(host, port)
+    return await dial_streams(host, port)
 
 
 async def forward(

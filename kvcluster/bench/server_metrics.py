@@ -20,6 +20,7 @@ from kvcluster.bench.measurements import ServerMetrics, ServerSample
 from kvcluster.bench.plan import Plan
 from kvcluster.client import Endpoint, parse_endpoints
 from kvcluster.errors import KvClusterError
+from kvcluster.support.process.dialing import new_tcp_socket
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.security.tls import build_grpc_client_context
 
@@ -174,9 +175,9 @@ async def _read_from_etcd(plan: Plan, endpoint: Endpoint) -> str:
     elif endpoint.is_tls:
         context = build_grpc_client_context(**plan.tls._asdict())
         context.set_alpn_protocols(["http/1.1"])
-        connector = aiohttp.TCPConnector(ssl=context)
+        connector = aiohttp.TCPConnector(ssl=context, socket_factory=new_tcp_socket)
     else:
-        connector = aiohttp.TCPConnector()
+        connector = aiohttp.TCPConnector(socket_factory=new_tcp_socket)
     url = f"{'https' if endpoint.is_tls else 'http'}://{endpoint.authority}/metrics"
     # Compression would cost the server CPU time.
     async with aiohttp.ClientSession(connector=connector, headers={"Accept-Encoding": "identity"}) as session:

@@ -24,6 +24,7 @@ from kvcluster.client.endpoints import Endpoint
 from kvcluster.client.errors import INTERNAL, RpcError, error_of
 from kvcluster.client.tls_errors import explain_handshake_error, explain_rejection
 from kvcluster.errors import ConnectionLostError
+from kvcluster.support.process.dialing import dial_protocol
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
 from kvcluster.wire import CLIENT_LIMITS, ClientConnection, ClientStream, Outcome, WireLimits
@@ -88,7 +89,7 @@ async def open_channel(
                 await loop.create_unix_connection(lambda: channel, endpoint.path)
             else:
                 tls = context if endpoint.is_tls else None
-                await loop.create_connection(lambda: channel, endpoint.host, endpoint.port, ssl=tls)
+                await dial_protocol(lambda: channel, endpoint.host, endpoint.port, ssl=tls)
             await channel.handshake_done
     except BaseException as error:
         channel.handshake_done.cancel()  # nothing awaits it any more

@@ -28,6 +28,7 @@ from kvcluster.links import MAX_HELD_MESSAGES, Links
 from kvcluster.member import decode_peer_message, is_for_client
 from kvcluster.peer.protocol import HELLO_BYTES, LENGTH, decode_hello, encode_join
 from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES
+from kvcluster.support.process.dialing import dial_streams
 from kvcluster.support.process.listening import BACKLOG
 from kvcluster.support.process.own_dir import read_own_file
 from kvcluster.support.process.tasks import cancel_tasks
@@ -83,9 +84,7 @@ class Proxy:
                 sender, self._names[decode_hello(hello).to] = decode_hello(hello).sender, target
             if self._links.is_cut(self._names.get(sender, ""), target):
                 return
-            target_reader, target_writer = await asyncio.open_connection(
-                *parse_url("routes", self._links.routes[target][1])
-            )
+            target_reader, target_writer = await dial_streams(*parse_url("routes", self._links.routes[target][1]))
             writers.append(target_writer)
             target_writer.write(hello)
             forward = asyncio.ensure_future(self._forward_messages(sender, target, reader, target_writer))

@@ -20,6 +20,7 @@ from apiserver.load.driver.encodings import JSON, describe_failure
 from apiserver.load.driver.http2 import NOT_PROCESSED, Http2Connection, Stream
 from kvcluster.bench import LoadError, Plan
 from kvcluster.support.kubeconfig import KubeconfigError, load_kubeconfig
+from kvcluster.support.process.dialing import dial_protocol
 from kvcluster.support.process.user_files import read_file, read_text_file
 from kvcluster.support.security.trust import build_client_context, load_ca_bundle
 
@@ -264,9 +265,8 @@ class _Endpoint:
 
     async def _connect(self) -> Connection | Http2Connection:
         """Opens a connection. Raises RequestError."""
-        loop = asyncio.get_running_loop()
         try:
-            _, negotiation = await loop.create_connection(_Negotiation, self._host, self._port, ssl=self._tls)
+            _, negotiation = await dial_protocol(_Negotiation, self._host, self._port, ssl=self._tls)
         except ssl.SSLCertVerificationError as error:
             raise RequestError(f"{self.url}: its certificate is not trusted: {error}", is_unreachable=True) from error
         except OSError as error:

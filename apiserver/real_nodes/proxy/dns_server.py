@@ -24,6 +24,7 @@ from apiserver.errors import ignoring
 from apiserver.real_nodes.proxy.names import ClusterNames
 from apiserver.real_nodes.proxy.service_ports import SERVICE_NAME, SLICES, Endpoint
 from apiserver.real_nodes.runtimes.host import read_resolver
+from kvcluster.support.process.dialing import dial_streams
 from kvcluster.support.process.listening import BACKLOG
 from kvcluster.support.process.tasks import Tasks
 
@@ -186,7 +187,7 @@ async def _query_udp(address: tuple[str, int], payload: bytes) -> bytes:
 
 
 async def _query_tcp(address: tuple[str, int], payload: bytes) -> bytes:
-    reader, writer = await asyncio.open_connection(*address)
+    reader, writer = await dial_streams(*address)
     with contextlib.closing(writer):
         writer.write(struct.pack("!H", len(payload)) + payload)
         return await _read_message(reader)

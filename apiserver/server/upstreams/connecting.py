@@ -23,6 +23,7 @@ from weakref import WeakKeyDictionary
 
 from apiserver.protocols.requesting import MAX_HEAD_BYTES, InvalidResponseError, send_request
 from apiserver.server.upstreams.services import Upstream
+from kvcluster.support.process.dialing import dial_protocol
 from kvcluster.support.process.local_socket import connect_local
 from kvcluster.support.security.trust import build_client_context, load_certificate
 
@@ -148,7 +149,7 @@ async def _dial(
     if upstream.socket:
         connection = await connect_pod(upstream.socket, upstream.pod, port)
         return await loop.create_unix_connection(factory, sock=connection, **tls_options)
-    return await loop.create_connection(factory, host, port, **tls_options)
+    return await dial_protocol(factory, host, port, **tls_options)
 
 
 async def _connect_self_issued(

@@ -13,6 +13,7 @@ from kvcluster.config import find_socket_path
 from kvcluster.errors import KvClusterError, NoLeaderError
 from kvcluster.support.process.child import read_log
 from kvcluster.support.process.daemon import POLL_S, is_running
+from kvcluster.support.process.dialing import dial_streams
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
 
@@ -138,7 +139,7 @@ async def _until_serving(member: MemberProcess) -> None:
     while True:
         try:
             if path is None:
-                _, writer = await asyncio.open_connection(address.hostname, address.port)
+                _, writer = await dial_streams(address.hostname, address.port)
             else:
                 _, writer = await asyncio.open_unix_connection(path)
             writer.close()

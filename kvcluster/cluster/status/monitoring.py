@@ -13,6 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from kvcluster.client import TlsConfig
 from kvcluster.config import find_socket_path
 from kvcluster.support.errors import ClusterError
+from kvcluster.support.process.dialing import new_tcp_socket
 from kvcluster.support.security.tls import build_grpc_client_context
 
 TIMEOUT_S = 5.0
@@ -88,9 +89,9 @@ async def _open_session(url: str, tls: TlsConfig) -> AsyncIterator[aiohttp.Clien
     elif url.startswith("https:"):
         context = build_grpc_client_context(**tls._asdict())
         context.set_alpn_protocols(["http/1.1"])
-        base_url, connector = url, aiohttp.TCPConnector(ssl=context)
+        base_url, connector = url, aiohttp.TCPConnector(ssl=context, socket_factory=new_tcp_socket)
     else:
-        base_url, connector = url, aiohttp.TCPConnector()
+        base_url, connector = url, aiohttp.TCPConnector(socket_factory=new_tcp_socket)
     try:
         async with aiohttp.ClientSession(
             base_url, connector=connector, timeout=aiohttp.ClientTimeout(TIMEOUT_S)

@@ -16,6 +16,7 @@ loop_thread     an event loop in a thread
 callers         how a call reaches the event loop of a cluster: directly, from another loop, or blocking
 unstarted_calls the calls that a test has forgotten to enter or to await
 thread_pool     thread pools without idle threads
+dialing         outgoing TCP connections, and TCP keepalive
 listening       listening sockets, and the open file limit
 local_socket    Unix sockets, or their substitute on systems without them
 paced_tls       backpressure for TLS connections

@@ -15,6 +15,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from kvcluster.support.process.dialing import enable_keepalive
 from kvcluster.support.process.paced_tls import PacedTls
 from kvcluster.support.timing import unpatched
 
@@ -37,11 +38,6 @@ the kernel has data while the event loop is busy.
 """
 _UNSENT_LIMIT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platform == "linux" else None)
 """TCP_NOTSENT_LOWAT, which conda-forge's Python does not define."""
-_KEEPALIVE_OPTIONS = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
-"""TCP keepalive: the first probe after 30 s of silence, as in etcd, and nine probes 15 s apart, which are Go's defaults.
-
-So the connection of a host that has vanished closes after 165 s. TCP_KEEPALIVE is the name of TCP_KEEPIDLE on macOS.
-"""
 _BYTES_ACKED = struct.Struct("=120xQ")
 """The field tcpi_bytes_acked in `struct tcp_info` of Linux 4.1 and later (linux/tcp.h)."""
 
@@ -70,16 +66,7 @@ def set_connection_options(listening: socket.socket) -> None:
     """Sets the options that accepted connections inherit. Call it for a socket that is not from `listen_tcp`."""
     if _UNSENT_LIMIT is not None:
         listening.setsockopt(socket.IPPROTO_TCP, _UNSENT_LIMIT, UNSENT_BYTES)
-    _enable_keepalive(listening)
-
-
-def _enable_keepalive(listening: socket.socket) -> None:
-    """Turns on TCP keepalive, which accepted connections inherit. A system without an option keeps its own timing."""
-    listening.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in _KEEPALIVE_OPTIONS.items():
-        if hasattr(socket, name):
-            with suppress(OSError):
-                listening.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+    enable_keepalive(listening)
 
 
 class Acceptor:

@@ -143,11 +143,15 @@ class _Pipe(asyncio.Transport):
     """One direction of a connection in memory."""
 
     def __init__(self, sender: asyncio.Protocol, receiver: asyncio.Protocol) -> None:
+        super().__init__()
         self._ends = [sender, receiver]
         self._receiver = receiver
 
     def write(self, data: Any) -> None:
         asyncio.get_running_loop().call_soon(self._receiver.data_received, data)
+
+    def is_closing(self) -> bool:
+        return not self._ends
 
     def abort(self) -> None:
         while self._ends:
@@ -175,8 +179,10 @@ class _VirtualLoop(asyncio.SelectorEventLoop):
 
     async def create_connection(self, protocol_factory: Any, *address: Any, **options: Any) -> Any:
         client, server = protocol_factory(), self._stub.accept()
-        client.connection_made(_Pipe(client, server))
+        transport = _Pipe(client, server)
+        client.connection_made(transport)
         server.connection_made(_Pipe(server, client))
+        return transport, client
 
 
 def in_virtual_time(stub: Stub, main: Awaitable[T]) -> T:

@@ -20,6 +20,7 @@ from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.protocols.forwarding import NewSocket
 from apiserver.protocols.requesting import InvalidResponseError, send_request
 from apiserver.protocols.spdy import Opened, Received, SpdyConnection, SpdyError
+from kvcluster.support.process.dialing import dial_socket
 
 REMOTE_COMMAND_PROTOCOL, PORT_FORWARD_PROTOCOL = "v4.channel.k8s.io", "portforward.k8s.io"
 """The subprotocols on top of SPDY."""
@@ -125,7 +126,7 @@ async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdyCl
     with contextlib.ExitStack() as on_failure:
         sock = on_failure.enter_context(new_socket())
         try:
-            await loop.sock_connect(sock, (target.hostname or "127.0.0.1", target.port or 80))
+            await dial_socket(sock, target.hostname or "127.0.0.1", target.port or 80)
             response = await send_request(sock, "POST", path, headers.items())
         except OSError as error:
             message = f"cannot reach the runtime's streaming server at {target.netloc}: {error}"

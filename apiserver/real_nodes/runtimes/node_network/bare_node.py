@@ -25,6 +25,7 @@ from apiserver.real_nodes.runtimes.isolation.rootfs import Volume
 from apiserver.real_nodes.runtimes.isolation.usage import read_private_memory, read_usage
 from apiserver.real_nodes.runtimes.node_network.namespace import RunningProcess, StdioFds, finish_start
 from apiserver.sandbox.safe_open import make_dir, open_beneath, path_of, set_group
+from kvcluster.support.process.dialing import dial_streams
 from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.process.private_dir import PrivateDir, private_paths, remove_dir
 
@@ -92,7 +93,7 @@ class BareNode:
         self._addresses.pop(pod, None)
 
     async def connect(self, host: str, port: int, pod: str = "") -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        return await asyncio.open_connection(host, port)
+        return await dial_streams(host, port)
 
     def connect_datagrams(self, host: str, port: int) -> socket.socket:
         """Returns a non-blocking UDP socket that is connected to this address."""

@@ -18,6 +18,7 @@ from urllib.request import getproxies
 
 from apiserver.protocols.forwarding import Connect, connect_for_pod, forward, relay
 from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
+from kvcluster.support.process.dialing import dial_streams
 from kvcluster.support.process.listening import BACKLOG
 
 _ORIGINAL_TARGET = 80  # SO_ORIGINAL_DST of linux/netfilter_ipv4.h
@@ -46,7 +47,7 @@ async def connect_outside(
     """
     if node.api_ports is None or port in node.api_ports:
         return await connect_for_pod(host, port)
-    return await asyncio.open_connection(host, port)
+    return await dial_streams(host, port)
 
 
 async def forward_egress(node: NodeNamespace, connect: Connect | None = None) -> None:

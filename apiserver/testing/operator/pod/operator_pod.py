@@ -49,6 +49,7 @@ from apiserver.testing.operator.pod.process import OperatorProcess
 from apiserver.testing.operator.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
 from apiserver.testing.operator.pod.token_secrets import TokenSecrets
 from apiserver.testing.operator.pod.volumes import Mount, PodVolumes
+from kvcluster.support.process.dialing import dial_socket, dial_streams
 from kvcluster.support.process.listening import set_connection_options
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.socket_probe import Address, SocketProbe, open_diagnostics
@@ -334,7 +335,7 @@ class OperatorPod:
                 port = await self._cluster.api_server.listener.serve_socket(listener)
                 close = port.close
             else:
-                server = await forward(listener, *target, asyncio.open_connection)
+                server = await forward(listener, *target, dial_streams)
                 close = server.close
             try:
                 await asyncio.Future()
@@ -376,7 +377,7 @@ class OperatorPod:
             raise ConnectionRefusedError("connection refused")
         connection = new_local_socket() if self._namespaces is None else await self._namespaces.new_socket()
         try:
-            await asyncio.get_running_loop().sock_connect(connection, (address, port))
+            await dial_socket(connection, address, port)
         except BaseException:
             connection.close()
             raise

@@ -40,7 +40,7 @@ SILENT_INTERVALS_TO_PING = 2
 PROBE_INTERVAL_S = 1.0
 """A member that is alive responds to a ping well within this time, unless it stalls."""
 SILENT_PROBE_INTERVALS = 3
-"""The number of intervals without data after which `wait_unresponsive` returns.
+"""The number of intervals without data after which a probe fails.
 
 Fewer would take a short stall for a failure; more would delay the failover.
 """
@@ -202,18 +202,24 @@ class Channel(asyncio.Protocol):
             raise ConnectionLostError(f"{self.endpoint}: {cause}") from cause
         return stream
 
-    async def wait_unresponsive(self) -> None:
-        """Probes the server whenever it is silent, and returns once it has not responded to a probe.
+    async def probe(self) -> bool:
+        """Returns whether the server sends any data soon. If it is silent for one interval, it is sent a request.
 
-        The probe is a gRPC health check, which a client may send more often than a ping. Any response counts.
+        The request is a gRPC health check, which a client may send more often than a ping. Any response counts.
         """
-        silent_intervals = 0
-        while silent_intervals < SILENT_PROBE_INTERVALS:
+        read_count = self._read_count
+        for silent_intervals in range(SILENT_PROBE_INTERVALS):
             if silent_intervals == 1:
                 self.connection.call_unary(HEALTH_CHECK, b"", lambda outcome: None)
-            read_count = self._read_count
             await unpatched.sleep(PROBE_INTERVAL_S)
-            silent_intervals = silent_intervals + 1 if self._read_count == read_count else 0
+            if self._read_count != read_count:
+                return True
+        return False
+
+    async def wait_unresponsive(self) -> None:
+        """Probes the server again and again, and returns once it has not responded."""
+        while await self.probe():
+            pass
 
     def drain(self) -> None:
         """Makes the channel unusable for new calls. It closes within KEEPALIVE_S after its last call has finished."""

@@ -7,12 +7,15 @@ connection continue.
 A frozen member keeps its connections open, and a write that is sent to it has an unknown outcome. So an endpoint that
 did not respond loses its connection, and failover skips it until it has completed the handshake of a new one.
 
+A single endpoint keeps its connection after a timeout, unless a probe shows that the connection has gone silent.
+
 Upstream: client/v3/internal/resolver, with grpc-go's load balancer.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Sequence
 from typing import Any
 
@@ -22,6 +25,8 @@ from kvcluster.client.errors import ClientClosedError
 from kvcluster.errors import WrongLoopError
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.security.tls import build_grpc_client_context
+
+log = logging.getLogger(__name__)
 
 
 def build_pool(endpoints: str | Sequence[str], tls: TlsConfig) -> ChannelPool:
@@ -48,6 +53,7 @@ class ChannelPool:
         self._channels: list[Channel | None] = [None] * len(self._endpoints)
         self._draining: list[Channel] = []
         self._connecting: dict[int, asyncio.Task[Channel]] = {}
+        self._probes: dict[Channel, asyncio.Task[bool]] = {}
         self._unresponsive: set[int] = set()
         self._current = 0
         self._closed = False
@@ -134,6 +140,25 @@ class ChannelPool:
             self.is_leader_in_doubt = True
             self._advance()
 
+    def probe(self, endpoint: Endpoint) -> None:
+        """Probes an endpoint's connection in the background, after a call was given up. If it is silent, it is replaced.
+
+        The channel's keepalive would not notice that: it may ping only during a call, and the calls may all be short.
+        """
+        channel = self._channels[self._endpoints.index(endpoint)]
+        if self._closed or channel is None or not channel.is_usable or channel in self._probes:
+            return
+        probing = self.loop.create_task(channel.probe())
+        self._probes[channel] = probing
+        probing.add_done_callback(lambda task: self._probed(channel, task))
+
+    def _probed(self, channel: Channel, task: asyncio.Task[bool]) -> None:
+        del self._probes[channel]
+        if task.cancelled() or task.result() or not channel.is_usable:
+            return
+        log.warning("%s did not respond to a health check; reconnecting", channel.endpoint)
+        channel.drain()  # the member may only be stalled, and then the writes in flight still get their responses
+
     def _advance(self) -> None:
         """Moves to the next responsive endpoint, or else to the next one. Reconnects to those that it skips."""
         count = len(self._endpoints)
@@ -148,7 +173,7 @@ class ChannelPool:
     async def close(self) -> None:
         """Closes all connections; calls in flight fail. Idempotent."""
         self._closed = True
-        await cancel_tasks(list(self._connecting.values()))
+        await cancel_tasks([*self._connecting.values(), *self._probes.values()])
         for channel in (*self._channels, *self._draining):
             if channel is not None:
                 channel.close()

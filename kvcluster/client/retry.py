@@ -120,6 +120,7 @@ async def call_with_retry(
                 except asyncio.CancelledError:
                     if pool.loop.time() - started_s >= MIN_CALLER_TIMEOUT_S:
                         pool.fail_over(endpoint, is_unresponsive=True)
+                    pool.probe(endpoint)
                     raise
                 except ProposalDroppedError as error:
                     # The leader is transferring its leadership. It would drop a forwarded write too, but silently.

@@ -239,7 +239,8 @@ class Client:
             label_selector: As for `kubectl get --selector`.
             field_selector: As for `kubectl get --field-selector`.
             bookmarks: Requests periodic BOOKMARK events with the latest resourceVersion.
-            timeout_s: Seconds after which the server closes the watch. With 0, the server chooses.
+            timeout_s: Seconds after which the server closes the watch. With 0, the server chooses. A watch notices
+                by itself that its connection has gone silent only after this time.
             metadata_only: Requests PartialObjectMetadata instead of whole objects.
             initial_events: Requests a streaming list: the existing objects (not older than `resource_version`) as
                 ADDED, then a BOOKMARK with the annotation `k8s.io/initial-events-end`, then changes.

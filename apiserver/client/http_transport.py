@@ -5,13 +5,18 @@ Upstream: client-go rest and transport.
 
 from __future__ import annotations
 
+import asyncio
+import logging
+import math
 import ssl
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import contextmanager
 from typing import NamedTuple
 from urllib.parse import urlencode, urlsplit
 
 import aiohttp
 
+from apiserver.client.silence import SilenceDetector
 from apiserver.client.transport import LineStream, Pairs, TransportResponse
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import split_lines
@@ -19,16 +24,25 @@ from kvcluster.support.http_writes import IdleCheckingConnector, send_writes_onc
 from kvcluster.support.kubeconfig import Kubeconfig
 from kvcluster.support.process.dialing import new_tcp_socket
 from kvcluster.support.security.trust import build_client_context
+from kvcluster.support.timing.timers import LoopClock, TimerClock
+
+log = logging.getLogger(__name__)
 
 USER_AGENT = "kvcluster-apiserver/0.1"
-REQUEST_TIMEOUT_S = 70.0
-"""Slightly longer than the server's own 60 s timeout, so that its 504 arrives first."""
+REQUEST_TIMEOUT_S = 55.0
+"""With it, a client without watches notices a silent connection within a minute too.
+
+A server gives up on a write after 34 s, and on other requests after 60 s.
+"""
 CONNECT_TIMEOUT_S = 10.0
 """It allows for three retransmitted SYNs (after 1, 3 and 7 s). Then the request fails."""
-WATCH_GRACE_S = 30.0
-"""How long a watch may outlast its timeoutSeconds.
+MAX_WATCH_TIMEOUT_S = 30
+"""This and the grace period are the ReadIdleTimeout and the PingTimeout of client-go. silence.py explains them."""
+WATCH_GRACE_S = 15.0
+MIN_CALLER_TIMEOUT_S = 0.05
+"""A request that is cancelled after this time counts as timed out, because callers set timeouts of their own.
 
-A server that is alive ends it in time, so then the connection counts as dead.
+The store's client has the same limit. A mistake costs only new connections.
 """
 
 
@@ -49,17 +63,22 @@ class HttpTransport:
 
     A write is sent at most once. If its connection breaks, it raises ServerUnreachableError, and may have been applied.
 
+    A connection can go silent without a reset. With an informer, the transport notices that within `watch_timeout_s` plus
+    `watch_grace_s`, and logs a warning. All requests and streams that are silent then raise ServerUnreachableError.
+    After that, and after any request that timed out, the transport uses new connections.
+
     Args:
         url: Such as "http://127.0.0.1:8001" or "https://…", optionally with a path prefix.
         token: A bearer token.
         ssl_context: The TLS settings for https. Defaults to the system's CAs.
         user_agent: Sent with every request that has no User-Agent of its own.
         request_timeout_s: The timeout of non-streaming requests, in seconds.
-        watch_grace_s: Seconds after a watch's `timeoutSeconds` at which the client gives up. A live server closes the
-            watch before that.
+        watch_timeout_s: The longest `timeoutSeconds` that informers request. They resume each watch without a new list.
+        watch_grace_s: Seconds after a watch's `timeoutSeconds` at which its connection counts as silent.
+        clock: Times the detection of silent connections. Defaults to the system clock.
 
     Raises:
-        ValueError: The URL is invalid.
+        ValueError: The URL is invalid, or a period of watches is not positive.
 
     Example:
 
@@ -75,11 +94,15 @@ class HttpTransport:
         ssl_context: ssl.SSLContext | None = None,
         user_agent: str = USER_AGENT,
         request_timeout_s: float = REQUEST_TIMEOUT_S,
+        watch_timeout_s: int = MAX_WATCH_TIMEOUT_S,
         watch_grace_s: float = WATCH_GRACE_S,
+        clock: TimerClock | None = None,
     ) -> None:
         parsed = urlsplit(url)
         if parsed.scheme not in ("http", "https") or not parsed.netloc:
             raise ValueError(f"{url!r} is not the URL of a server: it starts with http:// or https:// and names a host")
+        if watch_timeout_s <= 0 or watch_grace_s <= 0:
+            raise ValueError("watch_timeout_s and watch_grace_s must be positive")
         self._base = url.rstrip("/")
         if ssl_context is None and parsed.scheme == "https":
             ssl_context = build_client_context()
@@ -88,7 +111,11 @@ class HttpTransport:
         if token:
             self._headers["Authorization"] = f"Bearer {token}"
         self._request_timeout = aiohttp.ClientTimeout(total=request_timeout_s, sock_connect=CONNECT_TIMEOUT_S)
-        self._watch_grace_s = watch_grace_s
+        self.watch_timeout_s = watch_timeout_s
+        self._clock: TimerClock = clock if clock is not None else LoopClock()
+        self._silence = SilenceDetector(self._clock, watch_grace_s, self._on_silence)
+        self._host = parsed.netloc.rpartition("@")[2]  # for the log, which must not show credentials
+        self._connector: _Connector | None = None
         self._session: aiohttp.ClientSession | None = None
 
     @classmethod
@@ -108,22 +135,23 @@ class HttpTransport:
         Raises:
             ServerUnreachableError: The connection failed, or `request_timeout_s` passed.
         """
-        try:
-            async with self._ensure_session().request(
-                method,
-                self._build_url(path, query),
-                headers=dict(headers),
-                data=body or None,
-                ssl=self._ssl,
-                timeout=self._request_timeout,
-                allow_redirects=False,
-            ) as response:
-                received = response.headers.copy()
-                if "Warning" in received:  # kube-apiserver sends one header per warning
-                    received["Warning"] = ", ".join(received.getall("Warning"))
-                return HttpResponse(response.status, received, await response.read())
-        except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise ServerUnreachableError(f"{method} {self._base}{path}: {_describe_error(error)}") from error
+        with self._handling_failure(method, path):
+            async with self._silence.waiting():
+                response = await self._ensure_session().request(
+                    method,
+                    self._build_url(path, query),
+                    headers=dict(headers),
+                    data=body or None,
+                    ssl=self._ssl,
+                    timeout=self._request_timeout,
+                    allow_redirects=False,
+                )
+            async with response:
+                chunks = [chunk async for chunk in _read_chunks(response, self._silence)]
+        received = response.headers.copy()
+        if "Warning" in received:  # kube-apiserver sends one header per warning
+            received["Warning"] = ", ".join(received.getall("Warning"))
+        return HttpResponse(response.status, received, b"".join(chunks))
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
         """Sends a request and returns the open response, such as a watch. The caller must close it.
@@ -131,31 +159,62 @@ class HttpTransport:
         Raises:
             ServerUnreachableError: No response arrived.
         """
-        limit_s = next((float(value) + self._watch_grace_s for name, value in query if name == "timeoutSeconds"), None)
-        try:
-            response = await self._ensure_session().request(
-                method,
-                self._build_url(path, query),
-                headers=dict(headers),
-                ssl=self._ssl,
-                timeout=aiohttp.ClientTimeout(total=limit_s, sock_connect=CONNECT_TIMEOUT_S),
-                allow_redirects=False,
-            )
-        except (TimeoutError, aiohttp.ClientError, OSError) as error:
-            raise ServerUnreachableError(f"{method} {self._base}{path}: {_describe_error(error)}") from error
-        return _HttpStream(response)
+        timeout_s = float(dict(query).get("timeoutSeconds", 0)) or math.inf
+        # A watch without a timeout may stay idle for hours, but a server sends its headers at once.
+        headers_timeout_s = self.watch_timeout_s if "watch" in dict(query) else math.inf
+        with self._handling_failure(method, path):
+            async with self._silence.waiting(self._silence.tick_after(min(timeout_s, headers_timeout_s))):
+                response = await self._ensure_session().request(
+                    method,
+                    self._build_url(path, query),
+                    headers=dict(headers),
+                    ssl=self._ssl,
+                    timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S),
+                    allow_redirects=False,
+                )
+        # The timeout starts only now, because the request may have waited in a queue of the server.
+        return _HttpStream(response, self._silence, self._silence.tick_after(timeout_s))
 
     async def close(self) -> None:
         """Closes all connections, including those of open streams."""
         if self._session is not None:
             await self._session.close()
             self._session = None
+        self._silence.stop()
+
+    @contextmanager
+    def _handling_failure(self, method: str, path: str) -> Iterator[None]:
+        """Converts the errors of a request to ServerUnreachableError, and retires the connections after a timeout.
+
+        Otherwise, each retry could take another dead connection from the pool.
+        """
+        started_s = self._clock.monotonic_s()
+        try:
+            yield
+        except asyncio.CancelledError:
+            if self._clock.monotonic_s() - started_s >= MIN_CALLER_TIMEOUT_S:
+                self._retire_connections()
+            raise
+        except (aiohttp.ClientError, OSError) as error:
+            if isinstance(error, TimeoutError):
+                log.warning("a %s request to %s timed out; reconnecting", method, self._host)
+                self._retire_connections()
+            raise ServerUnreachableError(f"{method} {self._base}{path}: {_describe_error(error)}") from error
+
+    def _on_silence(self) -> None:
+        log.warning("a connection to %s went silent; reconnecting", self._host)
+        self._retire_connections()
+
+    def _retire_connections(self) -> None:
+        if self._connector is not None:
+            self._connector.retire_connections()
 
     def _ensure_session(self) -> aiohttp.ClientSession:
         # Created lazily, because a session is bound to the running event loop.
         if self._session is None:
+            self._connector = _Connector(limit=0, socket_factory=new_tcp_socket)
             self._session = aiohttp.ClientSession(
-                connector=_Connector(limit=0, socket_factory=new_tcp_socket),
+                connector=self._connector,
                 headers=self._headers,
                 auto_decompress=True,
                 trust_env=False,
@@ -173,8 +232,10 @@ class _HttpStream:
     aiohttp's own readline rejects lines over 128 KiB, and an object can be as large as 1.5 MiB.
     """
 
-    def __init__(self, response: aiohttp.ClientResponse) -> None:
+    def __init__(self, response: aiohttp.ClientResponse, silence: SilenceDetector, due_tick: float) -> None:
         self._response = response
+        self._silence = silence
+        self._due_tick = due_tick
 
     @property
     def status(self) -> int:
@@ -182,13 +243,26 @@ class _HttpStream:
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         try:
-            async for line in split_lines(self._response.content.iter_any()):
+            async for line in split_lines(_read_chunks(self._response, self._silence, self._due_tick)):
                 yield line
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
+            self._response.close()
             raise ServerUnreachableError(f"the response was interrupted: {_describe_error(error)}") from error
 
     async def close(self) -> None:
         self._response.close()
+
+
+async def _read_chunks(
+    response: aiohttp.ClientResponse, silence: SilenceDetector, due_tick: float = math.inf
+) -> AsyncIterator[bytes]:
+    """Yields the body as it arrives. The time that the caller spends on a chunk does not count as silence."""
+    while True:
+        async with silence.waiting(due_tick):
+            chunk = await response.content.readany()
+        yield chunk
+        if response.content.at_eof():
+            return
 
 
 def _describe_error(error: BaseException) -> str:

@@ -29,6 +29,8 @@ LEASE_DURATION_S = 15
 RENEW_DEADLINE_S = 10.0
 """The 5 s below the lease's duration are the time that a leader has to stop."""
 RETRY_PERIOD_S = 2.0
+REQUEST_TIMEOUT_S = RENEW_DEADLINE_S / 2
+"""As in client-go's resourcelock.NewFromKubeconfig. After a request on a silent connection, a leader has time for another."""
 
 
 class LeaderElector:
@@ -123,11 +125,11 @@ class LeaderElector:
         """
         now = format_micro_time(self._clock.now_s())
         try:
-            lease = await self._client.get(LEASES, self._name, NAMESPACE)
+            lease = await self._with_timeout(self._client.get(LEASES, self._name, NAMESPACE))
         except StatusError as error:
             if error.reason != "NotFound":
                 raise
-            await self._client.create(LEASES, self._new_lease(now))
+            await self._with_timeout(self._client.create(LEASES, self._new_lease(now)))
             return True
         spec = lease.setdefault("spec", {})
         holder = spec.get("holderIdentity") or ""
@@ -142,17 +144,31 @@ class LeaderElector:
             spec["acquireTime"] = now
             spec["leaseTransitions"] = (spec.get("leaseTransitions") or 0) + 1
         spec.update(holderIdentity=self._identity, renewTime=now, leaseDurationSeconds=LEASE_DURATION_S)
-        await self._client.update(LEASES, lease)
+        await self._with_timeout(self._client.update(LEASES, lease))
         return True
 
     async def _release(self) -> None:
         try:
-            lease = await self._client.get(LEASES, self._name, NAMESPACE)
+            lease = await self._with_timeout(self._client.get(LEASES, self._name, NAMESPACE))
             if lease.get("spec", {}).get("holderIdentity") == self._identity:
                 lease["spec"].update(holderIdentity="", leaseDurationSeconds=1)
-                await self._client.update(LEASES, lease)
+                await self._with_timeout(self._client.update(LEASES, lease))
         except (StatusError, ServerUnreachableError) as error:
             log.debug("lease %s was not released: %s", self._name, error)
+
+    async def _with_timeout(self, request: Awaitable[Object]) -> Object:
+        """Awaits a request. Raises ServerUnreachableError after REQUEST_TIMEOUT_S."""
+        try:
+            async with asyncio.timeout(None) as limit:
+                timer = self._clock.call_later(REQUEST_TIMEOUT_S, limit.reschedule, 0.0)
+                try:
+                    return await request
+                finally:
+                    timer.cancel()
+        except TimeoutError:
+            message = f"the API server did not respond within {REQUEST_TIMEOUT_S:g} s"
+            log.warning("lease %s: %s", self._name, message)
+            raise ServerUnreachableError(message) from None
 
     def _new_lease(self, now: str) -> Object:
         return {

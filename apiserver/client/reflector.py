@@ -32,6 +32,7 @@ from apiserver.client.client import INITIAL_EVENTS_END, Client, Named, Object, O
 from apiserver.client.objects import key_of
 from apiserver.client.resources import resource_name
 from apiserver.client.responses import WatchStream
+from apiserver.client.transport import Transport
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.timers import TimerClock, TimerHandle
@@ -46,10 +47,19 @@ SHORT_WATCH_S = 1.0
 """As in client-go, a watch that ends sooner without an event counts as failed, which prevents a busy loop."""
 TOO_MANY_REQUESTS = 429
 WATCH_TIMEOUT_S = 300
-"""Each watch requests a timeout between this and twice this, so that watches do not all expire together.
+"""By default, a watch requests a timeout between this and twice this, so that watches do not all expire together.
 
 It is client-go's defaultMinWatchTimeout.
 """
+
+
+def choose_watch_timeout_s(transport: Transport, jitter: float) -> int:
+    """Returns the timeoutSeconds of a watch that its caller resumes. `jitter` is in [0, 1].
+
+    An HTTP transport asks for short watches, with which it detects silent connections (silence.py).
+    """
+    longest_s: int = getattr(transport, "watch_timeout_s", 2 * WATCH_TIMEOUT_S)
+    return max(1, int(longest_s / 2 * (1.0 + jitter)))
 
 
 class ObjectReceiver(Protocol):
@@ -251,7 +261,7 @@ class Reflector:
         return await self._client.watch(
             self._resource,
             resource_version=resource_version,
-            timeout_s=int(WATCH_TIMEOUT_S * (1.0 + self._random())),
+            timeout_s=choose_watch_timeout_s(self._client.transport, self._random()),
             initial_events=initial_events,
             **self._selection,
         )

@@ -48,6 +48,8 @@ class Transport(Protocol):
     """Sends requests to a server.
 
     A path is percent-encoded and starts with "/". Query and headers are (name, value) pairs.
+
+    A transport whose connections can go silent also has the attribute `watch_timeout_s`, as `HttpTransport` has.
     """
 
     async def request(

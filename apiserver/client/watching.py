@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, Callable, Collection, Mapping
 from contextlib import aclosing
 
 from apiserver.client.client import Client, Object
+from apiserver.client.reflector import choose_watch_timeout_s
 from apiserver.client.resources import ResourceLike
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.support.predicates import is_true
@@ -45,7 +46,7 @@ async def watch_objects(
 ) -> AsyncGenerator[Mapping[tuple[str, str], Object]]:
     """Yields the objects, keyed by namespace and name, now and after each change. It always yields the same mapping.
 
-    It relists if the watch fails or expires. Raises StatusError from the server.
+    It resumes a watch that ends, and relists if the watch fails or expires. Raises StatusError from the server.
     """
     while True:
         items, version = await client.list_all(
@@ -53,23 +54,31 @@ async def watch_objects(
         )
         by_key = {_key(item): item for item in items}
         yield by_key
-        stream = await client.watch(
-            resource, namespace, resource_version=version, label_selector=label_selector, field_selector=field_selector
-        )
         try:
-            async for event in stream:
-                if event.type == "DELETED":
-                    by_key.pop(_key(event.object), None)
-                elif event.type != "BOOKMARK":
-                    by_key[_key(event.object)] = event.object
-                yield by_key
+            can_resume = True
+            while can_resume:
+                can_resume = False  # without even a bookmark, the version may be about to expire
+                async with await client.watch(
+                    resource,
+                    namespace,
+                    resource_version=version,
+                    label_selector=label_selector,
+                    field_selector=field_selector,
+                    timeout_s=choose_watch_timeout_s(client.transport, jitter=1.0),
+                ) as stream:
+                    async for event in stream:
+                        can_resume = True
+                        version = event.object["metadata"].get("resourceVersion") or version
+                        if event.type == "DELETED":
+                            by_key.pop(_key(event.object), None)
+                        elif event.type != "BOOKMARK":
+                            by_key[_key(event.object)] = event.object
+                        yield by_key
         except ServerUnreachableError as error:
             log.info("%s: %s: listing again", resource, error)
         except StatusError as error:
             if error.code != 410:
                 raise
-        finally:
-            await stream.close()
 
 
 def _key(obj: Object) -> tuple[str, str]:

@@ -49,6 +49,11 @@ class IdleCheckingConnector(aiohttp.BaseConnector):
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         self._used_protocols: WeakSet[object] = WeakSet()
+        self._retired_protocols: WeakSet[object] = WeakSet()
+
+    def retire_connections(self) -> None:
+        """Sends no further request on any present connection. Requests in flight continue."""
+        self._retired_protocols = self._used_protocols.copy()
 
     async def connect(self, *arguments: Any, **options: Any) -> Connection:
         """Returns an idle connection that is still open, or else a new one."""
@@ -58,7 +63,7 @@ class IdleCheckingConnector(aiohttp.BaseConnector):
                 # A new connection is not checked, because it may have unread session tickets of TLS 1.3.
                 self._used_protocols.add(connection.protocol)
                 return connection
-            if _is_reusable(connection.transport):
+            if connection.protocol not in self._retired_protocols and _is_reusable(connection.transport):
                 return connection
             connection.close()
 

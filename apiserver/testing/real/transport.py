@@ -79,6 +79,7 @@ class KubeconfigTransport:
     def __init__(self, kubeconfig: Path) -> None:
         self._kubeconfig = kubeconfig
         self._connections = [self._connect()]
+        self.watch_timeout_s = self._connections[0].watch_timeout_s
 
     def _connect(self) -> HttpTransport:
         with _hiding_credentials():

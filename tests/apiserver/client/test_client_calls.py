@@ -312,27 +312,6 @@ async def test_watch_events_over_http_can_have_any_length(server):
         await transport.close()
 
 
-async def test_a_watch_ends_although_the_server_has_vanished(server):
-    url, _, handlers = server
-    test_is_over = asyncio.Event()
-
-    async def respond(request):
-        response = web.StreamResponse()
-        await response.prepare(request)
-        await test_is_over.wait()
-        return response
-
-    handlers.append(respond)
-    transport = HttpTransport(url, watch_grace_s=-0.9)
-    try:
-        stream = await Client(transport).watch("pods", resource_version="1", timeout_s=1)
-        with pytest.raises(ServerUnreachableError):
-            [event async for event in stream]
-    finally:
-        test_is_over.set()
-        await transport.close()
-
-
 async def test_an_unreachable_server_and_an_invalid_url_raise():
     transport = HttpTransport("http://127.0.0.1:9")
     try:

@@ -44,7 +44,7 @@ def parse_url(flag: str, url: str) -> Address:
 
 
 def is_https(url: str) -> bool:
-    return url.startswith("https:")
+    return url.lower().startswith("https:")  # `parse_url` accepts a scheme in capitals too
 
 
 def find_socket_path(url: str) -> str | None:

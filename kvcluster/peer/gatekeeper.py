@@ -19,11 +19,13 @@ from kvcluster.peer.identity import (
     Identity,
     Verdict,
     build_hello,
+    choose_urls,
     decide,
+    drop_downgrades,
     find_rival,
     follow_membership,
 )
-from kvcluster.peer.protocol import VERSIONS, Hello, Versions
+from kvcluster.peer.protocol import VERSIONS, Announcement, Hello, Versions
 
 log = logging.getLogger(__name__)
 
@@ -33,6 +35,7 @@ _REPLACE = (
     "`etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory and "
     "--initial-cluster-state=existing"
 )
+_FORCE_NEW_CLUSTER = "start one member that still has its data once with --force-new-cluster, and then add new members"
 
 
 def check_flags(
@@ -68,12 +71,19 @@ def check_flags(
         raise ConfigError(f"{contradiction}. A member that joins a cluster needs an empty data directory")
 
 
-def explain_lost_log(id: int, name: str, peer_urls: str) -> str:
-    """Returns what an administrator can do for a member that has lost its log."""
+def explain_lost_log(id: int, name: str, peer_urls: str, *, can_have_quorum: bool) -> str:
+    """Returns what an administrator can do for a member that has lost its log.
+
+    `can_have_quorum` is False if too few voters are left to agree on the member's removal.
+    """
+    find_data = "If its data still exists, start it with that --data-dir"
+    if not can_have_quorum:
+        return f"{find_data}. If not, the quorum is gone for good: {_FORCE_NEW_CLUSTER}"
     return (
-        f"If its data still exists, start it with that --data-dir. If not, or if it is rejected again, replace it: run "
+        f"{find_data}. If not, or if it is rejected again, replace it: run "
         f"`etcdctl member remove {id:x}` and `etcdctl member add {name} --peer-urls={peer_urls}`, "
-        "and start it with an empty data directory and --initial-cluster-state=existing"
+        "and start it with an empty data directory and --initial-cluster-state=existing. "
+        f"That needs a quorum; if the quorum is gone for good, {_FORCE_NEW_CLUSTER}"
     )
 
 
@@ -113,24 +123,52 @@ class Gatekeeper:
         self._rejected_by: dict[int, None] = {}
         self._warnings: dict[int, deque[str]] = {}
         """The last warnings about each peer whose link is down."""
+        self._unreachable_urls: dict[int, list[str]] = {}
+        """For each peer whose last dial failed, the URLs that were logged as unreachable."""
+        self._lost_logs: set[int] = set()
+        """The peers that had lost their log at their last handshake."""
+        self._announcements: dict[int, Announcement] = {}
 
     def build_hello(self, to: int) -> Hello:
         """Returns what this member tells the member `to`."""
         return build_hello(self.identity, to, self._last_index(), self._versions)
 
+    def build_announcement(self) -> Announcement | None:
+        """Returns this member's peer URLs, for its peers. None if this member was removed."""
+        membership = self.identity.membership
+        own = membership.members.get(self.identity.member_id)
+        return None if own is None else Announcement(membership.version, own.peer_urls)
+
+    def on_announcement(self, peer_id: int, announcement: Announcement) -> None:
+        """Records the URLs that a peer sent. Call it only for a connection that `on_hello` has accepted."""
+        earlier = self._announcements.get(peer_id)
+        if earlier is not None and earlier.version > announcement.version:  # from an older, slow connection
+            return
+        if urls := drop_downgrades(announcement.urls, self.find_urls(peer_id)):
+            self._announcements[peer_id] = announcement._replace(urls=urls)
+
+    def find_urls(self, peer_id: int) -> tuple[str, ...]:
+        """Returns the URLs at which to dial a peer, the most promising first. It is empty for an unknown peer."""
+        return choose_urls(self.identity.membership, peer_id, self._announcements.get(peer_id))
+
     def on_hello(self, peer: Hello) -> bool:
         """Decides on a peer that has dialed this member, and has the secret if there is one. Returns whether it is accepted.
 
-        It warns of no peer, because this member dials its own peers too, and a stranger warns in its own log.
+        Most rejections get no warning, because this member dials its own peers too, and a stranger warns in its own log.
 
         Raises:
             OSError: The peer's log ID cannot be stored. The peer must get no response.
         """
         decision = decide(self.identity, self.build_hello(peer.sender), peer, rejected_by=())
+        self._track_lost_log(peer.sender, decision.verdict)
         if decision.must_stop:
             self._stop_member(decision, peer.sender, peer)
         elif decision.verdict is Verdict.OTHER_CLUSTER and self._is_missed_by(peer):
             self._warn_of_former_cluster(peer)
+        elif decision.verdict is Verdict.PEER_REMOVED and self._has_other_founding(peer):
+            self._warn(
+                peer.sender, "it was removed by --force-new-cluster, but still runs with its old data. Keep it stopped"
+            )
         self._commit(decision)
         return decision.verdict is Verdict.ACCEPTED
 
@@ -143,6 +181,7 @@ class Gatekeeper:
             OSError: The peer's log ID cannot be stored. The connection must carry no message.
         """
         decision = decide(self.identity, self.build_hello(dialed), peer, rejected_by=[*self._rejected_by, dialed])
+        self._track_lost_log(dialed, decision.verdict)
         if decision.verdict in REJECTIONS:
             self._rejected_by[dialed] = None
         else:
@@ -153,24 +192,50 @@ class Gatekeeper:
             self._stop_member(decision, dialed, peer)
         elif decision.verdict is Verdict.ACCEPTED:
             self._warnings.pop(dialed, None)
+            self._unreachable_urls.pop(dialed, None)
         else:
+            self._unreachable_urls.setdefault(dialed, [])
             self._warn(dialed, self._explain(decision.verdict, dialed, peer))
         return decision.verdict is Verdict.ACCEPTED
 
     def on_unreachable(self, dialed: int, problem: str = "") -> None:
         """Records that a dial has brought no response. `problem` is logged once; it is empty if nothing listens there."""
         self._rejected_by.pop(dialed, None)
+        self._unreachable_urls.setdefault(dialed, [])
         if problem:
             self._warn(dialed, problem)
+
+    def on_staying_down(self, dialed: int, url: str, cause: str) -> None:
+        """Logs that the dials of a URL keep failing, once until the link is up again."""
+        logged_urls = self._unreachable_urls.setdefault(dialed, [])
+        if url in logged_urls:
+            return
+        logged_urls.append(url)
+        advice = ""
+        if not self.identity.membership.has_quorum_without(self._unreachable_urls):
+            advice = ". It reaches no quorum. Start the other members, or repair the network"
+            if self._data_dir and self.identity.peer_log_ids:  # otherwise there is nothing to recover
+                advice += f". Only if the quorum is gone for good, {_FORCE_NEW_CLUSTER}"
+        own_name = self._describe(self.identity.member_id)
+        log.warning("%s cannot reach %s at %s: %s%s", own_name, self._describe(dialed), url, cause, advice)
 
     def on_membership(self, applied: Membership) -> None:
         """Follows the membership that the member has applied, and stops the member if it was removed."""
         self.identity = follow_membership(self.identity, applied)
+        for id in self.identity.membership.removed:
+            self._announcements.pop(id, None)
+            self._unreachable_urls.pop(id, None)
         # The log has the change too, so a full disk loses nothing. The next handshake tries again.
         with suppress(OSError):
             self._store(self.identity)
         if self.identity.member_id in self.identity.membership.removed:
             self._stop(MemberRemovedError(self._explain_removal()))
+
+    def _track_lost_log(self, peer_id: int, verdict: Verdict) -> None:
+        if verdict is Verdict.PEER_LOST_LOG:
+            self._lost_logs.add(peer_id)
+        elif verdict is Verdict.ACCEPTED:
+            self._lost_logs.discard(peer_id)
 
     def _commit(self, decision: Decision) -> None:
         """Makes the identity of a decision durable, if the decision has changed it. Raises OSError."""
@@ -195,6 +260,11 @@ class Gatekeeper:
             own_name = self._describe(self.identity.member_id)
             log.warning("%s cannot use %s: %s", own_name, self._describe_with_url(peer_id), problem)
 
+    def _has_other_founding(self, peer: Hello) -> bool:
+        """Returns whether both members know their founding, and the two differ."""
+        own, other = self.identity.history_id.founding, peer.history_id.founding
+        return own != 0 and other not in (0, own)
+
     def _is_missed_by(self, peer: Hello) -> bool:
         """Returns whether a stranger has met a member with this one's ID, which follows from the URL and the token."""
         is_stranger = peer.sender not in self.identity.membership.members
@@ -213,7 +283,9 @@ class Gatekeeper:
 
     def _stop_member(self, decision: Decision, peer_id: int, peer: Hello | None) -> None:
         own_id = self.identity.member_id
-        if decision.verdict is Verdict.REMOVED:
+        if decision.verdict is Verdict.REMOVED and peer is not None and self._has_other_founding(peer):
+            self._stop(MemberRemovedError(self._explain_forced_removal(peer_id)))
+        elif decision.verdict is Verdict.REMOVED:
             self._stop(MemberRemovedError(self._explain_removal()))
         elif decision.verdict is Verdict.LOST_LOG:
             if self._data_dir:
@@ -285,14 +357,25 @@ class Gatekeeper:
         return "it was removed from the cluster. Stop it"
 
     def _explain_lost_log(self, id: int) -> str:
-        return explain_lost_log(id, self._find_name(id) or "NAME", self._list_urls(id))
+        can_have_quorum = self.identity.membership.has_quorum_without({id, *self._lost_logs})
+        return explain_lost_log(id, self._find_name(id) or "NAME", self._list_urls(id), can_have_quorum=can_have_quorum)
 
     def _explain_removal(self) -> str:
-        delete = f"delete its data directory {self._data_dir}, " if self._data_dir else ""
+        own_name = self._describe(self.identity.member_id)
+        return f"{MemberRemovedError.message}. To use {own_name} again, {self._explain_rejoining()}"
+
+    def _explain_forced_removal(self, survivor_id: int) -> str:
+        survivor, own_name = self._describe(survivor_id), self._describe(self.identity.member_id)
         return (
-            f"{MemberRemovedError.message}. To use {self._describe(self.identity.member_id)} again, {delete}add it with "
-            "`etcdctl member add`, and start it with --initial-cluster-state=existing"
+            f"{MemberRemovedError.message}: {self._describe_with_url(survivor_id)} was started with --force-new-cluster. "
+            f"If that was a mistake, stop {survivor}, start the other members as before, and replace {survivor}: {_REPLACE}. "
+            f"That discards what {survivor} has written since. "
+            f"If it was intended, and you want to use {own_name} again, {self._explain_rejoining()}"
         )
+
+    def _explain_rejoining(self) -> str:
+        delete = f"delete its data directory {self._data_dir}, " if self._data_dir else ""
+        return f"{delete}add it with `etcdctl member add`, and start it with --initial-cluster-state=existing"
 
     def _describe(self, id: int) -> str:
         name = self._find_name(id)
@@ -303,5 +386,4 @@ class Gatekeeper:
         return f"{self._describe(id)} at {urls}" if urls else self._describe(id)
 
     def _list_urls(self, id: int) -> str:
-        member = self.identity.membership.members.get(id)
-        return "" if member is None else ",".join(member.peer_urls)
+        return ",".join(self.find_urls(id))

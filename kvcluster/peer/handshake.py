@@ -7,10 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+import ssl
+from functools import cache
 from typing import Any
 
+from kvcluster.config import is_https, parse_url
 from kvcluster.peer.protocol import RESPONSE_BYTES, ResponseKind, decode_response, encode_join
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
+from kvcluster.support.process.dialing import dial_streams
 
 HANDSHAKE_S = 5.0
 """The timeout for connecting and the handshake, as the read timeout of etcd's peers (DefaultConnReadTimeout)."""
@@ -24,12 +28,27 @@ class PeerAuthenticationError(ValueError):
     """The two sides have different secrets, or only one of them has a secret. The message says which."""
 
 
-async def fetch_membership(
-    address: tuple[str, int], client_context: Any = None, secret: PeerSecret | None = None
-) -> bytes:
-    """Fetches the membership, as JSON, from the member at an address. Raises OSError, ValueError or TimeoutError."""
+async def dial(url: str, client_context: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connects to a peer URL. As in etcd, only the scheme decides whether TLS is used. Raises OSError.
+
+    `client_context` is the ssl.SSLContext for https URLs. Without one, the system's CAs verify the peer.
+    """
+    context = None
+    if is_https(url):
+        context = client_context or _load_system_context()
+    return await dial_streams(*parse_url("peer URL", url), ssl=context)
+
+
+@cache
+def _load_system_context() -> ssl.SSLContext:
+    """It is cached because loading the CAs blocks the event loop, and a link that is down is dialed every second."""
+    return ssl.create_default_context()
+
+
+async def fetch_membership(url: str, client_context: Any = None, secret: PeerSecret | None = None) -> bytes:
+    """Fetches the membership, as JSON, from the member at a peer URL. Raises OSError, ValueError or TimeoutError."""
     async with asyncio.timeout(HANDSHAKE_S):
-        reader, writer = await asyncio.open_connection(*address, ssl=client_context)
+        reader, writer = await dial(url, client_context)
         try:
             return await send_hello(reader, writer, encode_join(), secret)
         except asyncio.IncompleteReadError as error:

@@ -8,7 +8,8 @@ Both sides of a connection send a `Hello`, and call `decide`. They see the same 
 A member stops for only three reasons. Any other mismatch is a link that is down.
 
 1. Its flags contradict its data directory (`find_rival`).
-2. A member of its own history says that it was removed, or has lost its log.
+2. A member of its own history says that it was removed, or has lost its log. A removal also counts from a member
+   whose log ID it has stored, and that began a new history with --force-new-cluster.
 3. It has never been accepted, and a majority of the voters reject it.
 
 Upstream: checkClusterCompatibilityFromHeader in server/etcdserver/api/rafthttp, and isMemberBootstrapped in
@@ -23,8 +24,9 @@ from typing import Any, NamedTuple
 
 from kvcluster.apply import Membership, RaftAttributes
 from kvcluster.apply.membership import members_from_json, members_to_json
+from kvcluster.config import is_https
 from kvcluster.member import MemberConfig
-from kvcluster.peer.protocol import VERSIONS, Hello, HistoryId, Versions
+from kvcluster.peer.protocol import VERSIONS, Announcement, Hello, HistoryId, Versions
 
 
 class KnownMembership(NamedTuple):
@@ -47,6 +49,10 @@ class KnownMembership(NamedTuple):
     @property
     def voters(self) -> list[int]:
         return [id for id, member in self.members.items() if not member.is_learner]
+
+    def has_quorum_without(self, ids: Collection[int]) -> bool:
+        remaining = [id for id in self.voters if id not in ids]
+        return len(remaining) > len(self.voters) / 2
 
 
 class Identity(NamedTuple):
@@ -79,7 +85,7 @@ class Verdict(Enum):
     OTHER_CLUSTER = auto()
     OTHER_MEMBER = auto()
     OTHER_HISTORY = auto()
-    # The peer is of this member's history, and knows that something is wrong with this member.
+    # The peer is or was of this member's history, and knows that something is wrong with this member.
     REMOVED = auto()
     LOST_LOG = auto()
     # This member knows that something is wrong with the peer.
@@ -182,6 +188,10 @@ def _compare(own: Hello, peer: Hello) -> Verdict:
             return Verdict.REMOVED
         if _knows_other_log(peer, own):
             return Verdict.LOST_LOG
+    if _has_forced_out(own, peer):
+        return Verdict.PEER_REMOVED
+    if _has_forced_out(peer, own):
+        return Verdict.REMOVED
     if (
         own.is_receiver_removed
         or peer.is_receiver_removed
@@ -221,6 +231,38 @@ def _may_accuse(speaker: Hello, subject: Hello) -> bool:
     if subject.history_id.founding:
         return subject.history_id == speaker.history_id
     return subject.receiver_log_id == speaker.log_id
+
+
+def _has_forced_out(speaker: Hello, subject: Hello) -> bool:
+    """Returns whether `speaker` removed `subject`, with the log that `subject` knows it by.
+
+    Only --force-new-cluster keeps a log and changes its history. A restore or a new founding draws a new log ID.
+    """
+    return speaker.is_receiver_removed and subject.receiver_log_id == speaker.log_id
+
+
+# Peer URLs ------------------------------------------------------------------------------------------------------------
+
+
+def choose_urls(membership: KnownMembership, peer_id: int, announced: Announcement | None) -> tuple[str, ...]:
+    """Returns the URLs at which to dial a peer, the most promising first.
+
+    A member that missed a `member add` or a `member update` learns of it only from the leader, and may need this very peer to
+    elect one. So the peer's announcement counts until the member's own membership is as new. The URLs in that membership
+    remain as a fallback, because the peer listens at its new URLs only after its restart.
+    """
+    member = membership.members.get(peer_id)
+    known_urls = () if member is None else member.peer_urls
+    if announced is None or (known_urls and announced.version <= membership.version):
+        return known_urls
+    return tuple(dict.fromkeys(drop_downgrades(announced.urls, known_urls) + known_urls))
+
+
+def drop_downgrades(urls: tuple[str, ...], former_urls: Collection[str]) -> tuple[str, ...]:
+    """Returns `urls` without the new http URLs, if a former URL has https. Only the membership can turn TLS off."""
+    if not any(map(is_https, former_urls)):
+        return urls
+    return tuple(url for url in urls if is_https(url) or url in former_urls)
 
 
 # Identities -----------------------------------------------------------------------------------------------------------

@@ -6,9 +6,12 @@
     dialer   → PROOF      its nonce, HMAC(DIALER, …)      ┘
     acceptor → RESPONSE   its own HELLO; for a JOIN the membership as JSON   + HMAC(ACCEPTOR, …), if there was a challenge
                or REJECTION if the dialer has another secret, or has one while the acceptor has none; then it closes
-    dialer   → messages   the first one contains its addresses as JSON, if the acceptor's HELLO asks for them
-               or PINGs   empty messages
+    dialer   → messages
+               or URLS       its own peer URLs: at first, and after each change of the membership
+               or PING       an empty message, to measure the round trip
+               or KEEPALIVE  once in each period (silence.py)
     acceptor → PONG       one byte for each PING
+               or RECEIPT one byte for each period in which any bytes arrived
                or ACK     one byte for each chunk of a snapshot that it has consumed (snapshots.py)
 
 With a secret, neither side trusts anything before the other's proof: the acceptor only checks the length and magic of a HELLO,
@@ -16,7 +19,7 @@ and the dialer accepts no RESPONSE without a proof. That proof covers the accept
 passing a HELLO on to another one.
 
 Each side decides from the two HELLOs whether it accepts the other (identity.py). If not, it closes the connection.
-Messages go one way, except for PONGs and ACKs; each direction has its own connection.
+Messages go one way, except for the acceptor's single bytes; each direction has its own connection.
 
 The dialer uses the newest protocol version that both sides support, and sends nothing if there is none.
 Rules for changes, which make rolling upgrades possible (docs/store-operations.md):
@@ -36,8 +39,11 @@ import struct
 from enum import IntEnum
 from typing import NamedTuple
 
-MAGIC = b"kvpeer2\n"
-JOIN_MAGIC = b"kvjoin2\n"
+from kvcluster.config import parse_url
+from kvcluster.errors import ConfigError
+
+MAGIC = b"kvpeer3\n"
+JOIN_MAGIC = b"kvjoin3\n"
 MAX_MESSAGE_BYTES = 1 << 30
 """The largest message. A snapshot is sent in chunks, so it may be larger.
 
@@ -49,9 +55,14 @@ LENGTH = struct.Struct(">I")
 PING = LENGTH.pack(0)
 PONG = b"\0"
 ACK = b"\1"
+RECEIPT = b"\2"
+# The kinds of messages that follow those in snapshots.py.
+URLS_KIND = 5
+KEEPALIVE_KIND = 6
 FIRST_OPTIONAL_KIND = 0x80
+KEEPALIVE = LENGTH.pack(1) + bytes([KEEPALIVE_KIND])
 
-_HELLO = struct.Struct(">8sQQQQQQ??Q?HH??")
+_HELLO = struct.Struct(">8sQQQQQQ??Q?HH?")
 _RESPONSE = struct.Struct(">8sBI")
 _NOT_A_MEMBER = "the peer is not a member of a kvcluster cluster"
 
@@ -59,8 +70,11 @@ HELLO_BYTES = _HELLO.size
 RESPONSE_BYTES = _RESPONSE.size
 
 
-Addresses = tuple[tuple[str, int], ...]
-"""The addresses of one member; any of them can be used."""
+class Announcement(NamedTuple):
+    """The peer URLs that a member has in the newest membership that it knows, and the version of that membership."""
+
+    version: int
+    urls: tuple[str, ...]
 
 
 class Versions(NamedTuple):
@@ -70,8 +84,8 @@ class Versions(NamedTuple):
     newest: int
 
 
-VERSIONS = Versions(4, 4)
-"""No release has had the versions 1 to 3."""
+VERSIONS = Versions(5, 5)
+"""No release has had the versions 1 to 4."""
 
 
 class HistoryId(NamedTuple):
@@ -102,7 +116,6 @@ class Hello(NamedTuple):
         is_receiver_removed: Whether the sender knows that the receiver was removed.
         versions: The protocol versions that the sender supports.
         has_secret: Whether the dialer has a secret. If the acceptor has none, the dialer will not trust it.
-        needs_addresses: Whether the acceptor does not know how to reach the dialer.
     """
 
     cluster_id: int
@@ -116,7 +129,6 @@ class Hello(NamedTuple):
     is_receiver_removed: bool = False
     versions: Versions = VERSIONS
     has_secret: bool = False
-    needs_addresses: bool = False
 
 
 class ResponseKind(IntEnum):
@@ -145,7 +157,6 @@ def encode_hello(hello: Hello) -> bytes:
         hello.is_receiver_removed,
         *hello.versions,
         hello.has_secret,
-        hello.needs_addresses,
     )
 
 
@@ -156,7 +167,7 @@ def decode_hello(data: bytes) -> Hello:
     fields = _HELLO.unpack_from(data)
     cluster_id, sender, to, snapshot, founding = fields[1:6]
     log_id, has_entries, has_peers, receiver_log_id, is_receiver_removed = fields[6:11]
-    oldest, newest, has_secret, needs_addresses = fields[11:]
+    oldest, newest, has_secret = fields[11:]
     return Hello(
         cluster_id=cluster_id,
         sender=sender,
@@ -169,25 +180,27 @@ def decode_hello(data: bytes) -> Hello:
         is_receiver_removed=is_receiver_removed,
         versions=Versions(oldest, newest),
         has_secret=has_secret,
-        needs_addresses=needs_addresses,
     )
 
 
-def encode_addresses(addresses: Addresses) -> bytes:
-    """Encodes the first message to an acceptor that needs the dialer's addresses, with its length."""
-    data = json.dumps(addresses).encode()
+def encode_announcement(announcement: Announcement) -> bytes:
+    """Encodes the message URLS, with its length."""
+    data = bytes([URLS_KIND]) + json.dumps(announcement).encode()
     return LENGTH.pack(len(data)) + data
 
 
-def decode_addresses(data: bytes) -> Addresses:
-    """Decodes the addresses of a member. Raises ValueError if they are invalid."""
+def decode_announcement(data: bytes) -> Announcement:
+    """Decodes the message URLS, without its length. Raises ValueError if it is invalid."""
     try:
-        addresses = tuple((str(host), int(port)) for host, port in json.loads(data))
-    except (TypeError, RecursionError) as error:
-        raise ValueError(f"not the addresses of a member: {error}") from error
-    if not addresses or not all(0 < port < 1 << 16 for _, port in addresses):
-        raise ValueError("the member has no address, or an invalid port")
-    return addresses
+        version, urls = json.loads(data[1:])
+        announcement = Announcement(int(version), tuple(map(str, urls)))
+        for url in announcement.urls:
+            parse_url("initial-advertise-peer-urls", url)
+    except (TypeError, OverflowError, RecursionError, ConfigError) as error:
+        raise ValueError(f"not the peer URLs of a member: {error}") from error
+    if not announcement.urls:
+        raise ValueError("the member has no peer URL")
+    return announcement
 
 
 def encode_response(kind: ResponseKind, payload: bytes) -> bytes:

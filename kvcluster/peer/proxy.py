@@ -8,8 +8,8 @@ DIR/links.wanted.json has the settings (links.py). After changing it, send SIGHU
 the settings apply. If it cannot apply them, it logs the reason and removes the file.
 The proxy identifies the dialer from the handshake (protocol.py), so members must use a secret and no TLS.
 
-A cut link passes no messages, but stays connected, as when a cable is pulled; new connections are closed. links.py says
-which messages arrive after the partition.
+A cut link is silent, as when a cable is pulled: it passes no messages, and new connections wait. The members give up a
+connection after 5 s of silence. links.py says which messages arrive after a shorter partition.
 
 Upstream: pkg/proxy.
 """
@@ -26,7 +26,8 @@ from pathlib import Path
 from kvcluster.config import parse_url
 from kvcluster.links import MAX_HELD_MESSAGES, Links
 from kvcluster.member import decode_peer_message, is_for_client
-from kvcluster.peer.protocol import HELLO_BYTES, LENGTH, decode_hello, encode_join
+from kvcluster.peer.handshake import HANDSHAKE_S
+from kvcluster.peer.protocol import HELLO_BYTES, KEEPALIVE_KIND, LENGTH, URLS_KIND, decode_hello, encode_join
 from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES
 from kvcluster.support.process.dialing import dial_streams
 from kvcluster.support.process.listening import BACKLOG
@@ -44,6 +45,7 @@ class Proxy:
         self._wanted = directory / "links.wanted.json"
         self._applied = directory / "links.json"
         self._links = Links()
+        self._links_changed = asyncio.Condition()
         self._names: dict[int, str] = {}
         """Names of the members by id, learned from the connections to their ports."""
         self._servers: dict[str, asyncio.Server] = {}
@@ -61,6 +63,8 @@ class Proxy:
         self._links = links
         self._release_held()
         self._wanted.rename(self._applied)
+        async with self._links_changed:
+            self._links_changed.notify_all()
 
     def _release_held(self) -> None:
         """Forwards the held messages of the links that have been healed."""
@@ -82,8 +86,8 @@ class Proxy:
             sender = 0
             if hello != encode_join():
                 sender, self._names[decode_hello(hello).to] = decode_hello(hello).sender, target
-            if self._links.is_cut(self._names.get(sender, ""), target):
-                return
+            async with asyncio.timeout(2 * HANDSHAKE_S), self._links_changed:  # the dialer gives up first
+                await self._links_changed.wait_for(lambda: not self._links.is_cut(self._names.get(sender, ""), target))
             target_reader, target_writer = await dial_streams(*parse_url("routes", self._links.routes[target][1]))
             writers.append(target_writer)
             target_writer.write(hello)
@@ -108,6 +112,11 @@ class Proxy:
             header = await reader.readexactly(LENGTH.size)
             message = header + await reader.readexactly(LENGTH.unpack(header)[0])
             links, name = self._links, self._names.get(sender, "")
+            kind = message[LENGTH.size] if len(message) > LENGTH.size else None
+            # A slow or lossy link is still alive. And no member sends its URLs again, because TCP loses nothing.
+            if kind == URLS_KIND or (kind == KEEPALIVE_KIND and not links.is_cut(name, target)):
+                writer.write(message)
+                continue
             if links.is_cut(name, target) and _is_for_client(message):
                 held = self._held.setdefault((name, target, writer), [])
                 if len(held) < MAX_HELD_MESSAGES:

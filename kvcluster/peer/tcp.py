@@ -4,13 +4,13 @@ Each member has one outgoing link to every other member. The link reconnects by 
 messages while it is down or has more than `max_buffer_bytes` unsent (Raft retransmits as needed). It never sends a
 message twice, because Raft cannot recognize a duplicate of a forwarded proposal. Incoming connections only receive.
 
-    link      dialing ──connect, HELLO, RESPONSE──▶ up ──lost──▶ down ──backoff, or the peer connects──▶ dialing
+    link      dialing ──connect, HELLO, RESPONSE──▶ up ──lost or silent──▶ down ──backoff, or the peer connects──▶ dialing
                 └──no connection, or the gatekeeper does not accept the peer──▶ down; the backoff doubles up to `max_retry_s`
-              A peer that was down when this member was added may learn of it only from this member, if it leads. So the link
-              sends this member's addresses to a peer that asks for them (etcd: rafthttp's remotes).
+              A peer that was down when this member was added or moved may learn of that only from this member, if it
+              leads. So the link announces this member's URLs (`choose_urls` in identity.py).
               Messages sent while dialing are buffered, up to `max_held_bytes`: members that start together would
               otherwise lose their first messages, and Raft resends them only after half a second or more.
-    incoming  new ──HELLO──▶ challenged ──PROOF──▶ accepted ──invalid message──▶ closed
+    incoming  new ──HELLO──▶ challenged ──PROOF──▶ accepted ──invalid message, or silent──▶ closed
                 │                  └──(at once without a secret)──▲
                 └──anything else, or not finished within `handshake_s`──▶ closed
 
@@ -27,9 +27,10 @@ import socket
 import ssl
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple, cast
 
-from kvcluster.config import parse_url
+from kvcluster.config import is_https
 from kvcluster.member import (
     PeerMessage,
     decode_peer_message,
@@ -37,25 +38,30 @@ from kvcluster.member import (
 )
 from kvcluster.peer.framing import CHUNK_BYTES, MessageSplitter
 from kvcluster.peer.gatekeeper import Gatekeeper
-from kvcluster.peer.handshake import HANDSHAKE_S, SECRETS_DIFFER, PeerAuthenticationError, send_hello
+from kvcluster.peer.handshake import HANDSHAKE_S, SECRETS_DIFFER, PeerAuthenticationError, dial, send_hello
 from kvcluster.peer.protocol import (
     ACK,
     FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
+    KEEPALIVE,
+    KEEPALIVE_KIND,
     LENGTH,
     MAX_MESSAGE_BYTES,
     PING,
     PONG,
-    Addresses,
+    RECEIPT,
+    URLS_KIND,
+    Announcement,
     ResponseKind,
-    decode_addresses,
+    decode_announcement,
     decode_hello,
-    encode_addresses,
+    encode_announcement,
     encode_hello,
     encode_join,
     encode_response,
 )
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
+from kvcluster.peer.silence import SILENT_PERIODS, SilenceCounter
 from kvcluster.peer.snapshots import BEGIN, CHUNK, SnapshotAcceptor, SnapshotSender
 from kvcluster.raft import Message
 from kvcluster.support.process.listening import SocketServer, close_servers, start_server
@@ -64,8 +70,8 @@ from kvcluster.support.timing.histogram import NETWORK_BUCKETS_S, Histogram
 
 log = logging.getLogger(__name__)
 
-PING_S = 5.0
-"""Time between measurements of the round trip to another member.
+PING_PERIODS = 5
+"""The periods between measurements of the round trip to another member, so 5 s by default.
 
 It is close to etcd's (proberInterval, 4 s), and below the usual interval for scraping metrics.
 """
@@ -107,6 +113,14 @@ class PeerLimits(NamedTuple):
     # The connection is closed if a member consumes no chunk of a snapshot for this time, because the snapshot keeps old
     # records in memory. By then the receiver has given up too (MAX_STALLED_TICKS in member/snapshot_receiver.py).
     snapshot_stall_s: float = 30.0
+    # A connection on which nothing arrives for this time is aborted, as in etcd (DefaultConnReadTimeout). A link whose dials
+    # fail for this time is logged; a restart of the peer is usually over by then.
+    silence_s: float = 5.0
+
+    @property
+    def period_s(self) -> float:
+        """The time between two signs of life on a connection (silence.py)."""
+        return self.silence_s / SILENT_PERIODS
 
 
 class TcpPeerTransport:
@@ -126,7 +140,7 @@ class TcpPeerTransport:
         chunk_arrived: Callable[[], object] = lambda: None,
         # Returns the membership as JSON, for new members.
         describe: Callable[[], bytes] = lambda: b"",
-        # The ssl.SSLContext for connecting. None: no TLS.
+        # The ssl.SSLContext for dialing https URLs. None: no certificates are set.
         client_context: Any = None,
         # Authenticates members. None: anyone who can connect is trusted.
         secret: PeerSecret | None = None,
@@ -145,14 +159,17 @@ class TcpPeerTransport:
         self._logged_rejections: dict[str, None] = {}
         self._is_started = False
         self._is_stopped = False
-        self.addresses: Addresses = ()
-        """The addresses of this member."""
+        self._has_warned_of_http = False
         self.sent_bytes: Counter[int] = Counter()
         """Bytes sent, by peer id. The following counters are by peer id too.
 
         During the handshake the sender counts as member 0, as in etcd.
         """
         self.received_bytes: Counter[int] = Counter()
+        self.received_probe_bytes: Counter[int] = Counter()
+        """The part of `received_bytes` that PINGs and KEEPALIVEs make up."""
+        self.responses: Counter[int] = Counter()
+        """The PONGs, RECEIPTs and ACKs. Each shows that the link to the peer works."""
         self.received_snapshots: Counter[int] = Counter()
         self.dropped_sends: Counter[int] = Counter()
         self.lost_links: Counter[int] = Counter()
@@ -187,24 +204,42 @@ class TcpPeerTransport:
             self._links.pop(id).cancel()
         for incoming in [incoming for incoming in self._incoming if incoming.sender in membership.removed]:
             incoming.close()
-        for id, member in membership.members.items():
-            addresses = tuple(parse_url("peer URL", url) for url in member.peer_urls)
-            if id == self.member_id:
-                self.addresses = addresses
-            elif id in self._links:
-                self._links[id].addresses = addresses
-            else:
-                self._add_link(id, addresses)
+        for id in {**membership.members, **self._links}:
+            if id != self.member_id:
+                self._update_link(id)
+        for link in self._links.values():
+            link.announce()
 
-    def _add_link(self, id: int, addresses: Addresses) -> None:
-        link = self._links[id] = _Link(self, id, addresses)
+    def on_announcement(self, member_id: int, announcement: Announcement) -> None:
+        """Uses the URLs that an accepted member sent, if this member missed its addition or its move."""
+        self.gatekeeper.on_announcement(member_id, announcement)
+        self._update_link(member_id)
+
+    def _update_link(self, id: int) -> None:
+        urls = self.gatekeeper.find_urls(id)
+        if not urls or self._is_stopped or id in self.gatekeeper.identity.membership.removed:
+            return
+        if id in self._links:
+            self._links[id].move(urls)
+            return
+        link = self._links[id] = _Link(self, id, urls)
         if self._is_started:
             link.start()
 
-    def meet(self, id: int, addresses: Addresses) -> None:
-        """Connects to an unknown member that has sent its addresses."""
-        if id not in self._links:
-            self._add_link(id, addresses)
+    def warn_if_unencrypted(self, url: str) -> None:
+        """Warns once that a peer is dialed without TLS, although this member has certificates."""
+        if self.client_context is not None and not is_https(url) and not self._has_warned_of_http:
+            self._has_warned_of_http = True
+            log.warning(
+                "peer certificates are set, but the peer URL %s has the scheme http, so messages to it are not encrypted. "
+                "Give each member an https URL with `etcdctl member update`",
+                url,
+            )
+
+    def describe_failure(self, member_id: int) -> str:
+        """Returns why the link to that member last went down, or "" if it never did."""
+        link = self._links.get(member_id)
+        return "" if link is None else link.failure
 
     def is_up(self, member_id: int) -> bool:
         """Returns whether the link to that member is up."""
@@ -309,8 +344,8 @@ def _describe_failed_dial(error: Exception, failures: int) -> str:
     """
     if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError):
         return (
-            f"the TLS handshake has failed: {error}. All members need https peer URLs, and certificates from the CA in "
-            "--peer-trusted-ca-file that are valid for these URLs"
+            f"the TLS handshake has failed: {error}. A member with an https peer URL must listen with https, and needs a "
+            "certificate from the CA in --peer-trusted-ca-file that is valid for that URL"
         )
     if isinstance(error, ValueError):
         return (
@@ -329,21 +364,43 @@ def _describe_failed_dial(error: Exception, failures: int) -> str:
     return ""
 
 
+def _describe_cause(error: Exception) -> str:
+    """Returns why a dial brought no response, such as "Connection refused"."""
+    if isinstance(error, TimeoutError):
+        return "the connection or the handshake timed out"
+    if isinstance(error, asyncio.IncompleteReadError):
+        return "the connection was closed during the handshake"
+    if isinstance(error, ConnectionError) and error.errno:
+        return os.strerror(error.errno)  # asyncio's own message says only "Connect call failed"
+    return str(error) or type(error).__name__
+
+
+def _abort(writer: asyncio.StreamWriter) -> None:
+    """Ends a connection at once. `close` would keep it and its unsent bytes for as long as the peer is silent."""
+    if not writer.transport.is_closing():
+        writer.transport.abort()
+
+
 class _Link:
     """The connection to one member. Its task connects, and reconnects."""
 
-    def __init__(self, owner: TcpPeerTransport, peer: int, addresses: Addresses) -> None:
+    def __init__(self, owner: TcpPeerTransport, peer: int, urls: tuple[str, ...]) -> None:
         self._owner = owner
         self._peer = peer
-        self.addresses = addresses
+        self._urls = urls
         self._attempt = 0
+        """The number of dials since the link was up or its URLs changed. It selects the URL."""
+        self._failing_since: float | None = None
+        """The event loop time at which the first dial since the link was up failed."""
+        self.failure = ""
+        """Why the link last went down."""
         self._writer: asyncio.StreamWriter | None = None
         self._task: asyncio.Task[None] | None = None
         self._is_dialing = False
         self._held: list[bytes] = []
         self._held_bytes = 0
         self._redial = asyncio.Event()
-        """Event that is set if the peer has connected to this member since the last dial began."""
+        """Event that is set if the peer has connected to this member, or has moved, since the last dial began."""
         self.snapshots: SnapshotSender | None = None
         """None while the link is down."""
         self.up_since = 0.0
@@ -390,81 +447,120 @@ class _Link:
         self.has_peer_connected.set()
         self._redial.set()
 
+    def move(self, urls: tuple[str, ...]) -> None:
+        """Uses these URLs from the next dial on."""
+        if urls != self._urls:
+            self._urls, self._attempt = urls, 0
+            self._redial.set()
+
+    def announce(self) -> None:
+        """Sends this member's URLs, if the link is up."""
+        announcement = self._owner.gatekeeper.build_announcement()
+        if self._writer is not None and announcement is not None:
+            self.write([encode_announcement(announcement)])
+
     async def _run(self) -> None:
         limits = self._owner.limits
         failures = 0
         while True:
             self._is_dialing = True
             self._redial.clear()
+            url = self._urls[self._attempt % len(self._urls)]
+            self._attempt += 1
             try:
-                async with asyncio.timeout(limits.handshake_s):
-                    reader, writer = await asyncio.open_connection(
-                        *self._next_address(), ssl=self._owner.client_context
-                    )
-                    try:
-                        await self._handshake(reader, writer)
-                    except BaseException:
-                        writer.close()
-                        raise
-                self._writer = writer
-                self.snapshots = SnapshotSender(self.write, writer.transport.abort, limits.snapshot_stall_s)
-                if held := self._pop_buffered():
-                    self.write(held)
-                self.up_since = asyncio.get_running_loop().time()
-                self.is_up.set()
-                self._owner.reachable(self._peer)
-                failures = 0
-                await self._read_responses(reader)
+                reader, writer = await self._connect(url)
             except _NotAcceptedError:
                 pass  # the gatekeeper has logged the reason
-            except (OSError, TimeoutError, asyncio.IncompleteReadError, ValueError) as error:
-                log.debug("peer %x: %s", self._peer, error)
-                if self._writer is None:
-                    self._owner.gatekeeper.on_unreachable(self._peer, _describe_failed_dial(error, failures))
+            except (OSError, asyncio.IncompleteReadError, ValueError) as error:
+                self._report_failed_dial(url, error, failures)
+            else:
+                failures = 0
+                self._go_up(writer)
+                self.failure = await self._read_responses(reader)
             finally:
-                self._is_dialing = False
-                if self._pop_buffered():
-                    self._owner.dropped_sends[self._peer] += 1
-                self._owner.lost_links[self._peer] += self.is_up.is_set()
-                self.is_up.clear()
-                if self.snapshots is not None:
-                    self.snapshots.cancel()
-                    self.snapshots = None
-                if self._writer is not None:
-                    self._writer.close()
-                    self._writer = None
+                self._go_down()
             self._owner.unreachable(self._peer)
-            try:
-                failures += 1
+
+            failures += 1
+            with suppress(TimeoutError):
                 async with asyncio.timeout(backoff_s(failures, limits.retry_s, limits.max_retry_s)):
                     await self._redial.wait()
                 failures = 0
-            except TimeoutError:
-                pass
 
-    async def _read_responses(self, reader: asyncio.StreamReader) -> None:
-        """Reads ACKs and PONGs, and measures the round-trip time periodically, until the connection closes."""
-        now_s = asyncio.get_running_loop().time
-        times = self._owner.round_trips.setdefault(self._peer, Histogram(NETWORK_BUCKETS_S))
-        while True:
-            self.write([PING])
-            begun_s: float | None = now_s()
+    async def _connect(self, url: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Dials a URL, and performs the handshake. Raises TimeoutError, and the errors of `_handshake`."""
+        self._owner.warn_if_unencrypted(url)
+        async with asyncio.timeout(self._owner.limits.handshake_s):
+            reader, writer = await dial(url, self._owner.client_context)
             try:
-                async with asyncio.timeout(PING_S):
+                await self._handshake(reader, writer)
+            except BaseException:
+                _abort(writer)
+                raise
+        return reader, writer
+
+    def _report_failed_dial(self, url: str, error: Exception, failures: int) -> None:
+        log.debug("peer %x at %s: %r", self._peer, url, error)
+        gatekeeper = self._owner.gatekeeper
+        problem = _describe_failed_dial(error, failures)
+        gatekeeper.on_unreachable(self._peer, problem)
+        now_s = asyncio.get_running_loop().time()
+        if self._failing_since is None:
+            self._failing_since = now_s
+        elif not problem and now_s - self._failing_since >= self._owner.limits.silence_s:
+            gatekeeper.on_staying_down(self._peer, url, _describe_cause(error))
+
+    def _go_up(self, writer: asyncio.StreamWriter) -> None:
+        self._writer = writer
+        self._attempt, self._failing_since = 0, None
+        self.snapshots = SnapshotSender(self.write, writer.transport.abort, self._owner.limits.snapshot_stall_s)
+        self.announce()
+        if held := self._pop_buffered():
+            self.write(held)
+        self.up_since = asyncio.get_running_loop().time()
+        self.is_up.set()
+        self._owner.reachable(self._peer)
+
+    def _go_down(self) -> None:
+        self._is_dialing = False
+        if self._pop_buffered():
+            self._owner.dropped_sends[self._peer] += 1
+        self._owner.lost_links[self._peer] += self.is_up.is_set()
+        self.is_up.clear()
+        if self.snapshots is not None:
+            self.snapshots.cancel()
+            self.snapshots = None
+        if self._writer is not None:
+            _abort(self._writer)
+            self._writer = None
+
+    async def _read_responses(self, reader: asyncio.StreamReader) -> str:
+        """Probes the peer and reads its responses, until the connection is closed or silent. Returns that reason."""
+        owner, now_s = self._owner, asyncio.get_running_loop().time
+        round_trips = owner.round_trips.setdefault(self._peer, Histogram(NETWORK_BUCKETS_S))
+        silence = SilenceCounter()
+        pinged_s: float | None = None
+        periods = 0
+        while not silence.is_dead:
+            self.write([KEEPALIVE])
+            if periods % PING_PERIODS == 0:
+                self.write([PING])
+                pinged_s = now_s()
+            with suppress(OSError):  # includes the end of the period
+                async with asyncio.timeout(owner.limits.period_s) as period:
                     while response := await reader.read(1):
+                        silence.has_received = True
+                        owner.responses[self._peer] += 1
                         if response == ACK and self.snapshots is not None:
                             self.snapshots.on_acknowledged()
-                        elif begun_s is not None:  # otherwise this is the PONG of an earlier PING
-                            times.add(now_s() - begun_s)
-                            begun_s = None
-                    return
-            except TimeoutError:
-                pass
-
-    def _next_address(self) -> tuple[str, int]:
-        """Returns the member's next address, round-robin."""
-        self._attempt += 1
-        return self.addresses[self._attempt % len(self.addresses)]
+                        elif response == PONG and pinged_s is not None:  # otherwise it is for an earlier PING
+                            round_trips.add(now_s() - pinged_s)
+                            pinged_s = None
+            if not period.expired():
+                return "the connection is closed"
+            silence.end_period()
+            periods += 1
+        return f"the connection was silent for {owner.limits.silence_s:g} s"
 
     async def _handshake(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Performs the handshake. Raises _NotAcceptedError, or the errors of the connection and of the data directory."""
@@ -477,8 +573,6 @@ class _Link:
             raise _NotAcceptedError from None
         if not gatekeeper.on_response(self._peer, peer):
             raise _NotAcceptedError
-        if peer.needs_addresses:
-            writer.write(encode_addresses(owner.addresses))
 
     def cancel(self) -> None:
         """Closes the link, because the member was removed."""
@@ -486,8 +580,8 @@ class _Link:
             self._task.cancel()
 
     async def stop(self) -> None:
-        if self._writer is not None and not self._writer.transport.is_closing():
-            self._writer.transport.abort()
+        if self._writer is not None:
+            _abort(self._writer)
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait({self._task})
@@ -505,8 +599,7 @@ class _Incoming(asyncio.Protocol):
         self._snapshots: SnapshotAcceptor | None = None
         self._hello = self._challenge = self._nonce = b""
         self._is_accepted = False
-        self._is_meeting = False
-        """Whether the next message contains the sender's addresses."""
+        self._silence = SilenceCounter()
         self.sender = 0
         self._timer: asyncio.TimerHandle | None = None
 
@@ -534,6 +627,18 @@ class _Incoming(asyncio.Protocol):
             self._timer.cancel()
             self._timer = None
 
+    def _start_period(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(self._owner.limits.period_s, self._end_period)
+
+    def _end_period(self) -> None:
+        if self._silence.has_received:
+            self._send_unless_congested(RECEIPT)
+        self._silence.end_period()
+        if self._silence.is_dead:
+            self.abort()
+        else:
+            self._start_period()
+
     def close(self) -> None:
         if self._transport is not None:
             self._transport.close()
@@ -544,6 +649,7 @@ class _Incoming(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._owner.received_bytes[self.sender] += len(data)
+        self._silence.has_received = True
         try:
             if not self._is_accepted:
                 self._buffer += data
@@ -608,16 +714,16 @@ class _Incoming(asyncio.Protocol):
             raise ValueError(f"it is not in this cluster, and this member already knows {MAX_LINKS} others")
 
         # The response shows what this member knew before. It is sent only when the peer's log ID is durable.
-        own = owner.gatekeeper.build_hello(peer.sender)._replace(needs_addresses=not owner.has_peer(peer.sender))
+        own = owner.gatekeeper.build_hello(peer.sender)
         is_accepted = owner.gatekeeper.on_hello(peer)
         self._send_response(encode_hello(own))
         if not is_accepted:
             raise ValueError(f"member {peer.sender:x} of cluster {peer.cluster_id:x}, whose log says why")
 
         self._stop_timer()
+        self._start_period()
         self._is_accepted = True
         self._snapshots = SnapshotAcceptor(self._send_ack)
-        self._is_meeting = own.needs_addresses
         self.sender = peer.sender
         owner.on_peer_connected(peer.sender)
         return True
@@ -633,11 +739,11 @@ class _Incoming(asyncio.Protocol):
         assert self._transport is not None
         self._transport.write(data)
 
-    def _send_pong(self) -> None:
-        """Sends a PONG, unless the peer has stopped reading."""
+    def _send_unless_congested(self, response: bytes) -> None:
+        """Sends a PONG or a RECEIPT, unless the peer has stopped reading."""
         assert self._transport is not None
-        if not self._transport.get_write_buffer_size():
-            self._transport.write(PONG)
+        if not self._transport.is_closing() and not self._transport.get_write_buffer_size():
+            self._transport.write(response)
 
     def _send_ack(self) -> None:
         assert self._transport is not None
@@ -647,10 +753,12 @@ class _Incoming(asyncio.Protocol):
     def _on_message(self, data: bytes, *following: bytes) -> None:
         assert self._snapshots is not None
         if not data:
-            self._send_pong()
-        elif self._is_meeting:
-            self._is_meeting = False
-            self._owner.meet(self.sender, decode_addresses(data))
+            self._owner.received_probe_bytes[self.sender] += len(PING)
+            self._send_unless_congested(PONG)
+        elif data[0] == KEEPALIVE_KIND:
+            self._owner.received_probe_bytes[self.sender] += len(KEEPALIVE)
+        elif data[0] == URLS_KIND:
+            self._owner.on_announcement(self.sender, decode_announcement(data))
         elif data[0] == BEGIN:
             self._deliver(self._snapshots.on_begin(data))
         elif data[0] == CHUNK:

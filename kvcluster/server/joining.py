@@ -15,7 +15,7 @@ import json
 from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
-from kvcluster.config import ServerConfig, parse_url
+from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError
 from kvcluster.member import Member, MemberConfig, MemberRecord
 from kvcluster.peer.gatekeeper import explain_lost_log
@@ -93,9 +93,10 @@ def _find_own_id(config: ServerConfig, sponsor: Identity, sponsors: Sequence[Ide
         )
     if has_started_before(sponsors, sponsor.history_id, own_id):
         state = f"its data directory {config.data_dir} is empty" if config.data_dir else "it has no --data-dir"
+        can_have_quorum = sponsor.membership.has_quorum_without([own_id])
         raise ConfigError(
             f"--initial-cluster-state: member {config.name} ({own_id:x}) has lost its log and its vote: it has run before, "
-            f"and {state}. {explain_lost_log(own_id, config.name, wanted)}"
+            f"and {state}. {explain_lost_log(own_id, config.name, wanted, can_have_quorum=can_have_quorum)}"
         )
     return own_id
 
@@ -108,7 +109,7 @@ async def _fetch_memberships(
     has_response = False
     for url in [url for name, urls in config.members().items() if name != config.name for url in urls]:
         try:
-            response = json.loads(await fetch_membership(parse_url("initial-cluster", url), client_context, secret))
+            response = json.loads(await fetch_membership(url, client_context, secret))
             sponsor = identity_from_json(response["cluster_id"], response["sponsor"], response["identity"])
             names = dict(response["members"])
         except (OSError, ValueError, TimeoutError, TypeError, KeyError) as error:

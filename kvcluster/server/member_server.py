@@ -156,7 +156,8 @@ class MemberServer:
             for listening, url in zip(sockets, config.listen_client_urls, strict=True)
         )
         self._client_tls = ReloadingTls(config.client_tls) if config.client_tls.is_on else None
-        self._peer_context = build_peer_client_context(config.peer_tls) if config.peer_tls.is_on else None
+        if config.peer_tls.is_on or config.peer_tls.trusted_ca_file:
+            self._peer_context = build_peer_client_context(config.peer_tls)
         self._peer_secret = read_secret(config.peer_secret_file) if config.peer_secret_file else None
         self.client_url = urls[0]
         member_config, identity, storage = await self._open_storage(config.advertise_client_urls or urls)

@@ -25,8 +25,6 @@ EXEMPT = {
     "kvcluster/support/process/dialing.py",
     "kvcluster/support/process/local_socket.py",  # Unix sockets, or their substitute on this host
     "apiserver/protocols/kubelet_socket.py",  # a blocking probe that closes its connection at once
-    "kvcluster/peer/handshake.py",
-    "kvcluster/peer/tcp.py",
 }
 
 

@@ -238,11 +238,10 @@ async def test_a_leader_stops_even_if_no_member_can_take_over(tmp_path: Path):
 async def test_members_require_the_secret_in_the_state_directory(tmp_path: Path):
     async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state") as cluster:
         assert cluster.peer_secret_file.stat().st_mode & 0o777 == 0o600
-        url = urlsplit(cluster.members[0].peer_url)
-        address = (str(url.hostname), int(url.port or 0))
+        url = cluster.members[0].peer_url
         with pytest.raises(ValueError, match="start this member with --peer-secret-file"):
-            await fetch_membership(address)
-        assert b"members" in await fetch_membership(address, secret=read_secret(str(cluster.peer_secret_file)))
+            await fetch_membership(url)
+        assert b"members" in await fetch_membership(url, secret=read_secret(str(cluster.peer_secret_file)))
     assert not cluster.peer_secret_file.exists()
 
 

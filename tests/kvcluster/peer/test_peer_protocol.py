@@ -10,14 +10,16 @@ from kvcluster.peer.protocol import (
     HELLO_BYTES,
     LENGTH,
     RESPONSE_BYTES,
+    URLS_KIND,
+    Announcement,
     Hello,
     HistoryId,
     ResponseKind,
     Versions,
-    decode_addresses,
+    decode_announcement,
     decode_hello,
     decode_response,
-    encode_addresses,
+    encode_announcement,
     encode_hello,
     encode_response,
 )
@@ -28,7 +30,7 @@ histories = st.builds(HistoryId, ids, ids)
 versions = st.builds(Versions, st.integers(0, 9), st.integers(0, 9))
 
 
-@given(st.builds(Hello, ids, ids, ids, histories, ids, flags, flags, ids, flags, versions, flags, flags))
+@given(st.builds(Hello, ids, ids, ids, histories, ids, flags, flags, ids, flags, versions, flags))
 def test_hello_is_decoded_as_encoded(hello: Hello):
     assert len(encode_hello(hello)) == HELLO_BYTES
     assert decode_hello(encode_hello(hello)) == hello
@@ -50,9 +52,9 @@ def test_random_bytes_are_rejected(data: bytes):
         decode_response(data[:RESPONSE_BYTES])
 
 
-def test_a_member_is_met_only_with_valid_addresses():
-    addresses = (("10.0.0.1", 2380), ("::1", 2381))
-    assert decode_addresses(encode_addresses(addresses)[LENGTH.size :]) == addresses
-    for data in (b"", b"\xff", b"7", b"[]", b'[["h"]]', b'[["h", 0]]', b'[["h", 65536]]', b"[7]", b"[" * 100_000):
+def test_an_announcement_needs_valid_urls():
+    announcement = Announcement(7, ("http://10.0.0.1:2380", "https://[::1]:2381"))
+    assert decode_announcement(encode_announcement(announcement)[LENGTH.size :]) == announcement
+    for data in (b"", b"\xff", b"7", b"[1, []]", b'[1, ["h"]]', b'[1, ["http://h:65536"]]', b"[1, 7]", b"[" * 100_000):
         with pytest.raises(ValueError):  # noqa: PT011 - the messages are those of several modules
-            decode_addresses(data)
+            decode_announcement(bytes([URLS_KIND]) + data)

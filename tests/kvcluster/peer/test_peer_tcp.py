@@ -6,7 +6,7 @@ import asyncio
 import errno
 import socket
 import unittest.mock
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,9 @@ from kvcluster.peer.protocol import (
     FIRST_OPTIONAL_KIND,
     HELLO_BYTES,
     LENGTH,
+    RECEIPT,
     RESPONSE_BYTES,
+    URLS_KIND,
     VERSIONS,
     Hello,
     ResponseKind,
@@ -33,6 +35,7 @@ from kvcluster.peer.protocol import (
     encode_response,
 )
 from kvcluster.peer.secret import PeerSecret, read_secret
+from kvcluster.peer.silence import SILENT_PERIODS
 from kvcluster.peer.tcp import PeerLimits, TcpPeerTransport
 from kvcluster.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot, chunks_of
 from kvcluster.support.timing.histogram import Histogram
@@ -41,6 +44,8 @@ from tests.ports import free_ports
 from tests.waiting import WAIT_S
 
 WELCOME_BYTES = RESPONSE_BYTES + HELLO_BYTES
+
+SkipTime = Callable[[int], Awaitable[None]]
 
 
 def hello(sender: int, to: int, log_id: int = 100) -> bytes:
@@ -91,7 +96,7 @@ class Net:
         self.addresses = {id: ("127.0.0.1", port) for id, port in enumerate(free_ports(size), 1)}
         self.sockets = {id: socket.create_server(address) for id, address in self.addresses.items()}
         self.members: list[Member] = []
-        self.limits = PeerLimits(retry_s=0.01, handshake_s=WAIT_S)
+        self.limits = PeerLimits(retry_s=0.01, handshake_s=WAIT_S, silence_s=WAIT_S)
 
     async def start(self, id: int, secret: PeerSecret | None = None, **identity: Any) -> Member:
         """Starts a member. `identity` has further arguments of `build_gatekeeper`."""
@@ -102,6 +107,9 @@ class Net:
             await member.transport.serve(listening)
         member.transport.start()
         return member
+
+    def url(self, id: int) -> str:
+        return build_members(self.addresses)[id].peer_urls[0]
 
     async def dial(self, id: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Connects to a member like any other client."""
@@ -143,11 +151,11 @@ async def test_messages_arrive_in_order(net: Net):
 
 async def test_round_trips_are_measured(net: Net, monkeypatch: pytest.MonkeyPatch):
     times: asyncio.Queue[float] = asyncio.Queue()
-    monkeypatch.setattr(tcp, "PING_S", 0.001)
+    net.limits = net.limits._replace(silence_s=0.05)
     monkeypatch.setattr(Histogram, "add", lambda durations, taken_s: times.put_nowait(taken_s))
-    one, two = await net.start(1), await net.start(2)
+    await net.start(1)
+    await net.start(2)
     assert min([await times.get() for _ in range(5)]) > 0
-    await exchange(one, two, append(1, 2))
 
 
 async def test_messages_sent_while_connecting_are_kept(net: Net):
@@ -318,11 +326,11 @@ async def test_members_meet_if_only_one_of_them_knows_the_other(net: Net):
     assert "permanently removed" in str(await two.rejection)
 
 
-@pytest.mark.parametrize("addresses", [b"nonsense", b"7", b"[]", b'[["host"]]', b'[["host", 70000]]'])
+@pytest.mark.parametrize("addresses", [b"nonsense", b"7", b"[1, []]", b'[1, ["host"]]'])
 async def test_a_member_that_sends_no_valid_address_is_not_met(net: Net, addresses: bytes):
     await net.start(1)
     reader, writer = await net.dial(1)
-    writer.write(hello(9, 1) + LENGTH.pack(len(addresses)) + addresses)
+    writer.write(hello(9, 1) + LENGTH.pack(1 + len(addresses)) + bytes([URLS_KIND]) + addresses)
     assert len(await reader.read()) == WELCOME_BYTES
     writer.close()
 
@@ -551,6 +559,93 @@ async def test_a_new_address_is_used_for_the_next_connection(net: Net):
     await exchange(one, restarted, append(1, 2, 2))
 
 
+async def test_a_member_that_missed_a_move_dials_the_announced_url(net: Net):
+    net.sockets.pop(2).close()
+    one = await net.start(1)
+    net.sockets[2] = socket.create_server(("127.0.0.1", 0))
+    new_address = net.sockets[2].getsockname()[:2]
+    two = await net.start(2)
+    await two.transport.connected(1)
+    two.apply_membership({1: net.addresses[1], 2: new_address})
+    await exchange(one, two, append(1, 2))
+
+
+# ---- silence ----
+
+
+@pytest.fixture
+async def skip_time(net: Net, monkeypatch: pytest.MonkeyPatch) -> SkipTime:
+    """Returns a function that moves the event loop's clock by some periods at once, and lets the members react."""
+    net.limits = net.limits._replace(silence_s=SILENT_PERIODS * WAIT_S)  # no period ends by itself
+    loop = asyncio.get_running_loop()
+    real_time, skipped_s = loop.time, 0.0
+    monkeypatch.setattr(loop, "time", lambda: real_time() + skipped_s)
+
+    async def skip(periods: int) -> None:
+        nonlocal skipped_s
+        skipped_s += periods * net.limits.period_s
+        for _ in range(10):  # more turns than a timer, a write and a read need
+            await asyncio.sleep(0)
+
+    return skip
+
+
+async def test_a_link_lives_while_receipts_arrive_and_is_redialed_when_they_end(net: Net, skip_time: SkipTime):
+    """No PING gets its PONG here, as on a slow link during a catch-up."""
+    connections: asyncio.Queue[asyncio.StreamWriter] = asyncio.Queue()
+    server = await asyncio.start_server(lambda _, writer: connections.put_nowait(writer), sock=net.sockets.pop(2))
+    one = await net.start(1)
+    first = await connections.get()
+    first.write(encode_response(ResponseKind.RESPONSE, hello(2, 1)))
+    await one.transport.connected(2)
+    for _ in range(3 * SILENT_PERIODS):
+        first.write(RECEIPT)
+        await skip_time(1)
+    assert one.unreachable.empty()
+
+    for _ in range(SILENT_PERIODS + 1):
+        await skip_time(1)
+    assert "was silent" in one.transport.describe_failure(2)
+    second = await connections.get()
+    for opened in (first, second, server):
+        opened.close()
+
+
+async def test_a_part_of_a_message_gets_a_receipt_and_a_silent_dialer_is_dropped(net: Net, skip_time: SkipTime):
+    await net.start(1)
+    reader, writer = await net.dial(1)
+    writer.write(hello(2, 1) + LENGTH.pack(1000))
+    await reader.readexactly(WELCOME_BYTES)
+    for _ in range(3 * SILENT_PERIODS):
+        writer.write(b"x")
+        await skip_time(1)
+    for _ in range(SILENT_PERIODS + 1):
+        await skip_time(1)
+    assert (await reader.read()).count(RECEIPT) > SILENT_PERIODS
+    writer.close()
+
+
+async def test_idle_members_do_not_blame_each_other_for_a_stalled_event_loop(net: Net, skip_time: SkipTime):
+    one, two = await net.start(1), await net.start(2)
+    await exchange(one, two, append(1, 2))
+    await exchange(two, one, append(2, 1))
+    for _ in range(3 * SILENT_PERIODS):
+        await skip_time(100)
+    assert one.unreachable.empty() and two.unreachable.empty()
+
+
+async def test_a_link_that_stays_down_is_logged_once(net: Net, skip_time: SkipTime, caplog):
+    net.sockets.pop(2).close()
+    one = await net.start(1)
+    await one.unreachable.get()
+    assert not caplog.messages, "a restart of the peer is worth no warning"
+    for _ in range(3):
+        await skip_time(SILENT_PERIODS)
+        await one.unreachable.get()
+    (warning,) = caplog.messages
+    assert warning.startswith(f"member 1 cannot reach member 2 at {net.url(2)}: Connection refused")
+
+
 # ---- with a secret ----
 
 
@@ -561,7 +656,7 @@ async def test_members_with_the_same_secret_exchange_messages(net: Net):
     one, two = await net.start(1, secret=SECRET), await net.start(2, secret=SECRET)
     await exchange(one, two, append(1, 2))
     await exchange(two, one, append(2, 1))
-    assert await fetch_membership(net.addresses[1], secret=SECRET) == b"the members"
+    assert await fetch_membership(net.url(1), secret=SECRET) == b"the members"
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from kvcluster import Server, ServerConfig, connect
+from kvcluster.config import TlsFiles
 from kvcluster.errors import ConfigError, PeerRejectedError, UnhealthyClusterError
 from kvcluster.server import extract_database, restore_snapshot
 from tests.ports import free_ports
@@ -357,6 +358,18 @@ async def test_new_founders_do_not_serve_an_empty_store_beside_a_member_that_has
 
 
 # ---- what is no mistake ----
+
+
+async def test_the_scheme_of_each_peer_url_decides_on_tls(admin: Administrator):
+    """Each rolling change to TLS passes through this state. The last member joins through an http URL."""
+    admin.flags["peer_tls"] = TlsFiles(is_auto=True, prefix="peer-")
+    admin.urls["b"] = admin.urls["b"].replace("http:", "https:")
+    await admin.start("ab")
+    await admin.assert_serving("ab")
+    await admin.stop("b")
+    await admin.start("c", initial_cluster_state="existing")
+    await admin.assert_serving("ac")
+    assert admin.caplog.text.count("are not encrypted") == 3
 
 
 async def test_each_member_is_replaced_in_turn_at_its_old_address(admin: Administrator):

@@ -429,7 +429,9 @@ async def test_force_new_cluster_continues_with_one_member(durable_cluster: Clus
         if fields:
             await server.stop()
 
-    # A former member has another history, so it gets no entry of the new one.
+    # A former member stops, and gets no entry of the new history.
     former = await durable_cluster.start("m0")
-    await former.driver.until(lambda: "its data has another history" in caplog.text)
-    assert len(former.member.members()) == 3 and not former.member.leader
+    with pytest.raises(MemberRemovedError, match=r"was started with --force-new-cluster\. If that was a mistake, stop"):
+        await asyncio.shield(former.failed)
+    assert "still runs with its old data" in caplog.text
+    assert not former.member.leader

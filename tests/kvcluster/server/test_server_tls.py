@@ -374,9 +374,9 @@ async def test_members_reject_peers_without_a_certificate_of_their_authority(aut
         foreign = TlsFiles(*Authority(tmp_path / "other").issue("m1"), authority.ca_file)
         for files in (TlsFiles(trusted_ca_file=authority.ca_file), foreign):
             with pytest.raises((OSError, ValueError)):
-                await fetch_membership(("127.0.0.1", port), build_peer_client_context(files))
+                await fetch_membership(urls["m0"], build_peer_client_context(files))
         own = TlsFiles(*authority.issue("m1"), authority.ca_file)
-        assert b"members" in await fetch_membership(("127.0.0.1", port), build_peer_client_context(own))
+        assert b"members" in await fetch_membership(urls["m0"], build_peer_client_context(own))
     finally:
         for server in servers:
             await server.stop()

@@ -40,7 +40,8 @@ class _Link:
     """The link of one process to the member `peer_id`. A process is identified by its gatekeeper."""
 
     peer_id: int
-    url: str
+    url: str = ""
+    """The URL of the last dial."""
     state: LinkState = LinkState.DOWN
     due_step: int = 0
     hello: Hello | None = None
@@ -78,9 +79,9 @@ class Connections:
         identity, links = machine.gatekeeper.identity, self._links[machine.id]
         for id in identity.membership.removed:
             links.pop(id, None)
-        for id, member in identity.membership.members.items():
+        for id in identity.membership.members:
             if id != identity.member_id:
-                links.setdefault(id, _Link(id, "")).url = member.peer_urls[0]
+                links.setdefault(id, _Link(id))
 
     def is_up(self, machine: Machine, peer_id: int) -> bool:
         link = self._links[machine.id].get(peer_id)
@@ -134,6 +135,8 @@ class Connections:
         assert dialer.gatekeeper is not None and dialer.member is not None
         link.due_step = now + self._random.randint(0, MAX_HANDSHAKE_DELAY_STEPS)
         if link.state is LinkState.DOWN:
+            urls = dialer.gatekeeper.find_urls(link.peer_id)
+            link.url = next((url for url in urls if url != link.url), link.url)  # two URLs alternate
             link.hello = dialer.gatekeeper.build_hello(link.peer_id)
             link.state = LinkState.HELLO_SENT
         elif link.state is LinkState.HELLO_SENT:
@@ -172,10 +175,11 @@ class Connections:
         link.port = len(self._accepted)
         self._accepted.append((acceptor, gatekeeper))
 
-        # An acceptor that lags does not know the dialer yet, and asks for its address.
-        own = dialer.gatekeeper.identity.membership.members.get(hello.sender)
-        if own is not None:
-            back = self._links[acceptor.id].setdefault(hello.sender, _Link(hello.sender, own.peer_urls[0]))
+        # An acceptor that lags does not know the dialer yet, or knows it at a former URL.
+        announcement = dialer.gatekeeper.build_announcement()
+        if announcement is not None:
+            gatekeeper.on_announcement(hello.sender, announcement)
+            back = self._links[acceptor.id].setdefault(hello.sender, _Link(hello.sender))
             if back.state is LinkState.DOWN:
                 back.due_step = now
 

@@ -91,12 +91,28 @@ def leave_the_founders_out_of_the_log(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Member, "_found", lambda self: None)
 
 
+def ignore_announced_urls(patch: pytest.MonkeyPatch) -> None:
+    """A member that missed a `member update` dials only the old URL."""
+
+    def choose_urls(membership, peer_id, announced):
+        return identity.choose_urls(membership, peer_id, None if peer_id in membership.members else announced)
+
+    patch.setattr(gatekeeper, "choose_urls", choose_urls)
+
+
+def disbelieve_the_survivor(patch: pytest.MonkeyPatch) -> None:
+    """The former members take the survivor of --force-new-cluster for a member with the wrong data."""
+    patch.setattr(identity, "_has_forced_out", lambda speaker, subject: False)
+
+
 BUGS = {
     # bug: (the first seed that finds it, to save time; the error that the simulator reports)
     forget_log_ids: (4, "commits .* where .* was committed|lost: |stale: "),
-    stop_for_any_rejection: (1, "the correct member .* stops"),
+    stop_for_any_rejection: (0, "the correct member .* stops"),
     send_no_history_ids: (2, "sends a message to another history"),
     leave_the_founders_out_of_the_log: (4, "believes that it is a learner"),
+    ignore_announced_urls: (20, "not all of the machines .* serve"),
+    disbelieve_the_survivor: (29, "former members still run"),
 }
 
 

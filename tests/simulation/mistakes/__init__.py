@@ -9,11 +9,12 @@ and its `Gatekeeper` (kvcluster/peer) decides on each connection. These guarante
 - No message passes between two histories.
 - A correct member never stops. Only a founder that has met nobody yet may believe a peer from an earlier cluster.
 - Correct members that form a quorum serve while the mistake lasts.
+- After a needless --force-new-cluster, each former member stops as soon as it reaches the survivor.
 - After the correction, all members serve.
 
 Three cases are documented limits (docs/store-service.md). Two are never generated: an older copy of a member's own
-directory, and --force-new-cluster while the others live. The third, a quorum in which nobody has met the emptied member, is
-left out by `Site.may_lose_log`.
+directory, and --force-new-cluster while the others cannot reach the survivor.
+The third, a quorum in which nobody has met the emptied member, is left out by `Site.may_lose_log`.
 
 administrator    makes the mistakes, and corrects them
 catalog          the mistakes in the flags and the directory of one machine

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
-from kvcluster.errors import EtcdError
+from kvcluster.errors import EtcdError, MemberRemovedError
 from kvcluster.member import Member, MembershipChange, member_id, membership
 from tests.simulation.history import Violation
 from tests.simulation.mistakes import catalog
@@ -58,6 +58,8 @@ class Administrator:
             self._swap_directories: 1,
             self._add_learner_at_wrong_url: 2,
             self._update_to_wrong_url: 1,
+            self._move_while_peers_are_down: 1,
+            self._force_new_cluster_needlessly: 1,
             self._replace_members: 4,
         }
         self._found_cluster()
@@ -200,6 +202,61 @@ class Administrator:
             self._update_member(machine.config.id, machine.flags.url)
             self._start_all()
 
+    def _move_while_peers_are_down(self) -> None:
+        """Moves a member to a new URL, which a minority misses. That minority and the member must then form a quorum."""
+        site = self._site
+        self._start_all()
+        mover, *peers = self._random.sample(site.machines, len(site.machines))
+        absent, witnesses = peers[: len(peers) // 2], peers[len(peers) // 2 :]
+        first_url = mover.flags.url
+        with self._count("member update while peers are down"):
+            for machine in absent:
+                site.switch_off(machine)
+            self._move(mover, first_url.replace("http://", "http://moved."))
+            for machine in witnesses:
+                site.switch_off(machine)
+            self._start(absent)
+            site.check_correct_members()
+        self._start_all()
+        self._move(mover, first_url)  # the flags of the other members still name that URL
+        self._start_all()
+
+    def _move(self, machine: Machine, url: str) -> None:
+        """Runs `member update`, and restarts the member at its new URL."""
+        site = self._site
+        self._update_member(machine.config.id, url)
+        site.switch_off(machine)
+        machine.flags = replace(machine.flags, url=url)
+        site.switch_on(machine)
+        site.check_correct_members()
+
+    def _force_new_cluster_needlessly(self) -> None:
+        """Starts a member with --force-new-cluster, although the others live. Then takes the way back in their message."""
+        site = self._site
+        self._start_all()
+        survivor, *former = self._random.sample(site.machines, len(site.machines))
+        id = survivor.config.id
+        site.run_until(lambda: all(id in machine.directory.met for machine in former), "the members do not meet")
+
+        def have_stopped() -> bool:
+            return all(isinstance(machine.last_exit, MemberRemovedError) for machine in former)
+
+        with self._count("needless --force-new-cluster"):
+            self._stop_for_mistake([survivor])
+            survivor.force_new_cluster()
+            survivor.has_clients = False  # the way back discards its writes
+            for machine in former:
+                machine.is_correct, machine.last_exit = False, None
+            self._start(site.machines)
+            site.run_until(have_stopped, "former members still run beside the survivor of --force-new-cluster")
+
+        for machine in site.machines:
+            site.switch_off(machine)
+        for machine in former:
+            machine.is_correct = True
+        self._start(former)
+        self._replace(survivor, id, survivor.flags, may_return=False)
+
     def _replace_members(self) -> None:
         """Replaces one member, or several in turn."""
         count = self._random.choice([1, 1, 2, 3])
@@ -207,10 +264,10 @@ class Administrator:
             self._start_all()
             self._replace(machine, machine.config.id, machine.flags)
 
-    def _replace(self, old: Machine, old_id: int, flags: Flags) -> None:
+    def _replace(self, old: Machine, old_id: int, flags: Flags, *, may_return: bool = True) -> None:
         """Removes a member, and adds another at the same address or at a new one. Its first start may have a mistake.
 
-        `flags` are the correct flags of the old member.
+        `flags` are the correct flags of the old member. With `may_return`, it may be started again after its removal.
         """
         site, random = self._site, self._random
         others = [machine for machine in site.machines if machine is not old]
@@ -227,7 +284,8 @@ class Administrator:
             site.switch_off(old)
             url = flags.url
         else:
-            site.switch_on(old)  # nobody has told its service manager
+            if may_return:
+                site.switch_on(old)  # nobody has told its service manager
             url = build_url(len(site.hosts) + 1)
         self._add_member(url, is_learner=False)
         urls = tuple(member.peer_urls[0] for member in site.membership.members.values())
@@ -364,9 +422,11 @@ class Administrator:
         def update(leader: Member, names: dict[int, str], is_up: membership.IsUp) -> MembershipChange:
             return membership.update(leader.membership, id, [url])
 
-        self._change_members(
-            f"update {id:x} {url}", update, lambda: self._site.membership.members[id].peer_urls == (url,)
-        )
+        def is_applied() -> bool:
+            member = self._site.membership.members.get(id)
+            return member is not None and member.peer_urls == (url,)
+
+        self._change_members(f"update {id:x} {url}", update, is_applied)
 
     def _change_members(self, command: str, build: BuildChange, is_applied: Callable[[], bool]) -> None:
         """Repeats a command at the leader until it has been applied. Raises Violation if that never happens."""

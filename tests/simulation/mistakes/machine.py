@@ -17,6 +17,7 @@ from kvcluster.errors import ConfigError, LostDataError
 from kvcluster.lease import Lessor
 from kvcluster.member import MemberConfig, MemberRecord, PeerMessage, member_id
 from kvcluster.member.backup import Backup
+from kvcluster.member.force_new_cluster import remove_other_members
 from kvcluster.member.restore import EXPORT_ITEMS, convert_backup
 from kvcluster.mvcc import Store
 from kvcluster.peer.gatekeeper import Gatekeeper, check_flags
@@ -28,6 +29,7 @@ from kvcluster.peer.identity import (
     has_started_before,
     identity_from_json,
     identity_to_json,
+    start_new_history,
 )
 from kvcluster.peer.protocol import HistoryId
 from kvcluster.raft import ConfState, Entry, HardState, Snapshot
@@ -119,6 +121,8 @@ class Machine(SimulatedHost):
     Attributes:
         is_enabled: Whether the member is started again when it is down, as by a service manager.
         is_correct: Whether the machine has the flags and the directory of a current member.
+        has_clients: Whether clients call the member.
+        last_exit: Why the member last stopped by itself, or None.
         gatekeeper: The gatekeeper of the running member. Each start has a new one.
     """
 
@@ -135,6 +139,8 @@ class Machine(SimulatedHost):
         self.directory = directory
         self.is_enabled = False
         self.is_correct = True
+        self.has_clients = True
+        self.last_exit: Exception | None = None
         self.gatekeeper: Gatekeeper | None = None
         self._first_lineage = directory.lineage
         self._random = random
@@ -189,6 +195,7 @@ class Machine(SimulatedHost):
         self.gatekeeper = None
         error, self._exit_error = self._exit_error, None
         if error is not None:
+            self.last_exit = error
             self._surroundings.on_exit(self, error)
 
     def step(self, now: int) -> None:
@@ -216,6 +223,15 @@ class Machine(SimulatedHost):
         self.storage.apply_snapshot(Snapshot(1, 1, ConfState(voters), state))
         self.storage.set_hard_state(HardState(term=1, commit=1))
         self.storage.sync()
+
+    def force_new_cluster(self) -> None:
+        """Changes the directory of the stopped member as --force-new-cluster does."""
+        directory, storage = self.directory, self._open_log()
+        membership = remove_other_members(self.config, storage)
+        assert membership is not None
+        directory.save_identity(start_new_history(directory.read_identity(), membership, self._draw_id()))
+        storage.sync()
+        directory.lineage, directory.met = Lineage(), {}
 
     def _create_member(self) -> None:
         """Fills the empty directory at the first start. Raises JoinError or OSError."""

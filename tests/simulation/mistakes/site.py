@@ -272,7 +272,7 @@ class Site:
 
     def find_member(self, id: int) -> Member | None:
         machine = self.hosts[id]
-        return machine.member if machine.is_running(self.now) else None
+        return machine.member if machine.has_clients and machine.is_running(self.now) else None
 
     def change_members(self, id: int, *, is_learner: bool) -> None:
         raise AssertionError("only the administrator changes the members")

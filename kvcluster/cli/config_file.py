@@ -23,8 +23,10 @@ from kvcluster.cli.flags import (
     FLAGS,
     IGNORED,
     REJECTED,
+    REMOVED,
     check_unsupported,
     is_experimental,
+    is_off,
     parse_value,
     strip_experimental_prefix,
 )
@@ -33,6 +35,7 @@ from kvcluster.support.process.user_files import read_text_file
 
 _COMMON_TLS_KEYS = (
     "cert-file", "key-file", "client-cert-file", "client-key-file", "trusted-ca-file", "client-cert-auth", "auto-tls",
+    "ca-file",
 )  # fmt: skip
 _DURATIONS = (
     "watch-progress-notify-interval",
@@ -82,7 +85,12 @@ def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
         raise ConfigError(f"--config-file: {path} must contain keys and values")
     values: dict[str, Any] = {name: default for name, (default, _) in FLAGS.items()}
     ignored: list[str] = []
-    for location, name, value in _settings(path, document):
+    for location, full, value in _settings(path, document):
+        name = strip_experimental_prefix(full)
+        if full in REMOVED:
+            if value is not None and not is_off(name, _to_flag_value(location, value)):
+                ignored.append(full)
+            continue
         if name == "config-file" or name not in (*FLAGS, *IGNORED, *REJECTED, *_GO_ONLY):
             raise ConfigError(f"{location}: unknown key")
         if value is None or value == "":
@@ -101,11 +109,11 @@ def read_config_file(path: str) -> tuple[dict[str, Any], list[str]]:
 
 
 def _settings(path: str, document: dict[Any, Any]) -> Iterator[tuple[str, str, Any]]:
-    """Yields (location, flag name, value) for each setting, including those in sections. Raises ConfigError."""
+    """Yields (location, full flag name, value) for each setting, including those in sections. Raises ConfigError."""
     for key, value in sorted(document.items(), key=lambda item: is_experimental(str(item[0]))):
         location = f"{path}: {key}"
         if key not in _SECTIONS:
-            yield location, _RENAMED.get(key) or strip_experimental_prefix(str(key)), value
+            yield location, _RENAMED.get(key, str(key)), value
         elif not isinstance(value, dict | None):
             raise ConfigError(f"{location}: expected keys and values")
         else:

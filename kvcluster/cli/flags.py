@@ -4,6 +4,7 @@
     IGNORED   accepted without effect, because clients cannot observe the difference
     REJECTED  an error that gives the reason, because users who set such a flag rely on it; accepted if it turns a feature
               off
+    REMOVED   unknown to etcd 3.7, which skips them in variables and files; so there they are ignored, even if REJECTED
 
 A flag on the command line overrides its environment variable (ETCD_NAME for --name), which overrides the default. Empty
 variables count as unset. With --config-file only the file is used, as in etcd.
@@ -18,7 +19,7 @@ from typing import Any
 
 from kvcluster.config import ServerConfig
 from kvcluster.errors import ConfigError
-from kvcluster.support.configuration.go_flags import Value, parse_bool, parse_int, read_flags
+from kvcluster.support.configuration.go_flags import GO_BOOLEANS, Value, parse_bool, parse_int, read_flags
 from kvcluster.support.configuration.settings import settings_of, split_list
 
 FLAGS: dict[str, tuple[Value, str]] = {
@@ -99,9 +100,17 @@ REJECTED: dict[str, str] = {
     "enable-lease-checkpoint": "not supported: lease TTLs restart under a new leader",
     "enable-distributed-tracing": "not supported",
 }
-"""Flags that are rejected unless their value is one of OFF, with the reason."""
+"""Flags that are rejected unless their value turns the feature off, with the reason."""
 
-OFF = ("", "off", "false")
+REMOVED = (
+    "enable-v2", "enable-v2v3", "experimental-enable-v2v3", "enable-lease-checkpoint",
+    "experimental-enable-lease-checkpoint", "experimental-enable-distributed-tracing",
+    "debug", "log-output", "log-package-levels", "ca-file", "peer-ca-file",
+)  # fmt: skip
+"""Settings of older versions of etcd, by their full names, besides those in IGNORED.
+
+`discovery` and `proxy` were removed too. They stay errors, because a member that ignored them would found a cluster of its own.
+"""
 
 _REJECTED_GATES = {"LeaseCheckpoint": "enable-lease-checkpoint"}
 """Feature gates that replace a flag in REJECTED. Clients cannot observe the other gates."""
@@ -128,9 +137,16 @@ def is_default(name: str, value: Value) -> bool:
     return value == FLAGS[name][0]
 
 
+def is_off(name: str, raw: str) -> bool:
+    """Returns whether a value turns off the feature of a flag. YAML reads `proxy: off` as false."""
+    if name in _SWITCHES and raw in GO_BOOLEANS:
+        return not GO_BOOLEANS[raw]
+    return raw in ("", "off", "false")
+
+
 def check_unsupported(location: str, name: str, raw: str) -> None:
     """Raises ConfigError if a flag in IGNORED or REJECTED enables an unsupported feature that clients can observe."""
-    if name in REJECTED and raw not in OFF:
+    if name in REJECTED and not is_off(name, raw):
         raise ConfigError(f"{location}: {REJECTED[name]}")
     if name == "feature-gates":
         for item in split_list(raw):
@@ -168,7 +184,10 @@ def parse_flags(arguments: Sequence[str], environment: Mapping[str, str]) -> tup
     given: list[tuple[str, str, str]] = []
     for name in (*FLAGS, *IGNORED, *REJECTED):
         for full in (name, EXPERIMENTAL + name):
-            if raw := environment.get(env_var_name(full)):
+            raw = environment.get(env_var_name(full))
+            if raw and full in REMOVED:
+                ignored.append(full)
+            elif raw:
                 given.append((env_var_name(full), full, raw))
     given += (
         (f"--{strip_experimental_prefix(full)}", full, raw) for full, raw in read_flags(arguments, _split, _is_switch)

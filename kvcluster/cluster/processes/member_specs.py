@@ -25,6 +25,7 @@ from kvcluster.cluster.processes.data_dir import (
 from kvcluster.cluster.processes.layout import Layout
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
 from kvcluster.config import ServerConfig
+from kvcluster.support.configuration.go_flags import GO_BOOLEANS
 from kvcluster.support.process.daemon import POLL_S
 from kvcluster.support.process.listening import listen_tcp
 from kvcluster.support.process.user_files import read_file
@@ -73,7 +74,8 @@ class MemberPlanner:
 
     @property
     def peer_scheme(self) -> str:
-        return "https" if self.flags.get("peer-cert-file") or self.flags.get("peer-auto-tls") == "true" else "http"
+        is_tls = self.flags.get("peer-cert-file") or GO_BOOLEANS.get(self.flags.get("peer-auto-tls", ""))
+        return "https" if is_tls else "http"
 
     # -- members that are not started yet -----------------------------------------------------------------------------
 
@@ -266,7 +268,7 @@ class MemberPlanner:
 
     def _with_scheme(self, client_url: str) -> str:
         """Returns the URL with the scheme https if the members serve TLS, otherwise with http."""
-        is_tls = self.flags.get("cert-file") or self.flags.get("auto-tls") == "true"
+        is_tls = self.flags.get("cert-file") or GO_BOOLEANS.get(self.flags.get("auto-tls", ""))
         scheme, rest = client_url.split(":", 1)
         return client_url if scheme == "unix" else f"{'https' if is_tls else 'http'}:{rest}"
 

@@ -17,6 +17,7 @@ from kvcluster.cli.flags import (
     FLAGS,
     IGNORED,
     REJECTED,
+    REMOVED,
     env_var_name,
     find_unknown_variables,
     help_text,
@@ -116,6 +117,34 @@ def test_unsupported_flags_are_accepted_with_a_value_that_disables_them() -> Non
     arguments = ["--proxy", "off", "--discovery=", "--experimental-enable-v2v3", ""]
     assert parse_flags(arguments, {"ETCD_ENABLE_V2": "false"})[1] == [
         "enable-v2", "proxy", "discovery", "enable-v2v3"]  # fmt: skip
+
+
+@pytest.mark.parametrize("value", ["0", "f", "F", "false", "False", "FALSE"])
+def test_each_spelling_of_false_disables_an_unsupported_switch(value: str) -> None:
+    _, ignored = parse_flags([f"--enable-v2={value}"], {"ETCD_ENABLE_DISTRIBUTED_TRACING": value})
+    assert ignored == ["enable-distributed-tracing", "enable-v2"]
+
+
+@pytest.mark.parametrize("name", REMOVED)
+def test_a_removed_setting_is_an_error_only_on_the_command_line(name: str, tmp_path: Path) -> None:
+    environment = {env_var_name(name): "true"}
+    warnings = parse_flags([], environment)[1] + find_unknown_variables(environment)
+    assert warnings in ([name], [env_var_name(name)])
+    file = tmp_path / "file"
+    file.write_text(f"{name}: true")
+    assert read_config_file(str(file))[1] == [name]
+    with pytest.raises(ConfigError):
+        parse_flags([f"--{name}=true"], {})
+
+
+@pytest.mark.parametrize("name", ["discovery", "proxy", "enable-distributed-tracing", "peer-cert-allowed-cn"])
+def test_other_unsupported_settings_are_errors_in_variables_and_files(name: str, tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=REJECTED[name]):
+        parse_flags([], {env_var_name(name): "1"})
+    file = tmp_path / "file"
+    file.write_text(f"{name}: on")
+    with pytest.raises(ConfigError, match=REJECTED[name]):
+        read_config_file(str(file))
 
 
 def test_the_older_name_of_a_flag_wins(tmp_path: Path) -> None:

@@ -156,7 +156,7 @@ async def test_members_with_disks_keep_their_data_and_identity(tmp_path: Path):
 
 @pytest.mark.skipif(not shutil.which("etcdctl"), reason="etcdctl is not installed")
 async def test_etcdctl_connects_to_members_with_auto_tls(tmp_path: Path):
-    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path, serve_args=["--auto-tls"]) as cluster:
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path, serve_args=["--auto-tls=1"]) as cluster:
         environment = {"PATH": os.environ["PATH"], **cluster.environment()}
         etcdctl = await asyncio.create_subprocess_exec("etcdctl", "put", "a", "1", env=environment)
         assert await etcdctl.wait() == 0

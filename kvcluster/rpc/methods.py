@@ -34,10 +34,11 @@ from kvcluster.rpc.range_stream import RangeStreams
 from kvcluster.rpc.recipe import Recipes
 from kvcluster.rpc.reflection import REFLECTION_METHODS
 from kvcluster.rpc.snapshot import SnapshotService
+from kvcluster.rpc.start_gate import StartGate
 from kvcluster.rpc.tokens import DEFAULT_TTL_S, build_tokens
 from kvcluster.rpc.watch import WatchService
 from kvcluster.support.timing.clock import Clock, SystemClock
-from kvcluster.wire import BIDI, SERVER_STREAM, UNARY, RpcMethod
+from kvcluster.wire import BIDI, SERVER_STREAM, UNARY, Methods, RpcMethod
 
 PROGRESS_INTERVAL_S: Final = 600.0
 """etcd's --watch-progress-notify-interval."""
@@ -101,6 +102,8 @@ class RpcServices:
         clock: Clock | None = None,
         # Returns the method to serve instead of the one at a path, for fault injection.
         intercept: Callable[[bytes, RpcMethod], RpcMethod] | None = None,
+        # Holds the calls until the member is ready. None: they are served from the start.
+        gate: StartGate | None = None,
     ) -> None:
         """Creates the services. Raises ConfigError for invalid token keys."""
         self.quota_bytes = quota_bytes
@@ -119,7 +122,7 @@ class RpcServices:
         cluster = ClusterService(member, up_s, strict_reconfig_check, max_learners)
         maintenance = MaintenanceService(member, authorizer, quota_bytes, fair_queue)
         self._range_streams = RangeStreams(member, authorizer, fair_queue)
-        self._recipes = Recipes(member, authorizer, fair_queue)
+        self.recipes = Recipes(member, authorizer, fair_queue)
         lock = LockService(member)
         election = ElectionService(member)
         self._snapshots = SnapshotService(member, authorizer, fair_queue)
@@ -129,7 +132,7 @@ class RpcServices:
             progress_ticks=max(round(progress_interval_s * 1000 / member.config.tick_ms), 1),
             max_response_bytes=member.config.max_request_bytes + GRPC_OVERHEAD_BYTES,
         )
-        decoded, recipe = partial(build_unary_handler, member), self._recipes.handler
+        decoded, recipe = partial(build_unary_handler, member), self.recipes.handler
         handlers: dict[bytes, UnaryHandler] = {
             **users.handlers(),
             b"/etcdserverpb.KV/Range": kv.range,
@@ -172,7 +175,7 @@ class RpcServices:
             **{path: RpcMethod(UNARY, handler) for path, handler in handlers.items()},
             **{path: RpcMethod(SERVER_STREAM, handler, is_bulk=True) for path, handler in bulk_streams.items()},
             b"/v3electionpb.Election/Observe": RpcMethod(
-                SERVER_STREAM, lambda call: ObserveStream(call, election, self._recipes)
+                SERVER_STREAM, lambda call: ObserveStream(call, election, self.recipes)
             ),
             b"/etcdserverpb.Watch/Watch": RpcMethod(BIDI, self.watch.watch),
             b"/etcdserverpb.Lease/LeaseKeepAlive": RpcMethod(BIDI, lease.keep_alive),
@@ -182,18 +185,27 @@ class RpcServices:
         self._leaderless_checks = 0
         self._unrestricted = dict(self.methods)
         self._intercept = intercept
+        self._gate = gate
+        if gate is not None:
+            gate.on_open.append(self._update_methods)
         self._is_restricted: bool | None = None
         member.on_membership.append(self._observe_membership)
         self._observe_membership()
 
     def _observe_membership(self) -> None:
-        """Serves the restricted table while the member is a learner. Changes the dict in place, because transports keep it."""
+        """Serves the restricted table while the member is a learner."""
         if self._member.is_learner != self._is_restricted:
             self._is_restricted = self._member.is_learner
-            methods = restrict_to_learner(self._unrestricted) if self._is_restricted else self._unrestricted
-            if self._intercept is not None:
-                methods = {path: self._intercept(path, method) for path, method in methods.items()}
-            self.methods.update(methods)
+            self._update_methods()
+
+    def _update_methods(self) -> None:
+        """Changes the table in place, because transports keep it."""
+        methods: Methods = restrict_to_learner(self._unrestricted) if self._is_restricted else self._unrestricted
+        if self._gate is not None:
+            methods = self._gate.guard(methods)
+        if self._intercept is not None:
+            methods = {path: self._intercept(path, method) for path, method in methods.items()}
+        self.methods.update(methods)
 
     def _check_leader(self) -> None:
         """Closes the streams that require a leader, if the last checks have all found none (etcd: monitorLeader).
@@ -207,7 +219,7 @@ class RpcServices:
         self._leaderless_checks += 1
         if self._leaderless_checks >= MAX_LEADERLESS_CHECKS:
             self._lease.close_without_leader()
-            self._recipes.close_without_leader()
+            self.recipes.close_without_leader()
             self.watch.close_without_leader()
 
     def tick(self) -> None:
@@ -216,7 +228,7 @@ class RpcServices:
             self._check_leader()
         self._quota.tick()
         self._snapshots.tick()
-        self._recipes.tick()
+        self.recipes.tick()
         self._range_streams.tick()
         self.watch.tick()
         self.follow_lease_clock()

@@ -26,6 +26,7 @@ from kvcluster.errors import (
     EtcdError,
     InternalError,
     NoLeaderError,
+    StoppedError,
 )
 from kvcluster.member import Applied, Member, ops
 from kvcluster.rpc.authorizer import RpcAuthorizer
@@ -142,6 +143,8 @@ class RecipeSession:
 
     def __init__(self, recipes: Recipes, call: ServiceCall, auth_info: AuthInfo) -> None:
         self.call = call
+        self.is_waiter = False
+        """Whether the call has a key in the queue of a lock or an election, and has begun to wait for its turn."""
         self.member: Member = recipes.member
         self._recipes = recipes
         self._user = auth_info
@@ -253,7 +256,7 @@ class RecipeSession:
         With authentication, the key stays until its lease ends: etcd sends this request without the user, and rejects it.
         """
         if not self.member.auth.is_enabled:
-            self.member.propose(op, request.SerializeToString(), lambda applied: None)
+            self._recipes.propose_leaving(op, request.SerializeToString())
 
     def range(self, request: pb.RangeRequest) -> RecipeStep:
         """Runs a linearizable read. The step yields a pb.RangeResponse."""
@@ -316,6 +319,10 @@ class RecipeSession:
 
         Watches only the newest such key, so that a deletion wakes only the next waiter in the queue.
         """
+        if self._recipes.is_stopping:
+            self.call.fail(*status_of(StoppedError()))
+            raise CallCancelled
+        self.is_waiter = True
         newest = pb.RangeRequest(
             key=prefix, range_end=prefix_end, max_create_revision=max_create_revision, limit=1,
             sort_target=pb.RangeRequest.CREATE, sort_order=pb.RangeRequest.DESCEND,
@@ -343,6 +350,10 @@ class Recipes:
     def __init__(self, member: Member, authorizer: RpcAuthorizer, fair_queue: FairQueue) -> None:
         self.member = member
         self.fair_queue = fair_queue
+        self.is_stopping = False
+        """Whether `dismiss_waiters` was called."""
+        self.leaving_count = 0
+        """The number of former waiters whose key is being deleted."""
         self._authorizer = authorizer
         self._sessions: dict[ServiceCall, RecipeSession] = {}
         self._require_leader_streams: dict[ServiceCall, None] = {}
@@ -383,6 +394,22 @@ class Recipes:
         session = self._sessions.get(call)
         if session is not None:
             session.cancel()
+
+    def dismiss_waiters(self) -> None:
+        """Fails the calls that wait in a queue, now or later, because the member stops. Each deletes its key."""
+        self.is_stopping = True
+        for session in list(self._sessions.values()):
+            if session.is_waiter:
+                session.cancel()
+                session.call.fail(*status_of(StoppedError()))
+
+    def propose_leaving(self, op: int, payload: bytes) -> None:
+        """Proposes the deletion of a waiter's key, and counts it in `leaving_count` until it has a result."""
+        self.leaving_count += 1
+        self.member.propose(op, payload, self._on_left)
+
+    def _on_left(self, applied: Applied) -> None:
+        self.leaving_count -= 1
 
     def unregister(self, session: RecipeSession) -> None:
         self._sessions.pop(session.call, None)

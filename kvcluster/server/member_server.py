@@ -1,9 +1,9 @@
 """Assembles one member with its driver, client listeners and peer transport. `kvcluster serve` and `Server` run it.
 
-    start: bind all sockets ─▶ member ─▶ driver ─▶ connect to the other members ─▶ serve clients
-    ready: a leader is known, and the cluster has this member's name and client URLs
+    start: bind all sockets ─▶ member ─▶ driver ─▶ connect to the other members ─▶ accept clients, and hold their calls
+    ready: a leader is known, the cluster has this member's name and client URLs, and the member has caught up; serve the calls
     drain: accept no connections, and wait for the open calls; only on SIGTERM, before the stop
-    stop:  transfer leadership, accept no connections, fail pending requests with "server stopped", close the sockets
+    stop:  dismiss the waiters for locks, transfer leadership, fail pending requests with "server stopped", close the sockets
 
 Without --data-dir the log is in memory, and a stopped member cannot restart. With it, see data_dir.py.
 
@@ -30,7 +30,7 @@ from kvcluster.peer.identity import Identity, build_identity, start_new_history
 from kvcluster.peer.secret import PeerSecret, read_secret
 from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage
-from kvcluster.rpc import RpcServices
+from kvcluster.rpc import RpcServices, StartGate
 from kvcluster.server.assembly import build_listener, build_services, common_fields, draw_id
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
@@ -38,6 +38,7 @@ from kvcluster.server.joining import describe_membership, join
 from kvcluster.server.keepalive import build_keepalive_policy
 from kvcluster.server.listener import ClientListener, bind_url, max_message_bytes, remove_file, url_of
 from kvcluster.server.peer_monitor import PeerMonitor
+from kvcluster.server.transitions import dismiss_waiters, open_when_ready
 from kvcluster.support.process.listening import is_unix_socket
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.security.tls import ReloadingTls, build_peer_client_context
@@ -87,6 +88,8 @@ class MemberServer:
         self.client_url = ""
         self._driver: Driver | None = None
         self._directory: DataDir | None = None
+        self._gate: StartGate | None = None
+        self._services: RpcServices | None = None
         self._listener: ClientListener | None = None
         self._grpcio: object | None = None
         self._client_tls: ReloadingTls | None = None
@@ -166,9 +169,12 @@ class MemberServer:
         self._driver.slow_apply_s = config.warning_apply_duration_s
         await self._start_peers(member_config, identity)
         self._warn_about_open_peer_port()
-        services = self._build_services()
+        self._gate = StartGate(member)
+        services = self._services = self._build_services(gate=self._gate)
+        # Embedded clients have no gate: their calls have deadlines of their own, and may read without a quorum.
         self._driver.build_unauthenticated_services = partial(self._build_services, trusts_callers=True)
         self._driver.start()
+        self._tasks.start(open_when_ready(self._driver, self._gate))
         if config.transport == "grpcio":
             await self._start_grpcio(services, sockets)
         else:
@@ -242,11 +248,12 @@ class MemberServer:
             raise StoppedError
         return driver
 
-    def _build_services(self, *, trusts_callers: bool = False) -> RpcServices:
+    def _build_services(self, *, trusts_callers: bool = False, gate: StartGate | None = None) -> RpcServices:
         return build_services(
             self.config,
             self.driver,
             trusts_callers=trusts_callers,
+            gate=gate,
             offload=self.driver.offload,
             up_s=self._peers.up_s if self._peers is not None else lambda member: 0,
         )
@@ -368,12 +375,14 @@ class MemberServer:
         await self._wait_until(is_replayed)
 
     async def ready(self) -> None:
-        """Returns once this member can serve: a leader is known, and the cluster has this member's URLs.
+        """Returns once this member serves its clients, knows a leader, and has published its URLs.
 
         Raises the error of `failed`, or StoppedError. Limit the time with asyncio.timeout.
         """
         member = self.member
-        await self._wait_until(lambda: bool(member.leader) and member.is_published)
+        gate = self._gate
+        assert gate is not None, "the server is not started"
+        await self._wait_until(lambda: gate.is_open and bool(member.leader) and member.is_published)
 
     async def _wait_until(self, condition: Callable[[], bool]) -> None:
         """Waits for a condition of the running member. Raises the error of `failed`, or StoppedError."""
@@ -387,8 +396,10 @@ class MemberServer:
     async def drain(self) -> None:
         """Accepts no new connection, and serves the open calls for at most the request timeout. `stop` must follow.
 
-        etcd does so after SIGTERM. A leader still leads meanwhile.
+        etcd does so after SIGTERM. A leader still leads meanwhile. A member that was never ready fails its held calls at once.
         """
+        if self._gate is not None:
+            self._gate.close()
         if self._listener is None:  # the start has not come that far, or the transport is grpcio
             return
         timeout_s = request_timeout_ms(self.config) / 1000
@@ -409,6 +420,8 @@ class MemberServer:
     async def _stop_member(self) -> None:
         try:
             await cancel_tasks(self._tasks)
+            if self._services is not None:
+                await dismiss_waiters(self.driver, self._services)
             if self._peers is not None:
                 await self.driver.transfer_leadership(self._peers.is_up)
         finally:

@@ -135,9 +135,11 @@ class Server:
             client.on_stopped()
 
     async def ready(self) -> None:
-        """Waits until this member knows a leader, and the cluster has its name and client URLs.
+        """Waits until this member knows a leader, has caught up with it once, and has published its name and client URLs.
 
-        That needs a quorum, so first start enough members. It has no timeout; use `asyncio.timeout` for one.
+        Until then, the member holds the calls to its client URLs, but not those of `client()`.
+
+        It needs a quorum, so first start enough members. It has no timeout; use `asyncio.timeout` for one.
 
         Raises:
             StoppedError: The server has stopped.

@@ -342,7 +342,7 @@ class AsyncCluster(ClusterMethods[int]):
         if local_member.driver is not None:
             state = "paused; `resume` continues it" if local_member.driver.is_paused else "running"
             raise ValueError(f"member {member} is {state}")
-        self._members.start(local_member)
+        self._members.start(local_member, holds_calls=True)
         try:
             await local_member.reopen_ports()
         except ConfigError:

@@ -131,6 +131,22 @@ async def test_an_old_grpc_connection_accepts_calls_while_the_gateway_has_an_ope
         watch_writer.close()
 
 
+@pytest.mark.parametrize("role", [Role.LEADER, Role.FOLLOWER])
+@pytest.mark.parametrize("path", ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"])
+@in_virtual_time
+async def test_a_waiter_that_outlasts_the_wait_leaves_its_queue(role: Role, path: str) -> None:
+    request = pb.LockRequest(name=b"a").SerializeToString()  # also a valid CampaignRequest
+    async with virtual.run_cluster(0) as cluster, cluster.connect(role) as member:
+        await member.call(path, request, {})
+        waiter = asyncio.create_task(member.call(path, request, {}))
+        await asyncio.sleep(TICK_S)
+        await cluster.etcd.stop_member(cluster.numbers[role])
+        with pytest.raises(StatusError, match="UNAVAILABLE"):
+            await waiter
+        queue = await cluster.etcd.client().range(b"a/", b"a0")
+        assert [kv.create_revision for kv in queue.kvs] == [2]
+
+
 # ---- stops that do not wait ----
 
 

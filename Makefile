@@ -166,9 +166,10 @@ bench: $(INTEGRATION_STAMP)  ## Compare with etcd and Kubernetes (NAME=ordinary 
 sim: $(TEST_STAMP)  ## A long run of the deterministic simulation (SEEDS=200)
 	$(BIN)/python -m tests.simulation --seeds $(or $(SEEDS),200)
 
-torture: $(TEST_STAMP)  ## Inject faults into members and API servers under load, and check every response (ROUNDS=100, REQUESTS=20000)
+torture: $(TEST_STAMP)  ## Inject faults into members, API servers and connections under load, and check every response (ROUNDS=100, REQUESTS=20000)
 	$(BIN)/python -m tests.torture --rounds $(or $(ROUNDS),100)
 	$(BIN)/python -m tests.torture --rounds $(or $(ROUNDS),100) --disks
+	$(BIN)/python -m tests.connections --rounds $(or $(ROUNDS),100)
 	$(BIN)/python -m tests.histories faults --requests $(or $(REQUESTS),20000) --servers 1
 	$(BIN)/python -m tests.histories faults --requests $(or $(REQUESTS),20000) --servers 2
 	$(BIN)/python -m tests.histories failovers

@@ -37,7 +37,7 @@ BEAT_S = 1.0
 START_TIME_S = 1_700_000_000.0
 
 
-class _VirtualClock(LoopClock):
+class LoopTimeClock(LoopClock):
     """A clock whose readings follow the event loop, as its timers do."""
 
     def monotonic_s(self) -> float:
@@ -76,7 +76,7 @@ class _Server:
 
     async def start(self) -> None:
         store = await connect_to_store(self._store_urls)
-        server = ApiServer(ApiServerConfig(compaction_interval_s=0), store, _VirtualClock())
+        server = ApiServer(ApiServerConfig(compaction_interval_s=0), store, LoopTimeClock())
         # The store's client is closed first, so that a killed server cannot release what it has allocated.
         self._running.push_async_callback(server.stop)
         self._running.push_async_callback(store.close)
@@ -126,7 +126,7 @@ async def run_in_process(server_count: int, seed: int) -> AsyncIterator[ControlP
             servers.append(server)
             proxies.append(proxy)
 
-        clock = _VirtualClock()
+        clock = LoopTimeClock()
         manager = ControllerManager(Client(servers[0], clock=clock), clock, CONTROLLERS)
         stack.push_async_callback(cancel_tasks, [asyncio.create_task(manager.run())])
         members = [_Member(etcd, number) for number in range(3)]

@@ -47,7 +47,7 @@ class Binaries(NamedTuple):
         return ["env", f"PYTHONPATH={self.checkout}", sys.executable, "-P", "-m", *arguments]
 
 
-class _Process:
+class Process:
     """A component that runs a command. If it has a `transport`, its start waits until that server is ready."""
 
     def __init__(self, command: Sequence[str], log: Path, transport: Transport | None = None) -> None:
@@ -95,7 +95,7 @@ def _member_command(binaries: Binaries, number: int, client_url: str, peer_urls:
     ]
 
 
-def _server_command(binaries: Binaries, port: int, store_urls: Sequence[str]) -> list[str]:
+def server_command(binaries: Binaries, port: int, store_urls: Sequence[str]) -> list[str]:
     flags = [
         f"--etcd-servers={','.join(store_urls)}",
         "--etcd-compaction-interval=0",
@@ -129,14 +129,14 @@ def _controllers_command(binaries: Binaries, kubeconfig: Path) -> list[str]:
     return [binary, f"--kubeconfig={kubeconfig}", "--secure-port=0", "--leader-elect=false", "--kube-api-qps=200"]
 
 
-def _write_certificates(directory: Path) -> None:
+def write_certificates(directory: Path) -> None:
     authority = make_ca()
     write_pair(directory, "ca", authority)
     write_pair(directory, "server", issue_serving(authority, ["127.0.0.1"]))
     write_pair(directory, "admin", issue_client(authority, "admin", ["system:masters"]))
 
 
-def _write_kubeconfig(directory: Path, port: int) -> Path:
+def write_kubeconfig(directory: Path, port: int) -> Path:
     cluster = {"server": f"https://127.0.0.1:{port}", "certificate-authority": str(directory / "ca.crt")}
     user = {"client-certificate": str(directory / "admin.crt"), "client-key": str(directory / "admin.key")}
     kubeconfig = {
@@ -154,10 +154,10 @@ def _write_kubeconfig(directory: Path, port: int) -> Path:
 async def run_processes(server_count: int, seed: int, binaries: Binaries) -> AsyncIterator[ControlPlane]:
     async with AsyncExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        _write_certificates(directory)
+        write_certificates(directory)
 
-        async def start(name: str, command: Sequence[str], transport: Transport | None = None) -> _Process:
-            process = _Process(command, directory / f"{name}.log", transport)
+        async def start(name: str, command: Sequence[str], transport: Transport | None = None) -> Process:
+            process = Process(command, directory / f"{name}.log", transport)
             stack.push_async_callback(process.kill)
             await asyncio.wait_for(process.start(), RECOVERY_S)
             return process
@@ -173,10 +173,10 @@ async def run_processes(server_count: int, seed: int, binaries: Binaries) -> Asy
         for number, port in enumerate(free_ports(server_count)):
             proxy = Proxy(Random(f"{seed}-{number}"))
             stack.push_async_callback(proxy.close)
-            kubeconfig = _write_kubeconfig(directory, port)
+            kubeconfig = write_kubeconfig(directory, port)
             transport = HttpTransport.from_kubeconfig(load_kubeconfig(kubeconfig))
             stack.push_async_callback(transport.close)
-            command = _server_command(binaries, port, await proxy.forward(store_urls, number))
+            command = server_command(binaries, port, await proxy.forward(store_urls, number))
             servers.append(await start(f"apiserver-{number}", command, transport))
             transports.append(transport)
             proxies.append(proxy)

@@ -1,0 +1,79 @@
+"""The command line: `python -m tests.connections`. It prints the result of each round, and exits with 1 if one failed."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import logging
+import random
+import shutil
+import sys
+import tempfile
+import traceback
+from collections.abc import Sequence
+from pathlib import Path
+
+from kvcluster.support.process.listening import raise_open_files_limit
+from tests.connections.plan import draw_plan
+from tests.connections.processes import ProcessHost
+from tests.connections.run import run_round
+from tests.histories.processes import CHECKOUT
+from tests.simulation import Violation
+
+
+def build_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.connections",
+        description="Breaks the connections of members and clients, and checks that they recover and lose nothing.",
+    )
+    parser.add_argument("--rounds", type=int, default=20, metavar="N", help="number of rounds (default: 20)")
+    parser.add_argument("--seed", type=int, metavar="S", help="seed of the first round (default: a random one)")
+    parser.add_argument("--parallel", type=int, default=6, metavar="N", help="rounds at the same time (default: 6)")
+    parser.add_argument("--checkout", type=Path, default=CHECKOUT, help="start the processes from another checkout")
+    return parser
+
+
+async def run_seed(seed: int, checkout: Path, slots: asyncio.Semaphore) -> bool:
+    """Returns whether the round passed. The files of a round that failed are kept."""
+    async with slots:
+        plan = draw_plan(seed)
+        directory = Path(tempfile.mkdtemp(prefix=f"connections-{seed}-"))
+        try:
+            round = await run_round(plan, ProcessHost(directory, checkout))
+        except Exception as error:
+            problem = str(error) if isinstance(error, Violation) else traceback.format_exc()
+            print(f"seed {seed}: {plan}\n    FAILED: {problem} (logs in {directory})", flush=True)
+            return False
+        print(f"seed {seed}: {plan}\n    passed: {round}", flush=True)
+        shutil.rmtree(directory)
+        return True
+
+
+async def run_seeds(seeds: Sequence[int], checkout: Path, parallel: int) -> list[bool]:
+    slots = asyncio.Semaphore(parallel)
+    async with asyncio.TaskGroup() as group:
+        tasks = [group.create_task(run_seed(seed, checkout, slots)) for seed in seeds]
+    return [task.result() for task in tasks]
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    parser = build_parser()
+    arguments = parser.parse_args(argv)
+    if arguments.rounds < 1 or arguments.parallel < 1:
+        parser.error("--rounds and --parallel must be at least 1")
+    if not (arguments.checkout / "kvcluster").is_dir():  # the processes would import the installed packages instead
+        parser.error(f"--checkout: {arguments.checkout} has no directory kvcluster")
+    first = random.randrange(1_000_000) if arguments.seed is None else arguments.seed
+    seeds = range(first, first + arguments.rounds)
+    logging.basicConfig(level=logging.ERROR)  # the clients warn of each fault
+    raise_open_files_limit()  # each watch of a component takes two sockets of a relay
+    try:
+        results = asyncio.run(run_seeds(seeds, arguments.checkout.resolve(), arguments.parallel))
+    except KeyboardInterrupt:
+        return 130
+    print(f"{sum(results)} of {len(results)} rounds passed")
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -66,6 +66,8 @@ def set_connection_options(listening: socket.socket) -> None:
     """Sets the options that accepted connections inherit. Call it for a socket that is not from `listen_tcp`."""
     if _UNSENT_LIMIT is not None:
         listening.setsockopt(socket.IPPROTO_TCP, _UNSENT_LIMIT, UNSENT_BYTES)
+    # Unlike uvloop, asyncio sets this only on sockets that name their protocol. Without it, a response can wait 40 ms.
+    listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     enable_keepalive(listening)
 
 

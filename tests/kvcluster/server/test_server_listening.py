@@ -31,6 +31,14 @@ def test_kernel_buffers_little_for_a_client_that_does_not_read():
         assert taken_bytes < 4 * UNSENT_BYTES
 
 
+def test_accepted_connections_send_small_responses_at_once():
+    with listen_tcp("127.0.0.1", 0) as listening, socket.create_connection(listening.getsockname()):
+        listening.setblocking(True)
+        connection, _ = listening.accept()
+        with connection:
+            assert connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+
+
 @pytest.mark.skipif(not hasattr(socket, "SO_REUSEPORT"), reason="this system has no SO_REUSEPORT")
 @pytest.mark.parametrize("field", ["listen_client_urls", "listen_peer_urls", "listen_metrics_urls"])
 async def test_port_is_shared_only_with_socket_reuse_port(start: StartServer, field: str):

@@ -86,8 +86,7 @@ class KubeCluster(ABC):
         Raises:
             RuntimeError: It was started before.
         """
-        backend = self.aio._backend
-        self._caller.start(backend.lifecycle, backend.start_for_test)
+        self._caller.start(self.aio._backend.lifecycle, self.aio._start)
 
     def stop(self) -> None:
         """Stops the cluster, and ends each `env()` that has no `with` block.

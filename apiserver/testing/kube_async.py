@@ -68,7 +68,11 @@ class AsyncKubeCluster(ABC):
         Raises:
             RuntimeError: It was started before.
         """
-        await self._caller.start(self._backend.lifecycle, self._backend.start_for_test)
+        await self._caller.start(self._backend.lifecycle, self._start)
+
+    async def _start(self) -> None:
+        self._checks.failed_checks.collect_bugs()
+        await self._backend.start_for_test()
 
     @must_be_awaited
     async def stop(self) -> None:

@@ -36,6 +36,7 @@ class Checks:
         self._find_rules = find_rules
         self._take_warnings = take_warnings
         self._own_unstarted_calls = UnstartedCalls()
+        self._own_failed_checks = FailedChecks()
 
     @property
     def unstarted_calls(self) -> UnstartedCalls:
@@ -43,8 +44,8 @@ class Checks:
 
     @property
     def failed_checks(self) -> FailedChecks:
-        """Without a thread, it is always empty: failed checks go to the exception handler of the caller's loop."""
-        return FailedChecks() if self.thread is None else self.thread.failed_checks
+        """Without a thread, it has only our own bugs: failed checks go to the exception handler of the caller's loop."""
+        return self._own_failed_checks if self.thread is None else self.thread.failed_checks
 
     def check_faults(self) -> None:
         """Raises UnusedFaultError if a fault has had no effect so far."""
@@ -125,6 +126,7 @@ class Checks:
         yield
         if not was_checked:  # the block itself has stopped the cluster
             check()
+        self.failed_checks.check()  # a task may have failed while the stop cancelled it
         # The pytest plugin handles the clusters of fixtures, whose blocks end in the teardown.
         if os.environ.get("PYTEST_CURRENT_TEST", "").endswith("(call)"):
             self.issue_warnings()

@@ -9,7 +9,7 @@ interpreter     the command line of every Python process
 guard           the child's side of `child`, and an init process for executables that cannot exit with their parent
 inspection      the identity, state, CPU time, memory and sockets of processes
 fast_exit       a fast exit for processes with a large heap
-tasks           background tasks that are cancelled together
+tasks           the owners of tasks, which get their errors
 lifecycle       the start and the stop of a cluster or a server, which no cancellation ends halfway
 user_code       finds the user's callbacks in the stacks of tasks and threads
 loop_thread     an event loop in a thread

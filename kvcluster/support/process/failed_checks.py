@@ -12,17 +12,31 @@ So each place that calls such code catches its errors in the same way:
 `report_failed_check` calls the exception handler of the event loop, as asyncio itself does for a timer or a task that
 fails. In the loop of a LoopThread, that handler keeps the error, and the end of the test raises it
 (kvcluster/testing/unused_faults.py).
+
+A bug in one of our own tasks fails the test in the same way (`report_bug`).
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import sys
 import threading
 import traceback
 from typing import Any, cast
+from weakref import WeakKeyDictionary, WeakSet
 
 from kvcluster.support.process.user_code import is_user_frame
+
+log = logging.getLogger(__name__)
+
+_BUG_NOTE = "This is a bug in kvcluster. Please report it, with this traceback."
+_bug_collectors: WeakKeyDictionary[asyncio.AbstractEventLoop, WeakSet[FailedChecks]] = WeakKeyDictionary()
+"""The checks of the clusters in each event loop. The loop may be the user's, whose exception handler is not ours to set."""
+
+
+class TaskFailedError(AssertionError):
+    """One of a cluster's own tasks raised an unexpected error, which is the `__cause__`."""
 
 
 class InvalidResultError(AssertionError):
@@ -99,8 +113,26 @@ def report_failed_check(error: BaseException) -> None:
     loop.call_exception_handler({"message": "a check has failed in a callback", "exception": error})
 
 
+def report_bug(task_name: str, error: BaseException) -> None:
+    """Logs an unexpected error of one of our tasks, and fails the tests of the clusters in the running event loop.
+
+    An error is reported only once, even if it ends further tasks on its way up.
+    """
+    if _find_failed_check(error) is not None:
+        report_failed_check(error)
+        return
+    if _BUG_NOTE in getattr(error, "__notes__", ()):
+        return
+    error.add_note(_BUG_NOTE)
+    log.error("the task %r failed: %r", task_name, error, exc_info=error)
+    failure = TaskFailedError(f"the task {task_name!r} failed: {error!r}. {_BUG_NOTE}")
+    failure.__cause__ = error
+    for checks in _bug_collectors.get(asyncio.get_running_loop(), ()):
+        checks.record(failure)
+
+
 class FailedChecks:
-    """The first failed check in the callbacks of one cluster. It can be used from any thread.
+    """The first failed check in the callbacks of one cluster, or the first bug in its tasks. It can be used from any thread.
 
     Later ones are only logged, because a controller that is retried fails in the same way again and again.
     """
@@ -112,11 +144,17 @@ class FailedChecks:
 
     def handle_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """The exception handler for the cluster's event loop."""
-        error = _find_failed_check(context.get("exception"))
+        self.record(_find_failed_check(context.get("exception")))
+        loop.default_exception_handler(context)
+
+    def collect_bugs(self) -> None:
+        """Also records the bugs in our tasks in the running event loop, from now on."""
+        _bug_collectors.setdefault(asyncio.get_running_loop(), WeakSet()).add(self)
+
+    def record(self, error: BaseException | None) -> None:
         with self._lock:
             if self._first is None and not self._is_waived:
                 self._first = error
-        loop.default_exception_handler(context)
 
     def _take(self) -> BaseException | None:
         with self._lock:
@@ -126,14 +164,16 @@ class FailedChecks:
     def check(self) -> None:
         """Raises the error of the failed check, once."""
         if (error := self._take()) is not None:
-            error.add_note("This check has failed in a callback that the cluster has called.")
+            if not isinstance(error, TaskFailedError):
+                error.add_note("This check has failed in a callback that the cluster has called.")
             raise error
 
     def add_to(self, later_error: BaseException) -> None:
         """Adds the failed check as a note to an error that it may have caused, such as the timeout of a wait."""
         if (error := self._take()) is not None and error is not later_error:
             lines = "".join(traceback.format_exception(error)).rstrip()
-            later_error.add_note(f"Before this error, a check had failed in a callback:\n{lines}")
+            event = "a task had failed" if isinstance(error, TaskFailedError) else "a check had failed in a callback"
+            later_error.add_note(f"Before this error, {event}:\n{lines}")
 
     def waive(self) -> None:
         """Ignores failed checks until `expect`, because their test has failed already."""

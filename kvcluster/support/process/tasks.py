@@ -1,4 +1,10 @@
-"""Background asyncio tasks that their owner cancels together, and cancellations that cannot get lost.
+"""The owners of asyncio tasks. As in trio, the error of a task always reaches an owner.
+
+    async with Nursery() as nursery:             # tasks that end with one function, which gets their first error
+        nursery.start(download(), "download")
+
+    self._tasks = Tasks(on_failure=self._fail)   # tasks that outlive the function that starts them
+    self._tasks.keep_running(self._compact, "compaction")
 
 A cancellation does not always arrive as CancelledError. A callback may suppress it, a `finally` block may raise another
 error, and so does a TaskGroup whose child fails at the same moment. A loop that retries after errors would then go on, and
@@ -8,13 +14,35 @@ whoever has cancelled it would wait forever. Such a loop calls `run_in_task`, or
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+import logging
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from contextlib import suppress
 from contextvars import Context
+from types import TracebackType
 from typing import Any, TypeVar
 
-from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.failed_checks import callback_errors, report_bug, report_failed_check
+from kvcluster.support.timing.clock import backoff_s
+from kvcluster.support.timing.timers import LoopClock, TimerClock
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
+ErrorTypes = tuple[type[BaseException], ...]
+
+INITIAL_BACKOFF_S = 1.0
+"""The delay before the first restart; it doubles with each failure. Without it, a task that fails at once would spin."""
+MAX_FAILURES = 5
+"""After this many failures in a row, a task stays down.
+
+The backoff then adds up to some seconds, which outlasts an election in the store but does not hide a bug for long.
+"""
+BACKOFF_RESET_S = 60.0
+"""A run of this length resets the failure count.
+
+It is longer than all backoffs together, so only unrelated failures are forgiven.
+"""
 
 
 class StrayCancellationError(RuntimeError):
@@ -24,18 +52,203 @@ class StrayCancellationError(RuntimeError):
         super().__init__("a task or future was cancelled while it was awaited")
 
 
-class Tasks(set[asyncio.Task[Any]]):
-    """Strong references to running tasks. The event loop holds only weak ones, so a task could be garbage collected."""
+class Tasks:
+    """Owns background tasks. Iterating over it yields those that still run.
 
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        task = asyncio.get_running_loop().create_task(work)
-        self.add(task)
-        task.add_done_callback(self.discard)
+    The error of a task is reported at once as a bug (`report_bug`), also if the task was being cancelled.
+
+    Args:
+        on_failure: Called with the error that ended a task, after the report. It must make the failure visible, for example
+            by closing a connection or stopping a server. It may be called several times, and during the owner's stop.
+        expected: The errors that are no bugs, such as those of a user's code. Only `on_failure` gets them.
+    """
+
+    __slots__ = ("_on_failure", "_expected", "_running")
+
+    def __init__(self, on_failure: Callable[[Exception], object] = id, *, expected: ErrorTypes = ()) -> None:
+        self._on_failure = on_failure
+        self._expected = expected
+        self._running: dict[asyncio.Task[Any], None] = {}  # the event loop holds only weak references
+
+    def __iter__(self) -> Iterator[asyncio.Task[Any]]:
+        return iter(list(self._running))
+
+    def __len__(self) -> int:
+        return len(self._running)
+
+    def start(self, work: Coroutine[Any, Any, T], name: str = "", *, context: Context | None = None) -> asyncio.Task[T]:
+        """Runs `work` in a task. `context` has its context variables; the default is a copy of those of the caller."""
+        task = asyncio.create_task(work, name=name, context=context)
+        self._running[task] = None
+        task.add_done_callback(self._on_done)
         return task
+
+    def keep_running(
+        self,
+        run: Callable[[], Awaitable[object]],
+        name: str,
+        *,
+        clock: TimerClock | None = None,
+        fatal: ErrorTypes = (),
+    ) -> asyncio.Task[None]:
+        """Calls `run` in a task, and again with a backoff each time it raises. Use it only if a restart is safe.
+
+        Args:
+            run: The work. The task ends when it returns.
+            name: The name of the task.
+            clock: Times the backoff. The default is real time.
+            fatal: The errors that no restart can cure. `on_failure` gets them, and the last of MAX_FAILURES in a row.
+        """
+        return self.start(self._restart(run, name, clock or LoopClock(), fatal), name)
+
+    def cancel(self) -> None:
+        """Cancels all tasks, without waiting for them."""
+        for task in self:
+            task.cancel()
+
+    async def wait(self) -> None:
+        """Waits for the tasks that run now. A cancellation of the caller does not cancel them."""
+        if self._running:
+            await asyncio.wait(self._running)
+
+    async def stop(self) -> None:
+        """Cancels the tasks that run now, and waits for them. New tasks can be started afterwards."""
+        await cancel_tasks(self)
+
+    async def _restart(
+        self, run: Callable[[], Awaitable[object]], name: str, clock: TimerClock, fatal: ErrorTypes
+    ) -> None:
+        is_cancelled = track_cancellation()
+        failures = 0
+        while True:
+            started_s = clock.monotonic_s()
+            try:
+                await run()
+                return
+            except callback_errors() as error:
+                failures = 1 if clock.monotonic_s() - started_s >= BACKOFF_RESET_S else failures + 1
+                if failures == MAX_FAILURES:
+                    log.error("%s failed %d times in a row, and is not started again", name, failures)
+                if failures == MAX_FAILURES or is_cancelled() or isinstance(error, fatal):
+                    raise
+                delay_s = backoff_s(failures, INITIAL_BACKOFF_S, BACKOFF_RESET_S)
+                if isinstance(error, self._expected):
+                    report_failed_check(error)
+                    log.error("%s failed, and is started again in %g s", name, delay_s, exc_info=error)
+                else:
+                    report_bug(name, error)
+            await clock.sleep(delay_s)
+
+    def _on_done(self, task: asyncio.Task[Any]) -> None:
+        del self._running[task]
+        if task.cancelled() and task.cancelling():
+            return
+        try:
+            _read_result(task)
+        except callback_errors() as error:
+            if isinstance(error, self._expected):
+                report_failed_check(error)
+            else:
+                report_bug(task.get_name(), error)
+            self._on_failure(error)
+
+
+def _read_result(task: asyncio.Task[T]) -> T:
+    """Returns the result of a task that nobody has cancelled, or raises its error."""
+    try:
+        return task.result()
+    except asyncio.CancelledError as cause:
+        raise StrayCancellationError from cause
+
+
+class Nursery:
+    """An `asyncio.TaskGroup` that raises its first error instead of an ExceptionGroup, and never swallows a cancellation.
+
+    The end of the block waits for the tasks. An error of a task or of the block cancels the others.
+
+    Args:
+        expected: Errors that are no bugs, in addition to OSError, EOFError and KvClusterError. That matters only for an
+            error that cannot be raised, because it follows another one or a cancellation: a bug is then reported.
+    """
+
+    def __init__(self, *, expected: ErrorTypes = ()) -> None:
+        self._expected = (OSError, EOFError, KvClusterError, *expected)
+        self._group = asyncio.TaskGroup()
+        self._running: dict[asyncio.Task[Any], bool] = {}
+        """Whether each task is a daemon."""
+        self._failed: list[tuple[str, BaseException]] = []
+        """The name and the error of each task that failed."""
+
+    def start(
+        self, work: Coroutine[Any, Any, T], name: str, *, is_daemon: bool = False, context: Context | None = None
+    ) -> asyncio.Task[T]:
+        """Runs `work` in a task. A daemon is cancelled when the block and the other tasks have ended."""
+        task = self._group.create_task(work, name=name, context=context)
+        self._running[task] = is_daemon
+        task.add_done_callback(self._on_done)
+        return task
+
+    def _on_done(self, task: asyncio.Task[Any]) -> None:
+        del self._running[task]
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._failed.append((task.get_name(), error))
+
+    async def __aenter__(self) -> Nursery:
+        self._is_cancelled = track_cancellation()
+        await self._group.__aenter__()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        # Before Python 3.13, a task that fails while the TaskGroup itself waits leaves the caller marked as cancelled.
+        if error is None:
+            try:
+                await self._wait_for_tasks()
+            except asyncio.CancelledError as cancellation:
+                kind, error = type(cancellation), cancellation
+        with suppress(BaseExceptionGroup):  # its errors are `error` and those in `_failed`
+            await self._group.__aexit__(kind, error, traceback)
+
+        # An error of the block comes first, then a cancellation from outside, and then the first error of a task.
+        has_block_failed = error is not None and not isinstance(error, asyncio.CancelledError)
+        if self._failed and not has_block_failed and not self._is_cancelled():
+            _, error = self._failed[0]
+        for name, other_error in self._failed:
+            if other_error is error or isinstance(other_error, self._expected):
+                log.debug("the task %r failed: %r", name, other_error)
+            else:
+                report_bug(name, other_error)
+        if error is not None:
+            context = error.__context__
+            try:
+                raise error
+            finally:
+                error.__context__ = context  # not the cancellation with which the TaskGroup interrupted the block
+
+    async def _wait_for_tasks(self) -> None:
+        while self._running:
+            awaited = [task for task, is_daemon in self._running.items() if not is_daemon]
+            if not awaited:
+                awaited = list(self._running)
+                for daemon in awaited:
+                    daemon.cancel()
+            await asyncio.wait(awaited)
+
+
+async def race(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> T:
+    """Returns the result of the coroutine that ends first, or raises its error. The others are cancelled and awaited.
+
+    If several end at once, the first argument among them counts. `expected` is as for a `Nursery`.
+    """
+    async with Nursery(expected=expected) as nursery:
+        tasks = [nursery.start(work, work.__qualname__, is_daemon=True) for work in works]
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    return _read_result(next(task for task in tasks if task in done))
 
 
 async def cancel_tasks(tasks: Iterable[asyncio.Future[Any]]) -> None:
-    """Cancels tasks and waits for all of them. Their exceptions are ignored."""
+    """Cancels some tasks of an owner, and waits for them. It raises none of their errors, because the owner gets them."""
     cancelled = list(tasks)
     for task in cancelled:
         task.cancel()

@@ -1,0 +1,72 @@
+"""A pytest plugin that fails a test for an unexpected log record of level ERROR, and for a task that outlives the test.
+
+A test that expects such a record names it with a regular expression, which is searched in the message and the traceback:
+
+    @pytest.mark.logs_errors("the task 'compaction' failed")
+
+The records of all threads count, but not those of other processes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from collections.abc import Generator
+
+import pytest
+
+LAST_TASKS_S = 5.0
+"""How long tasks may take to end by themselves after the teardown, such as one whose connection was just closed."""
+
+
+class ErrorRecords(logging.Handler):
+    """Collects the formatted records of level ERROR and above."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.ERROR)
+        self.setFormatter(logging.Formatter("%(name)s: %(message)s"))
+        self.messages: list[str] = []
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.messages.append(self.format(record))
+
+
+RECORDS = pytest.StashKey[ErrorRecords]()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
+    item.stash[RECORDS] = ErrorRecords()
+    logging.getLogger().addHandler(item.stash[RECORDS])
+    return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+    problems: list[str] = []
+    close = asyncio.Runner.close
+
+    def check_and_close(runner: asyncio.Runner) -> None:
+        """pytest-asyncio closes its runner after the test's fixtures, which would silently cancel the remaining tasks."""
+        loop = runner.get_loop()
+        if tasks := asyncio.all_tasks(loop):
+            _, pending = loop.run_until_complete(asyncio.wait(tasks, timeout=LAST_TASKS_S))
+            problems.extend(f"a task outlived its test: {task!r}" for task in pending)
+        close(runner)
+
+    records = item.stash[RECORDS]
+    del item.stash[RECORDS]
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(asyncio.Runner, "close", check_and_close)
+            yield
+    finally:
+        logging.getLogger().removeHandler(records)
+
+    patterns = [pattern for marker in item.iter_markers("logs_errors") for pattern in marker.args]
+    for message in dict.fromkeys(records.messages):
+        if not any(re.search(pattern, message) for pattern in patterns):
+            problems.append(f"an unexpected ERROR was logged: {message}")
+    if problems:
+        pytest.fail("\n".join(problems), pytrace=False)

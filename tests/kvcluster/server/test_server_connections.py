@@ -288,8 +288,11 @@ async def test_server_ends_a_call_at_its_deadline(server: MemberServer):
 async def test_stopping_server_fails_pending_calls():
     """A member without the others commits nothing."""
     urls = {f"m{number}": f"http://127.0.0.1:{port}" for number, port in enumerate(free_ports(2))}
-    server = MemberServer(build_member_config("m0", urls))
+    server, other = (MemberServer(build_member_config(name, urls)) for name in urls)
     await server.start()
+    await other.start()
+    await server.ready()  # until then, it would hold the call
+    await other.stop()
     caller = await open_caller(server)
     outcomes: list[Outcome] = []
     caller.wire.call_unary("/etcdserverpb.KV/Put", pb.PutRequest(key=b"a").SerializeToString(), outcomes.append)

@@ -42,7 +42,9 @@ async def dial(url: str, client_context: Any) -> tuple[asyncio.StreamReader, asy
 @cache
 def _load_system_context() -> ssl.SSLContext:
     """It is cached because loading the CAs blocks the event loop, and a link that is down is dialed every second."""
-    return ssl.create_default_context()
+    from kvcluster.support.security.trust import build_client_context  # noqa: PLC0415 - only TLS needs it
+
+    return build_client_context()
 
 
 async def fetch_membership(url: str, client_context: Any = None, secret: PeerSecret | None = None) -> bytes:

@@ -10,6 +10,7 @@ import socket
 import ssl
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import aiohttp
 import grpc
@@ -21,7 +22,7 @@ from cryptography.x509.oid import NameOID
 
 from kvcluster import pb
 from kvcluster.errors import ConfigError
-from kvcluster.peer.handshake import fetch_membership
+from kvcluster.peer.handshake import dial, fetch_membership
 from kvcluster.server import MemberServer
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.security.pki import load_pair, make_ca, parse_request, sign_request
@@ -407,3 +408,11 @@ async def test_key_of_another_certificate_is_rejected(start: StartServer, author
     _, key_file = authority.issue("two")
     with pytest.raises(ConfigError, match="do not match"):
         await start(listen_client_urls=URLS, client_tls=TlsFiles(cert_file, key_file))
+
+
+async def test_a_member_without_certificates_verifies_peers_like_go(monkeypatch: pytest.MonkeyPatch):
+    dial_streams = AsyncMock()
+    monkeypatch.setattr("kvcluster.peer.handshake.dial_streams", dial_streams)
+    await dial("https://peer:2380", client_context=None)
+    context = dial_streams.call_args.kwargs["ssl"]
+    assert context.check_hostname and not context.hostname_checks_common_name

@@ -240,7 +240,8 @@ class Client:
             field_selector: As for `kubectl get --field-selector`.
             bookmarks: Requests periodic BOOKMARK events with the latest resourceVersion.
             timeout_s: Seconds after which the server closes the watch. With 0, the server chooses. A watch notices
-                by itself that its connection has gone silent only after this time.
+                by itself that its connection has gone silent only after this time, and with 0 only through TCP
+                keepalive. An `Informer` notices that within a minute.
             metadata_only: Requests PartialObjectMetadata instead of whole objects.
             initial_events: Requests a streaming list: the existing objects (not older than `resource_version`) as
                 ADDED, then a BOOKMARK with the annotation `k8s.io/initial-events-end`, then changes.
@@ -623,7 +624,8 @@ class Client:
             name: The pod's name.
             namespace: The pod's namespace.
             container: The container's name. Required if the pod has several.
-            follow: Streams new lines until the container exits.
+            follow: Streams new lines until the container exits. By itself, the stream notices a silent connection
+                only through TCP keepalive.
             previous: Reads the log from before the container's last restart.
             tail: Starts with this many of the last lines. Defaults to all lines.
             timestamps: Prefixes each line with its timestamp.

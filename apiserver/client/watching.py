@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 from apiserver.client.client import Client, Object
 from apiserver.client.reflector import choose_watch_timeout_s
 from apiserver.client.resources import ResourceLike
+from apiserver.client.responses import WatchStream
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.support.predicates import is_true
 
@@ -48,24 +49,29 @@ async def watch_objects(
 
     It resumes a watch that ends, and relists if the watch fails or expires. Raises StatusError from the server.
     """
+
+    async def watch_from(version: str) -> WatchStream:
+        return await client.watch(
+            resource,
+            namespace,
+            resource_version=version,
+            label_selector=label_selector,
+            field_selector=field_selector,
+            timeout_s=choose_watch_timeout_s(client.transport, jitter=1.0),
+        )
+
     while True:
         items, version = await client.list_all(
             resource, namespace, label_selector=label_selector, field_selector=field_selector
         )
         by_key = {_key(item): item for item in items}
         yield by_key
+        # An error here is raised, because another list would be a busy loop.
+        stream: WatchStream | None = await watch_from(version)
         try:
-            can_resume = True
-            while can_resume:
+            while stream is not None:
                 can_resume = False  # without even a bookmark, the version may be about to expire
-                async with await client.watch(
-                    resource,
-                    namespace,
-                    resource_version=version,
-                    label_selector=label_selector,
-                    field_selector=field_selector,
-                    timeout_s=choose_watch_timeout_s(client.transport, jitter=1.0),
-                ) as stream:
+                async with stream:
                     async for event in stream:
                         can_resume = True
                         version = event.object["metadata"].get("resourceVersion") or version
@@ -74,6 +80,10 @@ async def watch_objects(
                         elif event.type != "BOOKMARK":
                             by_key[_key(event.object)] = event.object
                         yield by_key
+                stream = None
+                if can_resume:
+                    with suppress(StatusError):  # unlike a watch, the list waits out throttling and renews a token
+                        stream = await watch_from(version)
         except ServerUnreachableError as error:
             log.info("%s: %s: listing again", resource, error)
         except StatusError as error:

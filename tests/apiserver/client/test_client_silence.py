@@ -16,6 +16,7 @@ from apiserver.client.watching import wait_for
 from tests.clocks import ManualTimerClock
 
 EVENT = b'{"type":"ADDED","object":{"metadata":{"name":"a","resourceVersion":"7"}}}\n'
+EMPTY_LIST = b'{"metadata":{"resourceVersion":"1"},"items":[]}'
 END_OF_LIST = (
     b'{"type":"BOOKMARK","object":{"metadata":'
     b'{"resourceVersion":"7","annotations":{"k8s.io/initial-events-end":"true"}}}}\n'
@@ -29,14 +30,14 @@ class Request:
         self.target = head.split()[1].decode()
         self.connection = connection
 
-    def start(self) -> None:
-        self.connection.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+    def start(self, status: int = 200) -> None:
+        self.connection.write(b"HTTP/1.1 %d \r\nTransfer-Encoding: chunked\r\n\r\n" % status)
 
     def send(self, chunk: bytes) -> None:
         self.connection.write(b"%x\r\n%s\r\n" % (len(chunk), chunk))
 
-    def respond(self, body: bytes = b"{}") -> None:
-        self.start()
+    def respond(self, body: bytes = b"{}", status: int = 200) -> None:
+        self.start(status)
         self.send(body)
         self.send(b"")
 
@@ -172,10 +173,31 @@ async def test_a_standby_retries_on_a_new_connection(link, clock, caplog, eventu
 
 async def test_a_wait_resumes_its_short_watches_without_a_list(link):
     _, listing = await link.call(wait_for(link.client, "pods", lambda pods: False))
-    listing.respond(b'{"metadata":{"resourceVersion":"1"},"items":[]}')
+    listing.respond(EMPTY_LIST)
     (await link.requests.get()).respond(EVENT)
     resumed = await link.requests.get()
     assert "resourceVersion=7" in resumed.target and "timeoutSeconds=30" in resumed.target
+
+
+@pytest.mark.parametrize("status", [401, 429, 503])
+async def test_a_wait_lists_again_if_it_cannot_resume(link, eventually, status):
+    waiting, listing = await link.call(wait_for(link.client, "pods", lambda pods: False))
+    listing.respond(EMPTY_LIST)
+    (await link.requests.get()).respond(EVENT)
+    (await link.requests.get()).respond(status=status)
+    await eventually(lambda: waiting.done() or not link.requests.empty(), step_s=0)
+    assert not waiting.done()
+    assert "watch" not in link.requests.get_nowait().target
+
+
+async def test_a_wait_that_can_list_but_never_watch_fails_instead_of_spinning(link, eventually):
+    waiting, listing = await link.call(wait_for(link.client, "pods", lambda pods: False))
+    listing.respond(EMPTY_LIST)
+    (await link.requests.get()).connection.write(b"not HTTP\r\n\r\n")
+    await eventually(lambda: waiting.done() or not link.requests.empty(), step_s=0)
+    assert link.requests.empty()
+    with pytest.raises(ServerUnreachableError):
+        await waiting
 
 
 async def test_watches_in_the_same_process_stay_long(client):

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Collection, Iterator, Mapping
+from collections.abc import Collection, Coroutine, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -41,6 +41,7 @@ from kvcluster.cli.running import fail, run_command
 from kvcluster.errors import ConfigError, KvClusterError
 from kvcluster.support.claims import Outcome, derive_outcome
 from kvcluster.support.configuration.settings import split_list
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.terminal import echo
 
 if TYPE_CHECKING:
@@ -500,9 +501,10 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Ev
     return runs, ""
 
 
-async def stop_on_signal(run: Awaitable[Any], stop: asyncio.Event) -> Any:
+async def stop_on_signal(run: Coroutine[Any, Any, Any], stop: asyncio.Event) -> Any:
     """Awaits a run. Ctrl-C and SIGTERM cancel the command; that only sets `stop`, so that the run has a result."""
-    task = asyncio.ensure_future(run)
+    # Not a Nursery, because the run outlasts the cancellation. The awaits below raise its errors.
+    task = Tasks(on_failure=lambda error: stop.set(), expected=(Exception,)).start(run, "benchmark")
     try:
         return await asyncio.shield(task)
     except asyncio.CancelledError:

@@ -7,11 +7,13 @@ import os
 import select
 import signal
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any
 
 from kvcluster.support.process import guard
 from kvcluster.support.process.event_loop import new_fastest_loop
 from kvcluster.support.process.listening import raise_open_files_limit
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.terminal import echo
 
 STOP_S = 1.9
@@ -23,7 +25,7 @@ STDOUT = 1
 SIGPIPE_EXIT_CODE = 128 + 13
 """The exit code of a process killed by SIGPIPE."""
 LoopFactory = Callable[[], asyncio.AbstractEventLoop]
-Drain = Callable[[], Awaitable[None]]
+Drain = Callable[[], Coroutine[Any, Any, None]]
 
 
 class UsageError(ValueError):
@@ -39,7 +41,9 @@ async def _until_stopped(
        └────SIGINT, the parent's exit, or no `drain`────────▶
     """
     loop = asyncio.get_running_loop()
-    task = asyncio.ensure_future(command())
+    task = asyncio.current_task()
+    assert task is not None
+    drains = Tasks(on_failure=lambda error: None)  # however a drain ends, the stop follows
     stopped_by: int | None = None
     draining: asyncio.Future[None] | None = None
 
@@ -50,7 +54,7 @@ async def _until_stopped(
             return
         is_first = draining is None and stopped_by is None
         if drain is not None and is_first and signum == signal.SIGTERM and not guard.is_orphaned.is_set():
-            draining = asyncio.ensure_future(drain())
+            draining = drains.start(drain(), "drain")
             draining.add_done_callback(lambda _: stop(signum))
         else:
             stop(signum)
@@ -69,7 +73,7 @@ async def _until_stopped(
         except NotImplementedError:  # Windows
             signal.signal(signum, lambda number, _: loop.call_soon_threadsafe(on_signal, number))
     try:
-        return await task
+        return await command()
     except asyncio.CancelledError:
         if stopped_by is None:  # a bug: the command has cancelled itself
             raise

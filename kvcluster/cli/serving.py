@@ -28,7 +28,6 @@ from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.process.free_memory import keep_free_memory
 from kvcluster.support.process.gc_tuning import GcTuner
 from kvcluster.support.process.systemd import notify_ready
-from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.terminal import echo
 
 log = logging.getLogger("kvcluster")
@@ -118,7 +117,6 @@ async def _serve_until_removed(server: MemberServer, announce: Callable[[str], o
 
 
 async def _serve(server: MemberServer, announce: Callable[[str], object]) -> int:
-    tasks: list[asyncio.Task[None]] = []
     if server.config.data_dir:
         sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
@@ -129,11 +127,10 @@ async def _serve(server: MemberServer, announce: Callable[[str], object]) -> int
         server.driver.on_tick.append(gc_tuner.tick)
         gc.enable()  # cli/__init__.py disabled GC for the imports and for loading the data
         announce(f"serving on {server.client_url}")
-        tasks.append(asyncio.ensure_future(_report_ready(server)))
+        await _report_ready(server)
         await asyncio.shield(server.failed)  # raises the reason if a peer rejects this member
         return 0
     finally:
-        await cancel_tasks(tasks)
         await server.stop()
 
 

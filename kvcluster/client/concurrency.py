@@ -39,7 +39,7 @@ from kvcluster.client.leader import confirm_leader
 from kvcluster.errors import CompactedError, KvClusterError, LeaseNotFoundError, PermissionDeniedError
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -104,6 +104,7 @@ class Session:
         self._ttl_s = ttl_s
         self._owns_lease = not lease
         self._keep_alive: KeepAlive | None = None
+        self._tasks = Tasks(on_failure=self._on_cleanup_failed)
         self._cleanups: dict[asyncio.Task[None], bytes] = {}
         """The running tasks of `_abandon_queue`, with the key that each deletes."""
         self._cleanup_retries: dict[asyncio.Task[None], bytes] = {}
@@ -139,6 +140,11 @@ class Session:
                     async with asyncio.timeout(timeout_s):
                         await confirm_leader(self.client)
                         await self.client.revoke(self.lease)
+
+    def _on_cleanup_failed(self, error: Exception) -> None:
+        """Ends the session, because a key that stays in a queue would block all other contenders."""
+        if self._keep_alive is not None:
+            self._keep_alive._give_up(error)
 
     @property
     def _cleanup_timeout_s(self) -> float:
@@ -275,12 +281,12 @@ async def _abandon_queue(session: Session, key: bytes) -> None:
         except (KvClusterError, OSError) as error:  # only logged, so that it does not replace that exception
             log.warning("the key %r may remain until its session ends: %r", key, error)
             if session._is_open:
-                retrying = asyncio.create_task(retry())
+                retrying = session._tasks.start(retry(), "retry of a lock's cleanup")
                 session._cleanup_retries[retrying] = key
                 retrying.add_done_callback(session._cleanup_retries.pop)
 
     timeout_s = session._cleanup_timeout_s
-    task = asyncio.create_task(clean_up())
+    task = session._tasks.start(clean_up(), "cleanup of a lock")
     session._cleanups[task] = key
     task.add_done_callback(session._cleanups.pop)
     await asyncio.wait([task], timeout=timeout_s)  # it never cancels the task

@@ -28,6 +28,7 @@ from typing import Protocol, runtime_checkable
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import Client, LeaseInfo
 from kvcluster.errors import EtcdError, KvClusterError, LeaseNotFoundError, StoppedError
+from kvcluster.support.process.tasks import Tasks
 
 
 class LeaseLost(KvClusterError):
@@ -95,7 +96,7 @@ class KeepAlive:
         self._ttl_s = float(ttl_s)
         self._interrupt = interrupt
         self._body: asyncio.Task[object] | None = None
-        self._task: asyncio.Task[None] | None = None
+        self._tasks = Tasks(on_failure=self._give_up)
         self._lost: asyncio.Future[LeaseLost] | None = None
         self._interrupted = False
         self._cancelling = 0
@@ -115,16 +116,15 @@ class KeepAlive:
         self._body = asyncio.current_task()
         self._cancelling = self._body.cancelling() if self._body is not None else 0
         self._lost = loop.create_future()
-        self._task = loop.create_task(self._run(), name=f"keep lease {self.id:x}")
+        self._tasks.start(self._run(), f"keep lease {self.id:x}")
         return self
 
     async def __aexit__(
         self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        assert self._task is not None and self._lost is not None
-        self._task.cancel()
+        assert self._lost is not None
         try:
-            await asyncio.gather(self._task, return_exceptions=True)
+            await self._tasks.stop()
         except asyncio.CancelledError:
             if not self._interrupted:
                 raise
@@ -134,7 +134,8 @@ class KeepAlive:
             return
         # As in asyncio.timeout, the cancellation made here becomes LeaseLost, and any other propagates.
         if self._body.uncancel() <= self._cancelling and exc_type is asyncio.CancelledError:
-            raise self._lost.result() from error
+            reason = self._lost.result()
+            raise reason from reason.__cause__ or error
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
@@ -169,8 +170,17 @@ class KeepAlive:
             self._set_lost(_LeaseLostAtStop(f"lease {self.id:x} cannot be kept alive: {StoppedError.message}"))
             return
 
+    def _give_up(self, error: Exception) -> None:
+        """Lets the lease expire after an unexpected error. The block must not go on as if it still held the lease."""
+        self._tasks.cancel()
+        reason = LeaseLost(f"lease {self.id:x} is no longer renewed, because of an unexpected error: {error!r}")
+        reason.__cause__ = error
+        self._set_lost(reason)
+
     def _set_lost(self, reason: LeaseLost) -> None:
         assert self._lost is not None
+        if self._lost.done():  # it was lost before, or the block has ended
+            return
         self._lost.set_result(reason)
         if self._interrupt and self._body is not None:
             self._interrupted = True

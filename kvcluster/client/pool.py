@@ -22,8 +22,8 @@ from typing import Any
 from kvcluster.client.channel import Channel, open_channel
 from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
 from kvcluster.client.errors import ClientClosedError
-from kvcluster.errors import WrongLoopError
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.errors import KvClusterError, WrongLoopError
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.security.tls import build_grpc_client_context
 
 log = logging.getLogger(__name__)
@@ -52,6 +52,8 @@ class ChannelPool:
         self._endpoints = list(endpoints)
         self._channels: list[Channel | None] = [None] * len(self._endpoints)
         self._draining: list[Channel] = []
+        # `_connected` and `_probed` give up the connection of a task that failed.
+        self._tasks = Tasks(on_failure=lambda error: None, expected=(OSError, KvClusterError))
         self._connecting: dict[int, asyncio.Task[Channel]] = {}
         self._probes: dict[Channel, asyncio.Task[bool]] = {}
         self._unresponsive: set[int] = set()
@@ -93,7 +95,8 @@ class ChannelPool:
         """Returns the task that connects to an endpoint. Callers share it, and it continues if they are cancelled."""
         connecting = self._connecting.get(index)
         if connecting is None:
-            connecting = self.loop.create_task(open_channel(self._endpoints[index], self._context, self.metadata))
+            opening = open_channel(self._endpoints[index], self._context, self.metadata)
+            connecting = self._tasks.start(opening, "connecting to the store")
             self._connecting[index] = connecting
             connecting.add_done_callback(lambda task: self._connected(index, task))
         return connecting
@@ -148,13 +151,13 @@ class ChannelPool:
         channel = self._channels[self._endpoints.index(endpoint)]
         if self._closed or channel is None or not channel.is_usable or channel in self._probes:
             return
-        probing = self.loop.create_task(channel.probe())
+        probing = self._tasks.start(channel.probe(), "probe of the store")
         self._probes[channel] = probing
         probing.add_done_callback(lambda task: self._probed(channel, task))
 
     def _probed(self, channel: Channel, task: asyncio.Task[bool]) -> None:
         del self._probes[channel]
-        if task.cancelled() or task.result() or not channel.is_usable:
+        if task.cancelled() or (task.exception() is None and task.result()) or not channel.is_usable:
             return
         log.warning("%s did not respond to a health check; reconnecting", channel.endpoint)
         channel.drain()  # the member may only be stalled, and then the writes in flight still get their responses
@@ -173,7 +176,7 @@ class ChannelPool:
     async def close(self) -> None:
         """Closes all connections; calls in flight fail. Idempotent."""
         self._closed = True
-        await cancel_tasks([*self._connecting.values(), *self._probes.values()])
+        await self._tasks.stop()
         for channel in (*self._channels, *self._draining):
             if channel is not None:
                 channel.close()

@@ -50,6 +50,7 @@ from kvcluster.client.pool import ChannelPool
 from kvcluster.client.queue import WatchQueue
 from kvcluster.client.retry import Backoff, is_rejected_by_learner
 from kvcluster.errors import KvClusterError, WatchCanceledError, WrongLoopError
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.wire import ClientStream
 
 log = logging.getLogger(__name__)
@@ -245,6 +246,7 @@ class WatchSession:
         self._pool = pool
         self._watchers: dict[RemoteWatcher, None] = {}
         self._stream: _Stream | None = None
+        self._tasks = Tasks(on_failure=self._on_task_failed)
         self._task: asyncio.Task[None] | None = None
         self._backoff = Backoff(len(pool))
         self._progress_timer: asyncio.TimerHandle | None = None
@@ -280,7 +282,7 @@ class WatchSession:
         if self._stream is not None:
             self._stream.create(watcher)
         elif self._task is None or self._task.done():
-            self._task = asyncio.get_running_loop().create_task(self._run(), name="kvcluster watches")
+            self._task = self._tasks.start(self._run(), "kvcluster watches")
 
     def drop(self, watcher: RemoteWatcher) -> None:
         """Removes a watcher that its reader has closed."""
@@ -338,7 +340,9 @@ class WatchSession:
     async def _serve(self, stream: _Stream) -> Exception | None:
         """Creates every waiting watcher on the stream. Returns the error that closed the stream, or None."""
         self._stream = stream
-        probing = asyncio.create_task(stream.end_when_unresponsive()) if len(self._pool) > 1 else None
+        probing = None
+        if len(self._pool) > 1:
+            probing = self._tasks.start(stream.end_when_unresponsive(), "probe of a watch stream")
         try:
             for watcher in self._watchers:
                 if not watcher.queue.is_full:
@@ -352,6 +356,12 @@ class WatchSession:
             for watcher in stream.live.values():
                 watcher.watch_id = None
 
+    def _on_task_failed(self, error: Exception) -> None:
+        """The open watches raise the error. A later watch gets a new stream."""
+        self._fail_all(error)
+        if self._stream is not None:
+            self._stream.on_end(error)
+
     def _fail_all(self, error: Exception) -> None:
         for watcher in list(self._watchers):
             self.fail(watcher, error)
@@ -361,9 +371,6 @@ class WatchSession:
         if self._progress_timer is not None:
             self._progress_timer.cancel()
             self._progress_timer = None
-        task, self._task = self._task, None
-        if task is not None:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
+        await self._tasks.stop()
         for watcher in list(self._watchers):
             await watcher.close()

@@ -32,7 +32,7 @@ from kvcluster.peer.secret import NONCE_BYTES, PROOF_BYTES
 from kvcluster.support.process.dialing import dial_streams
 from kvcluster.support.process.listening import BACKLOG
 from kvcluster.support.process.own_dir import read_own_file
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import race
 
 CHUNK_BYTES = 64 * 1024
 """The size of one read: the default buffer limit of asyncio's streams."""
@@ -91,10 +91,7 @@ class Proxy:
             target_reader, target_writer = await dial_streams(*parse_url("routes", self._links.routes[target][1]))
             writers.append(target_writer)
             target_writer.write(hello)
-            forward = asyncio.ensure_future(self._forward_messages(sender, target, reader, target_writer))
-            backward = asyncio.ensure_future(_copy(target_reader, writer))
-            await asyncio.wait({forward, backward}, return_when=asyncio.FIRST_COMPLETED)
-            await cancel_tasks((forward, backward))
+            await race(self._forward_messages(sender, target, reader, target_writer), _copy(target_reader, writer))
         except (OSError, ValueError, KeyError, asyncio.IncompleteReadError):
             pass  # a member that is not running, or a client that is not a member
         finally:

@@ -21,6 +21,7 @@ from kvcluster.member import IncomingSnapshot, decode_peer_message, encode_peer_
 from kvcluster.peer.protocol import LENGTH
 from kvcluster.raft import Message, MessageType, chunks_of
 from kvcluster.support.encoding.chunking import resize_chunks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -52,7 +53,7 @@ class SnapshotSender:
         self._abort = abort
         self._stall_s = stall_s
         self._window = asyncio.Semaphore(WINDOW_CHUNKS)
-        self._task: asyncio.Task[None] | None = None
+        self._tasks = Tasks(on_failure=lambda error: abort())
 
     def start(self, message: Message) -> bool:
         """Starts the transfer of a SNAP message, in place of the current one. Returns False if the message was dropped."""
@@ -62,7 +63,7 @@ class SnapshotSender:
         if not self._write_message(_BEGIN.pack(BEGIN, snapshot.size_bytes), encode_peer_message(without_data)):
             return False
         self.cancel()
-        self._task = asyncio.create_task(self._send_chunks(message), name=f"snapshot to {message.to:x}")
+        self._tasks.start(self._send_chunks(message), f"snapshot to {message.to:x}")
         return True
 
     def on_acknowledged(self) -> None:
@@ -70,9 +71,7 @@ class SnapshotSender:
 
     def cancel(self) -> None:
         """Stops the current transfer, if there is one."""
-        if self._task is not None:
-            self._task.cancel()
-            self._task = None
+        self._tasks.cancel()
 
     async def _send_chunks(self, message: Message) -> None:
         assert message.snapshot is not None

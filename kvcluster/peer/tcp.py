@@ -28,6 +28,7 @@ import ssl
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple, cast
 
 from kvcluster.config import is_https
@@ -65,6 +66,7 @@ from kvcluster.peer.silence import SILENT_PERIODS, SilenceCounter
 from kvcluster.peer.snapshots import BEGIN, CHUNK, SnapshotAcceptor, SnapshotSender
 from kvcluster.raft import Message
 from kvcluster.support.process.listening import SocketServer, close_servers, start_server
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.histogram import NETWORK_BUCKETS_S, Histogram
 
@@ -136,6 +138,8 @@ class TcpPeerTransport:
         # Called with a member's id when messages to it cannot be sent, and when they can again.
         unreachable: Callable[[int], object],
         reachable: Callable[[int], object],
+        # Called with the unexpected error of a link that restarts have not cured.
+        on_failure: Callable[[Exception], object],
         # Called when a chunk was added to the IncomingSnapshot of a delivered message.
         chunk_arrived: Callable[[], object] = lambda: None,
         # Returns the membership as JSON, for new members.
@@ -156,6 +160,7 @@ class TcpPeerTransport:
         self.client_context = client_context
         self.secret = secret
         self.limits = limits
+        self.tasks = Tasks(on_failure)
         self._logged_rejections: dict[str, None] = {}
         self._is_started = False
         self._is_stopped = False
@@ -329,8 +334,7 @@ class TcpPeerTransport:
         await close_servers(self._servers)
         for incoming in list(self._incoming):
             incoming.abort()
-        for link in self._links.values():
-            await link.stop()
+        await self.tasks.stop()
 
 
 class _NotAcceptedError(Exception):
@@ -411,7 +415,7 @@ class _Link:
 
     def start(self) -> None:
         self._is_dialing = True
-        self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer link to {self._peer:x}")
+        self._task = self._owner.tasks.keep_running(self._run, f"peer link to {self._peer:x}")
 
     def write(self, chunks: list[bytes]) -> bool:
         """Writes or buffers the chunks. Returns False if they were dropped."""
@@ -513,7 +517,7 @@ class _Link:
     def _go_up(self, writer: asyncio.StreamWriter) -> None:
         self._writer = writer
         self._attempt, self._failing_since = 0, None
-        self.snapshots = SnapshotSender(self.write, writer.transport.abort, self._owner.limits.snapshot_stall_s)
+        self.snapshots = SnapshotSender(self.write, partial(_abort, writer), self._owner.limits.snapshot_stall_s)
         self.announce()
         if held := self._pop_buffered():
             self.write(held)
@@ -578,13 +582,6 @@ class _Link:
         """Closes the link, because the member was removed."""
         if self._task is not None:
             self._task.cancel()
-
-    async def stop(self) -> None:
-        if self._writer is not None:
-            _abort(self._writer)
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait({self._task})
 
 
 class _Incoming(asyncio.Protocol):

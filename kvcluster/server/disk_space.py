@@ -16,6 +16,7 @@ from kvcluster.errors import EtcdError, RequestTimeoutError, StoppedError, TooMa
 from kvcluster.member import Member
 from kvcluster.server.disk_policy import DiskPolicy
 from kvcluster.server.disk_writer import DiskWriter
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.wal import DiskStorage
 
 log = logging.getLogger(__name__)
@@ -34,6 +35,7 @@ class DiskSpace:
         writer: DiskWriter,
         until: Until,
         wake: Callable[[], None],
+        fail: Callable[[Exception], object],
     ) -> None:
         self._storage = storage
         self._member = member
@@ -41,6 +43,7 @@ class DiskSpace:
         self._until = until
         self._wake = wake
         self._loop = asyncio.get_running_loop()
+        self._tasks = Tasks(on_failure=fail)
         self._task: asyncio.Task[None] | None = None
         self._next_poll_s = 0.0
         self._waiters: list[Done] = []
@@ -65,12 +68,11 @@ class DiskSpace:
         is_urgent = storage.saves_only_on_request and member.has_disk_space and not self._has_failed
         is_poll_due = (self._policy.wants_poll and not self._writer.is_saving) or self._loop.time() >= self._next_poll_s
         if self._waiters or is_poll_due or (is_urgent and self._is_reclaim_due()):
-            self._task = self._loop.create_task(self._maintain(), name="disk space")
+            self._task = self._tasks.start(self._maintain(), "disk space")
 
     async def stop(self) -> None:
         """Returns when the files are no longer used. Call it after the driver has stopped."""
-        if self._task is not None:
-            await asyncio.wait({self._task})
+        await self._tasks.wait()
         while self._waiters:
             self._waiters.pop()(StoppedError())
 

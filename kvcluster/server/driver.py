@@ -32,13 +32,15 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
-from kvcluster.errors import EtcdError, LostDataError, StoppedError
+from kvcluster.errors import EtcdError, KvClusterError, LostDataError, StoppedError
 from kvcluster.member import Member, PeerMessage
 from kvcluster.peer import PeerTransport
 from kvcluster.raft import LogStorage, MemoryStorage, Message, MessageType, Ready, payload_size
 from kvcluster.server.event_log import EventLog
 from kvcluster.server.lease_clock import LeaseClock
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.free_memory import MemoryTrimmer
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.unpatched import monotonic
 
 if TYPE_CHECKING:
@@ -69,7 +71,8 @@ LEADER_TRANSFER_S = 0.5
 
 
 def log_bug(error: Exception) -> None:
-    log.error("bug: the member continues after an exception: %s", error, exc_info=error)
+    """Reports an unexpected error that ended only one request."""
+    report_bug("request to the store", error)
 
 
 class Flushable(Protocol):
@@ -88,6 +91,8 @@ class Driver:
     ) -> None:
         self.member = member
         member.on_bug = log_bug
+        self.tasks = Tasks(on_failure=self.fail, expected=(StoppedError,))
+        """The tasks without which the member must not go on. Whoever stops the driver stops them."""
         member.leader_requests.is_stalled = self._is_stalled
         self.on_tick: list[Callable[[], object]] = []
         self.storage = storage
@@ -141,7 +146,7 @@ class Driver:
 
         if isinstance(self.storage, DiskStorage):
             self.disk = DiskWriter(self.storage, self.member, self.fail)
-            self._disk_space = DiskSpace(self.storage, self.member, self.disk, self.until, self.wake)
+            self._disk_space = DiskSpace(self.storage, self.member, self.disk, self.until, self.wake, self.fail)
             self.member.defragment = self._disk_space.defragment
 
     async def close_disk(self) -> None:
@@ -325,7 +330,9 @@ class Driver:
             self._do_background()
         except Exception as error:
             self._is_scheduled = False
-            log.exception("member %x is stopping after a fatal error", self.member.id)
+            log.error("member %x is stopping after a fatal error: %s", self.member.id, error)
+            if not isinstance(error, OSError | KvClusterError):
+                report_bug(f"member {self.member.name}", error)
             self.fail(error)
             return
         if self._changed:
@@ -431,6 +438,6 @@ class Driver:
         for connection in dirty:
             try:
                 connection.flush()
-            except Exception:
-                log.exception("closing a connection that raised an exception")
+            except Exception as error:
+                log_bug(error)
                 connection.abort()

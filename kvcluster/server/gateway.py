@@ -13,13 +13,14 @@ Upstream: api/etcdserverpb/gw.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import partial
 from time import perf_counter
 from typing import Any
 
 from aiohttp import WSMsgType, web
+from aiohttp.http import HttpProcessingError
 from google.protobuf.message import Message
 
 from kvcluster import pb
@@ -38,6 +39,7 @@ from kvcluster.server.gateway_json import (
 from kvcluster.server.gateway_pieces import encode_pieces
 from kvcluster.server.metering import JSON_FACTOR, RequestMeter
 from kvcluster.server.queued_call import QueuedCall
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 from kvcluster.wire import Backlog, CallCounts, Metadata, Methods, ServerBacklog, ServerStreamHandler, parse_timeout
 from kvcluster.wire import codes as grpc_codes
@@ -339,11 +341,8 @@ class Gateway:
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
         pending: list[asyncio.Future[None] | asyncio.TimerHandle] = []
         if payload is None:
-            pending.append(
-                asyncio.ensure_future(
-                    self._feed(request.content.iter_any(), meter.finish_request, route, handler, call)
-                )
-            )
+            feeding = self._feed(request.content.iter_any(), meter.finish_request, route, handler, call)
+            pending.append(self._start_feeding(feeding, call, handler))
         elif call.is_active:
             handler.on_message(payload)
             self._half_close(call, handler)
@@ -390,6 +389,16 @@ class Gateway:
                 handler.on_drain()
                 self._driver.wake()
         await self._driver.wait_resumed()  # the caller writes the end of the stream
+
+    def _start_feeding(
+        self, feeding: Coroutine[Any, Any, None], call: QueuedCall, handler: ServerStreamHandler
+    ) -> asyncio.Task[None]:
+        """Reads the requests of a stream in a task. If that task fails, so does the stream."""
+
+        def fail(error: Exception) -> None:
+            self._fail(call, handler, grpc_codes.INTERNAL, f"internal error: {type(error).__name__}")
+
+        return Tasks(fail, expected=(OSError, HttpProcessingError)).start(feeding, "requests of a JSON stream")
 
     async def _feed(
         self,
@@ -457,7 +466,7 @@ class Gateway:
         await self._driver.wait_resumed()
         await socket.prepare(request)
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
-        reading = asyncio.ensure_future(self._feed_socket(socket, meter, route, handler, call))
+        reading = self._start_feeding(self._feed_socket(socket, meter, route, handler, call), call, handler)
         body = WebSocketBody(socket)
         try:
             await self._write(route, handler, call, body)

@@ -5,7 +5,6 @@ Tests run the same calls on both; a difference is a bug. There is no HTTP/1.1 on
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -14,6 +13,7 @@ import grpc
 from kvcluster.server.driver import Driver
 from kvcluster.server.keepalive import MAX_STRIKES, KeepalivePolicy
 from kvcluster.server.queued_call import QueuedCall
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.wire import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler, codes
 
 _STATUS = {code.value[0]: code for code in grpc.StatusCode}
@@ -95,7 +95,14 @@ class GrpcioTransport:
         async def behavior(requests: AsyncIterator[bytes], context: Any) -> None:
             call = _build_call(context)
             handler: ServerStreamHandler = method.handler(call)
-            reading = asyncio.ensure_future(self._read(requests, handler, call))
+
+            def fail(error: Exception) -> None:
+                if call.is_active:
+                    call.finish(codes.INTERNAL, f"internal error: {type(error).__name__}")
+                    handler.on_cancel()
+
+            reading = Tasks(fail, expected=(grpc.aio.BaseError,))
+            reading.start(self._read(requests, handler, call), "requests of a gRPC stream")
             try:
                 await self._write(call, handler, context)
             finally:

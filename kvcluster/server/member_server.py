@@ -40,7 +40,7 @@ from kvcluster.server.listener import ClientListener, bind_url, max_message_byte
 from kvcluster.server.peer_monitor import PeerMonitor
 from kvcluster.server.transitions import dismiss_waiters, open_when_ready
 from kvcluster.support.process.listening import is_unix_socket
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.security.tls import ReloadingTls, build_peer_client_context
 
 if TYPE_CHECKING:
@@ -97,7 +97,6 @@ class MemberServer:
         self._peer_context: Any = None
         self._peer_secret: PeerSecret | None = None
         self._peers: TcpPeerTransport | None = None
-        self._tasks = Tasks()
         self._bound_sockets: list[socket.socket] = []
         """The listening sockets, until the start has handed all of them to the listeners."""
 
@@ -174,7 +173,7 @@ class MemberServer:
         # Embedded clients have no gate: their calls have deadlines of their own, and may read without a quorum.
         self._driver.build_unauthenticated_services = partial(self._build_services, trusts_callers=True)
         self._driver.start()
-        self._tasks.start(open_when_ready(self._driver, self._gate))
+        self._driver.tasks.start(open_when_ready(self._driver, self._gate), "start gate")
         if config.transport == "grpcio":
             await self._start_grpcio(services, sockets)
         else:
@@ -229,7 +228,8 @@ class MemberServer:
 
         compactor = build_compactor(self.config.auto_compaction_mode, self.config.auto_compaction_retention)
         assert compactor is not None
-        self._tasks.start(run_compactor(compactor, self.member, self.build_client()))
+        run = partial(run_compactor, compactor, self.member, self.build_client())
+        self.driver.tasks.keep_running(run, "auto-compaction")
 
     def build_client(self) -> EmbeddedClient:
         """Builds a client in this process, with the limits and timeouts of the configuration."""
@@ -289,6 +289,7 @@ class MemberServer:
             deliver=driver.deliver,
             unreachable=driver.unreachable,
             reachable=driver.reachable,
+            on_failure=driver.fail,
             chunk_arrived=driver.wake,
             describe=lambda: describe_membership(self.member, gatekeeper.identity),
             client_context=self._peer_context,
@@ -310,7 +311,7 @@ class MemberServer:
         ids = sorted(record.id for record in member_config.members)
         is_founding = not member_config.joins_cluster_id and not identity.membership.version
         if is_founding and member_config.id == ids[0] and len(ids) > 1:
-            self._tasks.start(self._campaign_when_connected(self._peers, ids[1:]))
+            driver.tasks.start(self._campaign_when_connected(self._peers, ids[1:]), "first campaign")
 
     def _save_identity(self, identity: Identity) -> None:
         if self._directory is not None:
@@ -327,16 +328,18 @@ class MemberServer:
 
         Only the first member calls this.
         """
-        missing = (len(peer_ids) + 1) // 2
-        connecting = [asyncio.ensure_future(peers.connected_both_ways(id)) for id in peer_ids]
-        try:
-            for connected in asyncio.as_completed(connecting):
-                await connected
-                missing -= 1
-                if not missing:
-                    break
-        finally:
-            await cancel_tasks(connecting)
+        connected = asyncio.Semaphore(0)
+
+        async def count(id: int) -> None:
+            if peers.has_peer(id):  # the log may have removed it
+                await peers.connected_both_ways(id)
+                connected.release()
+
+        async with Nursery() as nursery:
+            for id in peer_ids:
+                nursery.start(count(id), f"waiting for peer {id:x}", is_daemon=True)
+            for _ in range((len(peer_ids) + 1) // 2):
+                await connected.acquire()
         if not self.member.leader and not self.member.term:
             self.member.campaign()
             self.driver.wake()
@@ -419,7 +422,8 @@ class MemberServer:
 
     async def _stop_member(self) -> None:
         try:
-            await cancel_tasks(self._tasks)
+            if self._driver is not None:
+                await self._driver.tasks.stop()
             if self._services is not None:
                 await dismiss_waiters(self.driver, self._services)
             if self._peers is not None:

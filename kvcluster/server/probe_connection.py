@@ -20,6 +20,7 @@ from kvcluster.server.plain_http import (
     error_response,
     parse_probe,
 )
+from kvcluster.support.process.tasks import Tasks
 
 
 class ProbeServer(Protocol):
@@ -62,7 +63,7 @@ class ProbeConnection(asyncio.Protocol):
         self.transport = cast(asyncio.Transport, transport)
         self._server.probe_connections[self] = None
         self._server.start_timer(self)
-        self.task = asyncio.ensure_future(self._serve())
+        self.task = Tasks(on_failure=lambda error: transport.close()).start(self._serve(), "HTTP connection")
 
     def data_received(self, data: bytes) -> None:
         self._input += data
@@ -108,8 +109,6 @@ class ProbeConnection(asyncio.Protocol):
                 await self._hand_over()
         except TimeoutError:
             pass  # the client is silent
-        except Exception as error:
-            log_bug(error)  # asyncio would not, because `connection_lost` cancels this task
         finally:
             if self in self._server.probe_connections:
                 self.transport.close()

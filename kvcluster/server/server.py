@@ -14,6 +14,7 @@ import asyncio
 import logging
 import os
 from dataclasses import replace
+from functools import partial
 from typing import Self
 from weakref import WeakSet
 
@@ -70,7 +71,7 @@ class Server:
         self._error: BaseException | None = None
         """The reason why the member has stopped by itself."""
         self._stopped = asyncio.Event()
-        self._tasks = Tasks()
+        self._tasks = Tasks(on_failure=partial(log.error, "the stop failed: %s"), expected=(OSError,))
         # The clients are failed once more at the end, for a start that has not finished, and for those created meanwhile.
         steps = [*self._member_server.list_stop_steps(), self._fail_clients, self._stopped.set]
         self._lifecycle = Lifecycle("the server", steps, stop_timeout_s)
@@ -128,7 +129,7 @@ class Server:
         self._fail_clients()
         if self._error is not None:
             log.error("the server stops: %s", self._error)
-            self._tasks.start(self.stop())
+            self._tasks.start(self.stop(), "stop of the server")
 
     def _fail_clients(self) -> None:
         for client in list(self._clients):

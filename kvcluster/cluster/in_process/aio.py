@@ -60,7 +60,7 @@ from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.process.callers import AsyncCaller, DirectCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.timers import LoopClock
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
@@ -156,7 +156,7 @@ class AsyncCluster(ClusterMethods[int]):
         self._port = port
         self._server = server
         self._fast_elections = fast_elections
-        self._removals = Tasks()
+        self._removals = Tasks(on_failure=lambda error: None)  # the next tick of a member that still runs tries again
         """The stops of the members that a client has removed."""
         self._members = LocalMembers(rng, clock, server, self._tick)
         self._request_faults: RequestFaults | None = None
@@ -280,7 +280,7 @@ class AsyncCluster(ClusterMethods[int]):
         self._members.is_stopped = True
         if self._request_faults is not None:
             self._request_faults.reject_all()
-        await cancel_tasks(self._removals)
+        await self._removals.stop()
         # All members stop at the same time. So a member whose clients are slow to leave keeps no other port open.
         await asyncio.gather(*(self._stop(member) for member in self._members.all if member.driver is not None))
 
@@ -368,7 +368,7 @@ class AsyncCluster(ClusterMethods[int]):
         """
         self._wake_waiters()
         if member.driver is not None and self._members.knows_of_removal(member):
-            self._removals.start(self._stop_removed(member, member.driver))
+            self._removals.start(self._stop_removed(member, member.driver), f"stop of the removed {member.name}")
         driver = member.driver
         if driver is not None and driver.member.is_leader:
             for other in self._members:

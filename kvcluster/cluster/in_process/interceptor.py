@@ -165,7 +165,7 @@ class Interceptor:
         self.log = RequestLog(members)
         self.rules: tuple[StoreRule, ...] = ()
         self.stalls: dict[Driver, FaultRule[RequestMatcher]] = {}
-        self.tasks = Tasks()
+        self.tasks = Tasks(on_failure=lambda error: None)  # `apply` fails its own request
 
     def wrap(self, member: str, driver: Driver, path: bytes, method: RpcMethod) -> RpcMethod:
         """Returns the intercepted form of a method. gRPC's own services, such as health checks, are left alone."""
@@ -212,7 +212,8 @@ class Interceptor:
         rules = self.find_rules(entry)
         if rules or driver in self.stalls:
             exchange = Exchange(entry.call)
-            task = self.tasks.start(self.apply(rules, entry, exchange, driver, partial(serve, exchange, payload)))
+            applying = self.apply(rules, entry, exchange, driver, partial(serve, exchange, payload))
+            task = self.tasks.start(applying, "faults of a request")
             entry.call.add_cancel_callback(task.cancel)  # a request that its client has given up is never served
         else:
             serve(entry.call, payload)
@@ -315,7 +316,7 @@ class _Stream:
             self._exchange.reject(*find_status_of(TooManyRequestsError()))
         else:
             self._backlog.append(partial(self._interceptor.apply, rules, entry, self._exchange, self._driver, serve))
-            self._worker = self._worker or self._interceptor.tasks.start(self._work())
+            self._worker = self._worker or self._interceptor.tasks.start(self._work(), "faults of a stream")
 
     async def _work(self) -> None:
         while self._backlog:

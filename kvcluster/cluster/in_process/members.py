@@ -30,7 +30,6 @@ from kvcluster.server.assembly import build_listener, build_services
 from kvcluster.server.lease_clock import LeaseClock
 from kvcluster.server.transitions import dismiss_waiters, open_when_ready
 from kvcluster.support.configuration.tls_files import TlsFiles
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.security.tls import ReloadingTls
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
@@ -175,7 +174,6 @@ class LocalMember:
         self.services: RpcServices | None = None
         self.gate: StartGate | None = None
         """Holds the calls to the ports after a restart."""
-        self.tasks = Tasks()
         self.on_stop: list[Callable[[], object]] = []
         """Callbacks that run once, when the member stops next."""
         self.lease_ticker: LeaseTicker | None = None
@@ -394,7 +392,7 @@ class LocalMembers:
         from kvcluster.rpc import StartGate  # noqa: PLC0415 - the services are slow to load
 
         gate = StartGate(member.running.member)
-        member.tasks.start(open_when_ready(member.running, gate))
+        member.running.tasks.start(open_when_ready(member.running, gate), "start gate")
         return gate
 
     def _prepare_services(self, member: LocalMember) -> None:
@@ -422,7 +420,8 @@ class LocalMembers:
         compactor = build_compactor(self._server.auto_compaction_mode, self._server.auto_compaction_retention)
         assert compactor is not None
         driver = member.running
-        member.tasks.start(run_compactor(compactor, driver.member, EmbeddedClient(lambda: driver), self._clock))
+        run = partial(run_compactor, compactor, driver.member, EmbeddedClient(lambda: driver), self._clock)
+        driver.tasks.keep_running(run, "auto-compaction")
 
     async def drain(self, member: LocalMember, timeout_s: float) -> None:
         """Does what etcd does between SIGTERM and its stop: it waits for the open calls, and then transfers leadership."""
@@ -447,6 +446,6 @@ class LocalMembers:
         driver.stop()
         while member.on_stop:
             member.on_stop.pop()()
-        await cancel_tasks(member.tasks)
+        await driver.tasks.stop()
         await member.ports.close()
         return driver.member

@@ -575,7 +575,7 @@ class ProcessCluster(ClusterMethods[str]):
         )
         self._planner.save_members(self.members)
         joining = wait_for_known_leader(started) if is_learner else promote(client, id)
-        await wait_unless_exited([asyncio.ensure_future(joining)], [started], self.wait_exited)
+        await wait_unless_exited(joining, [started], self.wait_exited)
         if not is_learner:
             await wait_while_learner(started)
 

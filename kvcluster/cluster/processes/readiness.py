@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from typing import Any
 from urllib.parse import urlsplit
 
 from kvcluster.client import connect
@@ -14,7 +15,7 @@ from kvcluster.errors import KvClusterError, NoLeaderError
 from kvcluster.support.process.child import read_log
 from kvcluster.support.process.daemon import POLL_S, is_running
 from kvcluster.support.process.dialing import dial_streams
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Nursery, race
 from kvcluster.support.timing import unpatched
 
 PROBE_INTERVAL_S = 0.01
@@ -43,10 +44,16 @@ async def wait_ready(
     times out, and PortInUseError if its port was in use.
     """
     last_errors: dict[str, str] = {}
-    probes = {asyncio.ensure_future(_until_ready(member, last_errors)): member for member in members}
+    probes: dict[asyncio.Task[None], MemberProcess] = {}
+
+    async def probe_all() -> None:
+        async with Nursery() as nursery:
+            for member in members:
+                probes[nursery.start(_until_ready(member, last_errors), f"probe of {member.name}")] = member
+
     try:
         async with asyncio.timeout(timeout_s):
-            await wait_unless_exited(probes, members, wait_exited)
+            await wait_unless_exited(probe_all(), members, wait_exited)
     except TimeoutError:
         late = [member for probe, member in probes.items() if probe.cancelled()] or members
         names = ", ".join(member.name for member in late)
@@ -59,24 +66,23 @@ async def wait_ready(
 
 
 async def wait_unless_exited(
-    tasks: Collection[asyncio.Task[None]],
+    work: Coroutine[Any, Any, None],
     members: Sequence[MemberProcess],
     wait_exited: Callable[[str], Awaitable[int]],
 ) -> None:
-    """Waits for tasks that can only finish while these members run. No task is left running afterwards.
+    """Awaits work that can only finish while these members run.
 
-    Raises the error of a task, or ClusterError with the tail of the log as soon as a member has exited.
+    Raises the error of the work, or ClusterError with the tail of the log as soon as a member has exited.
     """
-    try:
-        while waiting := [task for task in tasks if not task.done()]:
+
+    async def watch_members() -> None:
+        while True:
             for member in members:
                 if not is_running(member):
                     raise build_process_error(member, f"exited with code {await wait_exited(member.name)}")
-            await asyncio.wait(waiting, timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED)
-        for task in tasks:
-            task.result()
-    finally:
-        await cancel_tasks(tasks)
+            await unpatched.sleep(POLL_S)
+
+    await race(work, watch_members())
 
 
 async def _until_ready(member: MemberProcess, last_errors: dict[str, str]) -> None:

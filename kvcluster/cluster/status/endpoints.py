@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 
 from kvcluster.client import MemberInfo, TlsConfig
 from kvcluster.client.endpoints import parse_endpoints
@@ -27,7 +28,7 @@ from kvcluster.cluster.status.members import (
     query_status,
 )
 from kvcluster.errors import KvClusterError
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.timing.timeouts import response_timeout
 
 QUORUM_TIMEOUT_S = 0.8
@@ -39,17 +40,15 @@ async def endpoint_status(endpoints: Sequence[str], tls: TlsConfig = TlsConfig()
 
     If no endpoint sends the member list, there is a row for each endpoint instead, named by its address.
     """
-    survey = _Survey(endpoints, tls)
-    try:
-        return await survey.run()
-    finally:
-        await cancel_tasks(survey.tasks)
+    async with Nursery() as nursery:
+        return await _Survey(nursery, endpoints, tls).run()
 
 
 class _Survey:
     """One query of all members. Its tasks fill in the rows as the responses arrive."""
 
-    def __init__(self, endpoints: Sequence[str], tls: TlsConfig) -> None:
+    def __init__(self, nursery: Nursery, endpoints: Sequence[str], tls: TlsConfig) -> None:
+        self._start = partial(nursery.start, name="status query", is_daemon=True)
         self._tls = tls
         self._endpoints = [
             MemberStatus(endpoint.path or endpoint.authority, 0, str(endpoint), True, "no response")
@@ -57,7 +56,7 @@ class _Survey:
         ]
         self._members: list[tuple[MemberStatus, int]] = []
         self._has_quorum = False
-        self.tasks = [asyncio.create_task(self._query_endpoint(index)) for index in range(len(self._endpoints))]
+        self.tasks = [self._start(self._query_endpoint(index)) for index in range(len(self._endpoints))]
 
     async def run(self) -> list[MemberStatus]:
         with suppress(TimeoutError):
@@ -91,7 +90,7 @@ class _Survey:
             return
         for index, member in enumerate(sorted(members, key=lambda member: member.name)):
             self._members.append((MemberStatus(member.name, 0, ",".join(member.client_urls), True, "no response"), 0))
-            self.tasks.append(asyncio.create_task(self._query_member(index, member.client_urls)))
+            self.tasks.append(self._start(self._query_member(index, member.client_urls)))
 
     async def _query_member(self, index: int, urls: Sequence[str]) -> None:
         base, _ = self._members[index]

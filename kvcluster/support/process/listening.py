@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any
 
 from kvcluster.support.process.dialing import enable_keepalive
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.paced_tls import PacedTls
 from kvcluster.support.timing import unpatched
 
@@ -137,7 +138,7 @@ class Acceptor:
         elif (error := task.exception()) is not None:
             accepted.close()
             if not isinstance(error, OSError):  # timeouts and the errors of TLS are OSErrors
-                raise error
+                report_bug("accepting a connection", error)
             log.debug("lost a new connection: %s", error)
 
 

@@ -40,7 +40,7 @@ class Net:
             self.links.routes[NAMES[id]] = (f"http://127.0.0.1:{ports[id]}", url)
             transport = self.transports[id] = TcpPeerTransport(
                 build_gatekeeper(id, {id: ("127.0.0.1", ports[id]) for id in ports}),
-                deliver=self.inboxes[id].put_nowait, unreachable=ignore, reachable=ignore,
+                deliver=self.inboxes[id].put_nowait, unreachable=ignore, reachable=ignore, on_failure=ignore,
                 secret=PeerSecret(bytes(32)),
             )  # fmt: skip
             await transport.serve(sock)

@@ -72,6 +72,7 @@ class Member:
             deliver=self.inbox.put_nowait,
             unreachable=self.unreachable.put_nowait,
             reachable=self.reachable.put_nowait,
+            on_failure=self._on_stopped,
             describe=lambda: b"the members",
             secret=secret,
             limits=limits,

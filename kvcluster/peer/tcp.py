@@ -4,8 +4,9 @@ Each member has one outgoing link to every other member. The link reconnects by 
 messages while it is down or has more than `max_buffer_bytes` unsent (Raft retransmits as needed). It never sends a
 message twice, because Raft cannot recognize a duplicate of a forwarded proposal. Incoming connections only receive.
 
-    link      dialing ──connect, HELLO, RESPONSE──▶ up ──lost or silent──▶ down ──backoff, or the peer connects──▶ dialing
+    link      dialing ──connect, HELLO, RESPONSE──▶ up ──lost──▶ down ──backoff, or the peer connects──▶ dialing
                 └──no connection, or the gatekeeper does not accept the peer──▶ down; the backoff doubles up to `max_retry_s`
+              A link that is silent (silence.py) is aborted, and dials again at once.
               A peer that was down when this member was added or moved may learn of that only from this member, if it
               leads. So the link announces this member's URLs (`choose_urls` in identity.py).
               Messages sent while dialing are buffered, up to `max_held_bytes`: members that start together would
@@ -480,7 +481,12 @@ class _Link:
             else:
                 failures = 0
                 self._go_up(writer)
-                self.failure = await self._read_responses(reader)
+                if await self._read_responses(reader):
+                    # The member is not told yet. In etcd, a lease renewal that was forwarded to a silent leader waits for
+                    # its own timeout, and is not sent to the next leader.
+                    self.failure = f"the connection was silent for {limits.silence_s:g} s"
+                    continue
+                self.failure = "the connection is closed"
             finally:
                 self._go_down()
             self._owner.unreachable(self._peer)
@@ -538,8 +544,8 @@ class _Link:
             _abort(self._writer)
             self._writer = None
 
-    async def _read_responses(self, reader: asyncio.StreamReader) -> str:
-        """Probes the peer and reads its responses, until the connection is closed or silent. Returns that reason."""
+    async def _read_responses(self, reader: asyncio.StreamReader) -> bool:
+        """Probes the peer and reads its responses, until the connection is closed or silent. Returns True for silence."""
         owner, now_s = self._owner, asyncio.get_running_loop().time
         round_trips = owner.round_trips.setdefault(self._peer, Histogram(NETWORK_BUCKETS_S))
         silence = SilenceCounter()
@@ -561,10 +567,10 @@ class _Link:
                             round_trips.add(now_s() - pinged_s)
                             pinged_s = None
             if not period.expired():
-                return "the connection is closed"
+                return False
             silence.end_period()
             periods += 1
-        return f"the connection was silent for {owner.limits.silence_s:g} s"
+        return True
 
     async def _handshake(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Performs the handshake. Raises _NotAcceptedError, or the errors of the connection and of the data directory."""

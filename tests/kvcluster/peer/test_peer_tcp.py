@@ -602,7 +602,7 @@ async def test_a_link_lives_while_receipts_arrive_and_is_redialed_when_they_end(
     for _ in range(3 * SILENT_PERIODS):
         first.write(RECEIPT)
         await skip_time(1)
-    assert one.unreachable.empty()
+    assert not one.transport.lost_links[2]
 
     for _ in range(SILENT_PERIODS + 1):
         await skip_time(1)
@@ -632,7 +632,7 @@ async def test_idle_members_do_not_blame_each_other_for_a_stalled_event_loop(net
     await exchange(two, one, append(2, 1))
     for _ in range(3 * SILENT_PERIODS):
         await skip_time(100)
-    assert one.unreachable.empty() and two.unreachable.empty()
+    assert not one.transport.lost_links[2] and not two.transport.lost_links[1]
 
 
 async def test_a_link_that_stays_down_is_logged_once(net: Net, skip_time: SkipTime, caplog):

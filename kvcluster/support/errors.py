@@ -35,3 +35,7 @@ class UnusedFaultError(AssertionError):
 
     The fault has ended nevertheless. A fault with `optional=True` or a `probability` never raises this error.
     """
+
+
+STORE_ERRORS = (KvClusterError, OSError)
+"""What a call to the store raises if the store is unavailable, or rejects the call. OSError includes TimeoutError."""

@@ -40,7 +40,7 @@ from apiserver.server.allocation.port_requests import PortRequest, find_port_req
 from apiserver.server.registry import Registry, Reservation, ReservationLostError
 from apiserver.server.storage import Replacement, WatchCache
 from kvcluster.client import Client
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 
 log = logging.getLogger(__name__)
 
@@ -49,7 +49,6 @@ MAX_UNCONFIRMED = 200
 
 The oldest is then forgotten, and repeating it gets 422 instead of 409 if it was stored.
 """
-_STORE_ERRORS = (KvClusterError, OSError, TimeoutError)
 _ADDRESSES, _SERVICES, _ENDPOINTS = (GROUP, "ipaddresses"), ("", "services"), ("", "endpoints")
 
 
@@ -113,7 +112,7 @@ class ServiceAllocator:
         except ReservationLostError:
             service["spec"] = requested
             raise
-        except _STORE_ERRORS:
+        except STORE_ERRORS:
             if old is None:
                 self._unconfirmed_uids.append(service["metadata"]["uid"])
             raise
@@ -150,7 +149,7 @@ class ServiceAllocator:
             if endpoints is not None and endpoints.revision < revision:  # newer ones may belong to the next Service
                 options = DeleteOptions(uid=endpoints.obj["metadata"].get("uid"), is_admitted=False)
                 await self._registry.delete(resource, namespace, name, options)
-        except (StatusError, *_STORE_ERRORS) as error:  # as upstream, the deletion of the Service has still succeeded
+        except (StatusError, *STORE_ERRORS) as error:  # as upstream, the deletion of the Service has still succeeded
             log.warning("deleting the Endpoints %s/%s: %s", namespace, name, error)
 
     def assign_first(self, service: Object) -> tuple[bytes, bytes]:

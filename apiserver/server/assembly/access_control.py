@@ -43,7 +43,7 @@ from apiserver.server.auth import (
 from apiserver.server.configuration import MODES, RBAC_GROUP, build_authorizer
 from apiserver.server.configuration.stored_index import Lag
 from apiserver.server.registry import Registry, Write
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.listening import is_loopback
 from kvcluster.support.process.own_dir import make_own_dir
 from kvcluster.support.process.private_dir import hide_from_pods
@@ -156,7 +156,7 @@ class AccessControl:
         change = partial(merge_patch, patch={"metadata": {"uid": metadata["uid"], "labels": labels}})
         try:
             await self._registry.update(Write(resource, metadata["namespace"], metadata["name"], change))
-        except (StatusError, KvClusterError, OSError, TimeoutError) as error:
+        except (StatusError, *STORE_ERRORS) as error:
             log.warning("labeling the Secret %s/%s: %s", metadata["namespace"], metadata["name"], error)
 
     def _build_proxies(self) -> FrontProxies | None:

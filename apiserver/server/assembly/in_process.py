@@ -33,7 +33,7 @@ from apiserver.server.http import (
     warning_values,
 )
 from apiserver.server.storage import EncodedLines
-from kvcluster.support.errors import KvClusterError, WrongLoopError
+from kvcluster.support.errors import STORE_ERRORS, WrongLoopError
 
 Pairs = Iterable[tuple[str, str]]
 
@@ -211,7 +211,7 @@ class InProcessTransport:
         try:
             cache = await registry.cache(resource)
             is_current = not len(cache) and await cache.store_watch.catch_up()  # an initial list is a consistent read
-        except (StatusError, KvClusterError, OSError, TimeoutError):
+        except (StatusError, *STORE_ERRORS):
             return  # the caller's list request reports the error
         if not is_current or not cache.is_listed or len(cache):
             return

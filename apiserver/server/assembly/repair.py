@@ -25,7 +25,7 @@ from apiserver.server.assembly.initial_objects import InitialObject
 from apiserver.server.registry import Registry, Reservation
 from apiserver.server.storage import Replacement, WatchCache
 from kvcluster.client import Client
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)
@@ -82,7 +82,7 @@ class RepairLoop:
                     caches = [await self._cache(*name) for name in sorted(watched)]
                     await self._ranges.start()
                     await self._repair_until_changed(recreated, [*caches, self._ranges])
-                except (StatusError, KvClusterError, OSError, TimeoutError) as error:
+                except (StatusError, *STORE_ERRORS) as error:
                     self._is_address_written = False
                     log.warning("repairing the initial objects and the allocations of Services: %s", error)
         finally:

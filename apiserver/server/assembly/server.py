@@ -65,7 +65,7 @@ from apiserver.server.storage import compact_periodically
 from apiserver.server.subresources import Kubelets, kubelet_socket_path
 from apiserver.server.upstreams import ServiceAddresses
 from kvcluster.client import Client, TlsConfig
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 from kvcluster.support.timing.virtual_clock import VirtualClock
@@ -373,7 +373,7 @@ class ApiServer:
             async with asyncio.timeout(STORE_CHECK_S):
                 await self._kv.get(b"/registry/health")
                 return StoreHealth(serves_reads=True, serves_writes=not (await self._kv.status()).errors)
-        except (KvClusterError, OSError, TimeoutError):
+        except STORE_ERRORS:
             return StoreHealth(serves_reads=False, serves_writes=False)
 
     def in_process_transport(

@@ -21,7 +21,7 @@ from apiserver.server import auth  # loads the Node authorizer on first use
 from apiserver.server.http import field_indexer
 from apiserver.server.registry import Registry
 from apiserver.server.storage import Indexer, Stored, Term, WatchCache
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import cancel_tasks
 
 RESOURCES = [
@@ -111,7 +111,7 @@ class CachedNodeGraph:
         """Lists a cache and builds its indexes in the background, unless that is under way."""
 
         async def prepare() -> None:
-            with suppress(KvClusterError, StatusError, OSError):  # the next decision tries again
+            with suppress(StatusError, *STORE_ERRORS):  # the next decision tries again
                 await cache.start()
                 await cache.build_indexes(terms)
 

@@ -21,7 +21,7 @@ from apiserver.objects.meta import Object
 from apiserver.server.configuration.watches import ConfigurationWatch
 from apiserver.server.registry import Registry
 from apiserver.server.storage import WatchCache
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing.timers import TimerClock
 
@@ -136,5 +136,5 @@ class StoredIndex:
         try:
             for indexed in self._caches:
                 await indexed.cache.start()
-        except (KvClusterError, StatusError, OSError, TimeoutError):
+        except (StatusError, *STORE_ERRORS):
             pass  # the next decision relists

@@ -19,7 +19,7 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object
 from apiserver.server.registry import Allocator, Registry, Reservation
 from apiserver.server.storage import EncodedLines, Replacement, Stored, WatchCache
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timers import TimerClock
@@ -145,7 +145,7 @@ class ConfigurationWatch:
                 if self._is_closed:
                     await self._subscribe()
                 await self.refresh()
-            except (StatusError, KvClusterError, OSError, TimeoutError):
+            except (StatusError, *STORE_ERRORS):
                 await unpatched.sleep(RETRY_S)
                 self._is_changed = True
 

@@ -20,7 +20,7 @@ from apiserver.server.fault_injection.streams import lost_response
 from apiserver.server.fault_injection.watches import WatchFaults
 from apiserver.server.http import Request, Response, is_from_client
 from apiserver.server.registry import Registry
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.faults.rules import FaultRule, FaultRules
 from kvcluster.support.process.lifecycle import finish
 from kvcluster.support.timing.timers import TimerClock
@@ -105,7 +105,7 @@ class Outages:
         await self._server.listener.close_connections()
 
         # A real store is never idle, if only because of Leases. So each resourceVersion from before a restart is too old.
-        with suppress(KvClusterError, OSError, TimeoutError):
+        with suppress(*STORE_ERRORS):
             async with asyncio.timeout(STORE_WAIT_S):
                 await self._server.registry.bump_revision()
         return len(streams)

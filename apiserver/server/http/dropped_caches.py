@@ -33,7 +33,7 @@ from apiserver.server.registry import Registry
 from apiserver.server.storage import wait_for_lost_quorum, wait_for_quorum
 from kvcluster.client import Client
 from kvcluster.errors import NoLeaderError
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 
 log = logging.getLogger(__name__)
 
@@ -66,7 +66,7 @@ class DroppedCaches:
             # In Kubernetes, Leases are renewed before the caches have listed again. So even the newest revision expires.
             try:
                 self._oldest = await self._registry.bump_revision()
-            except (KvClusterError, OSError, TimeoutError):  # a store that is full must still serve reads
+            except STORE_ERRORS:  # a store that is full must still serve reads
                 self.forget_history()
             self.dropped_at_s = None
             log.info("the store has a quorum again")

@@ -11,7 +11,7 @@ from operator import attrgetter
 from apiserver.server.registry.registry import Registry
 from apiserver.server.storage import Stored
 from kvcluster.client import Client, Compare, DeleteOp, TxnOp
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -49,5 +49,5 @@ async def enforce_limit_periodically(registry: Registry, kv: Client, limit: int)
         await unpatched.sleep(CHECK_S)
         try:
             await delete_oldest(registry, kv, limit)
-        except (KvClusterError, OSError, TimeoutError) as error:
+        except STORE_ERRORS as error:
             log.warning("deleting old events: %s", error)

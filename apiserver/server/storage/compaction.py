@@ -14,7 +14,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from kvcluster.client import Client, Compare, PutOp, RangeOp, RangeResult
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.free_memory import return_free_memory
 from kvcluster.support.timing import unpatched
 
@@ -65,7 +65,7 @@ async def compact_periodically(
         return_free_memory()
         try:
             version, revision = await compact_once(kv, version, revision)
-        except (KvClusterError, OSError, TimeoutError) as error:
+        except STORE_ERRORS as error:
             log.warning("compaction: %s", error)
 
 
@@ -76,7 +76,7 @@ async def _wait_interval(kv: Client, interval_s: float, sleep: Callable[[float],
         await sleep(interval_s / CHECKS)
         try:
             size_bytes = (await kv.status()).db_size_bytes
-        except (KvClusterError, OSError, TimeoutError):
+        except STORE_ERRORS:
             continue  # the compaction will report that the store is unreachable
         smallest_bytes = min(smallest_bytes or size_bytes, size_bytes)
         if size_bytes - smallest_bytes > MAX_GROWTH_BYTES:

@@ -13,7 +13,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from apiserver.server.storage.store_watch import StoreWatch
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing.timers import TimerHandle
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
@@ -52,7 +52,7 @@ class RevisionExpiry:
                 self._needs_bump.clear()
                 try:
                     await self._bump_revision()
-                except (KvClusterError, OSError, TimeoutError) as error:
+                except STORE_ERRORS as error:
                     log.info("expiring old revisions: %s", error)
         finally:
             self._cancel_timers()

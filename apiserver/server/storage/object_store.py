@@ -62,7 +62,7 @@ RETRY_FOR_S = 35.0
 MIN_BACKOFF_S, MAX_BACKOFF_S = 0.02, 0.5
 """The first retry is quick, for a lost connection; later ones come twice in etcd's default election timeout."""
 
-_UNAVAILABLE_ERRORS = (
+_FAILOVER_ERRORS = (
     TimeoutError,
     RequestTimeoutError,
     LeaderChangedError,
@@ -290,7 +290,7 @@ async def _write_at_most_once(write: Callable[[], Awaitable[T]]) -> T:
     """
     try:
         return await write()
-    except _UNAVAILABLE_ERRORS as error:
+    except _FAILOVER_ERRORS as error:
         if not _has_had_no_effect(error):
             raise
         first = error
@@ -310,7 +310,7 @@ async def read_with_retries(read: Callable[[], Awaitable[T]]) -> T:
     """Retries a read, or any other idempotent call, while the store has no leader."""
     try:
         return await read()
-    except _UNAVAILABLE_ERRORS as error:
+    except _FAILOVER_ERRORS as error:
         return await _retry(read, error, may_retry=lambda _: True)
 
 
@@ -324,6 +324,6 @@ async def _retry(attempt: Callable[[], Awaitable[T]], first: Exception, *, may_r
         await unpatched.sleep(backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S))
         try:
             return await attempt()
-        except _UNAVAILABLE_ERRORS as error:
+        except _FAILOVER_ERRORS as error:
             last = error
     raise last

@@ -15,7 +15,7 @@ from functools import partial
 
 from apiserver.server.storage.object_store import read_with_retries
 from kvcluster.client import Client
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing import unpatched
 
 LEADERLESS_S = 5.0
@@ -55,7 +55,7 @@ async def _reports_no_leader(kv: Client) -> bool:
         return False  # it is the only voter and leads, so the usual fake cluster needs no request
     try:
         status = await kv.status()
-    except (KvClusterError, OSError, TimeoutError):
+    except STORE_ERRORS:
         return False
     return not status.leader
 
@@ -65,6 +65,6 @@ async def _can_read(kv: Client) -> bool:
     try:
         async with asyncio.timeout(LEADERLESS_S):
             await read_with_retries(partial(kv.get, _PROBE))
-    except (KvClusterError, OSError, TimeoutError):
+    except STORE_ERRORS:
         return False
     return True

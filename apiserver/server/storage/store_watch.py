@@ -28,7 +28,7 @@ from apiserver.server.storage.stored import Stored
 from kvcluster.client import Client, Event, Watcher, prefix_end
 from kvcluster.errors import CompactedError
 from kvcluster.support.encoding.packed import GroupCompressor, Packed
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing import unpatched
 
@@ -159,7 +159,7 @@ class StoreWatch:
                 log.warning("the store watch was closed; relisting")
             except CompactedError:
                 log.info("the store compacted changes that the watch had not delivered; relisting")
-            except (KvClusterError, OSError, TimeoutError) as error:
+            except STORE_ERRORS as error:
                 log.warning("watching the store: %s", error)
             except Exception:
                 log.exception("watching the store")
@@ -348,7 +348,7 @@ class StoreWatch:
     async def _request_progress(self, watcher: Watcher) -> None:
         try:
             await watcher.request_progress()
-        except (KvClusterError, OSError, TimeoutError) as error:
+        except STORE_ERRORS as error:
             log.debug("requesting a progress notification: %s", error)
 
     def _cancel_progress_timer(self) -> None:

@@ -11,7 +11,9 @@ from functools import partial
 from ipaddress import IPv4Address, IPv4Network
 
 from kvcluster.support.process.dialing import dial_socket, dial_streams
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.listening import BACKLOG
+from kvcluster.support.process.tasks import Nursery
 
 _CHUNK_BYTES = 1 << 18
 """The most that asyncio receives from a socket at once, so a larger value would gain nothing."""
@@ -116,6 +118,8 @@ async def forward(
             with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.CancelledError):
                 other_reader, other_writer = await connect(host, port)
                 await relay(reader, writer, other_reader, other_writer)
+        except Exception as error:
+            report_bug("forwarding a connection", error)
         finally:
             _relays.discard(task)
 
@@ -167,7 +171,9 @@ async def relay(
 ) -> None:
     """Copies data between two connections until both directions reach EOF, then closes the second connection."""
     with contextlib.closing(other_writer):
-        await asyncio.gather(_copy(reader, other_writer), _copy(other_reader, writer))
+        async with Nursery() as nursery:
+            nursery.start(_copy(reader, other_writer), "forwarding a connection")
+            await _copy(other_reader, writer)
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

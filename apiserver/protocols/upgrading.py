@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple, Protocol
 
 from aiohttp import web
+
+from kvcluster.support.process.tasks import Nursery
 
 BUFFER_BYTES = 64 * 1024
 """The default buffer limit of asyncio's streams. A peer that sends faster than we read is paused."""
@@ -118,19 +121,13 @@ async def upgrade_and_proxy(
     """
     try:
         client = await upgrade(request, headers)
-        copying = [
-            asyncio.ensure_future(_copy(client.reader, writer)),
-            asyncio.ensure_future(_copy(reader, client.writer)),
-        ]
-        try:
-            await asyncio.wait(copying, return_when=asyncio.FIRST_COMPLETED)
-            if not copying[1].done() and not writer.is_closing() and writer.can_write_eof():
+        async with Nursery() as nursery:
+            sending = nursery.start(_copy(client.reader, writer), "proxying to a backend", is_daemon=True)
+            receiving = nursery.start(_copy(reader, client.writer), "proxying from a backend", is_daemon=True)
+            await asyncio.wait([sending, receiving], return_when=asyncio.FIRST_COMPLETED)
+            if not receiving.done() and not writer.is_closing() and writer.can_write_eof():
                 writer.write_eof()
-                await asyncio.wait(copying[1:], timeout=None if waits else LINGER_S)
-        finally:
-            for task in copying:
-                task.cancel()
-            await asyncio.gather(*copying, return_exceptions=True)
+                await asyncio.wait([receiving], timeout=None if waits else LINGER_S)
         await client.close_gracefully()
         return client.response
     finally:
@@ -140,12 +137,13 @@ async def upgrade_and_proxy(
 async def _copy(reader: Reader, writer: asyncio.StreamWriter) -> None:
     """Copies until the reader's side disconnects. If the writer's side has disconnected, the rest is discarded."""
     is_writable = True
-    while data := await reader.read(BUFFER_BYTES):
-        if is_writable:
-            try:
-                await _write(writer, data)
-            except OSError:
-                is_writable = False
+    with suppress(OSError):  # a reset is a disconnect too
+        while data := await reader.read(BUFFER_BYTES):
+            if is_writable:
+                try:
+                    await _write(writer, data)
+                except OSError:
+                    is_writable = False
 
 
 async def _write(writer: asyncio.StreamWriter, data: bytes) -> None:

@@ -12,11 +12,9 @@ Upstream: apiserver/pkg/admission/plugin/webhook.
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from itertools import starmap
 from uuid import uuid4
 
 from apiserver.errors import StatusError, bad_request, forbidden, internal_error
@@ -45,6 +43,7 @@ from apiserver.server.admission.reviews import (
     read_response,
 )
 from apiserver.server.auth import Decide
+from kvcluster.support.process.tasks import Nursery
 
 Call = Callable[[Object, Object, float], Awaitable[object]]
 """A function from (clientConfig, AdmissionReview, timeout in seconds) to the response body. It raises CallError."""
@@ -168,7 +167,9 @@ class Webhooks:
             except StatusError as error:
                 errors.append(error)
 
-        await asyncio.gather(*starmap(invoke, matching))
+        async with Nursery() as nursery:
+            for webhook, version in matching:
+                nursery.start(invoke(webhook, version), "calling a validating webhook")
         if errors:
             raise errors[0]
 

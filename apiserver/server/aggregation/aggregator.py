@@ -15,6 +15,7 @@ import asyncio
 import logging
 import operator
 import re
+from functools import partial
 from hashlib import sha512
 from ssl import SSLContext
 from urllib.parse import quote
@@ -39,7 +40,9 @@ from apiserver.server.auth import User
 from apiserver.server.http import Request, Response, Serve, object_response, openapi_v2_response, text_response
 from apiserver.server.registry import Registry, Write, as_change
 from apiserver.server.upstreams import ServiceAddresses, tls_context
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.virtual_clock import sleep_period
 
 log = logging.getLogger(__name__)
@@ -105,6 +108,7 @@ class ApiAggregator:
         self._registry = registry
         self._addresses = addresses
         self._certificate = certificate
+        self._tasks = Tasks(on_failure=registry.mark_failed)
         self._remotes: dict[str, _Remote] = {}
         self.delegated: set[tuple[str, str]] = set()
         """The (group, version) pairs that extension servers serve, even if a CRD has the same one. It changes in place."""
@@ -113,7 +117,7 @@ class ApiAggregator:
         self._merged_sources: list[object] = []
 
     async def stop(self) -> None:
-        await cancel_tasks(remote.task for remote in self._remotes.values() if remote.task is not None)
+        await self._tasks.stop()
 
     # ---- APIServices ----
 
@@ -139,8 +143,8 @@ class ApiAggregator:
             if name not in self._remotes:
                 tls = self._build_tls(name, service["spec"])
                 remote = self._remotes[name] = _Remote(service, tls, before.get(name))
-                remote.task = asyncio.get_running_loop().create_task(
-                    self._check_periodically(name, remote), name=f"API service {name}"
+                remote.task = self._tasks.keep_running(
+                    partial(self._check_periodically, name, remote), f"API service {name}"
                 )
         self.delegated.clear()
         for remote in self._remotes.values():
@@ -174,10 +178,10 @@ class ApiAggregator:
                     described = availability.resources
                     await self._read_openapi(remote)
                 await self._write_condition(name, availability)
-            except (StatusError, OSError) as error:
+            except (StatusError, *STORE_ERRORS) as error:
                 log.warning("API service %s: %s", name, error)
-            except Exception:
-                log.exception("API service %s", name)
+            except Exception as error:  # an odd response of another server must not make this one unhealthy
+                report_bug(f"API service {name}", error)
             is_available_now = remote.availability is not None and remote.availability.is_available
             await sleep_period(self._registry.clock, CHECK_S if is_available_now else RETRY_S)
 

@@ -25,7 +25,7 @@ from apiserver.server.assembly.initial_objects import ServerNetwork
 from apiserver.server.assembly.ports import Port, bind_port
 from apiserver.server.http import Pipeline, PipelineSwitch
 from kvcluster.support.process.listening import SocketServer, serve_tcp
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ class Listener:
         self._tls_url = ""
         self._second_tls: ApiServerTls | None = None
         self._opening = asyncio.Lock()
-        self._reloading: list[asyncio.Task[None]] = []
+        self._tasks = Tasks(on_failure=lambda error: self.switch.registry.mark_failed(error))
 
     @property
     def url(self) -> str:
@@ -131,7 +131,7 @@ class Listener:
         self.switch = PipelineSwitch(pipeline)
         await self._open_port(self._socket, self._tls)
         if self._tls is not None:
-            self._reloading.append(asyncio.create_task(_reload_certificates(self._tls), name="certificates"))
+            self._tasks.keep_running(partial(_reload_certificates, self._tls), "reloading certificates")
 
     async def open_tls(self) -> tuple[str, Credentials]:
         """Returns an HTTPS URL of the server, and how to verify it. Most clients send no credentials over plain HTTP.
@@ -288,7 +288,7 @@ class Listener:
     async def close(self) -> None:
         """Closes the port, and after at most SHUTDOWN_S the connections. Idempotent."""
         self.stop_accepting()
-        await cancel_tasks(self._reloading)
+        await self._tasks.stop()
         await self.close_connections()
 
     async def close_connections(self) -> None:

@@ -6,12 +6,12 @@ stops listening. Linux does that on `shutdown`. Other systems reject the call, a
 
 from __future__ import annotations
 
-import asyncio
 import socket
 import sys
 from collections.abc import Awaitable, Callable
 
 from kvcluster.support.process.listening import BACKLOG, SocketServer, close_servers, listen_tcp
+from kvcluster.support.process.tasks import Tasks
 
 CAN_REFUSE = sys.platform == "linux"
 
@@ -39,7 +39,7 @@ class Port:
         self._socket = listening
         self._serve = serve
         self._server: SocketServer | None = None
-        self._reopening: asyncio.Task[None] | None = None
+        self._reopening = Tasks(on_failure=lambda _: self.close())  # or clients would wait in the backlog
         self._is_paused = False
         self.is_closed = False
 
@@ -51,8 +51,7 @@ class Port:
 
     async def pause(self) -> None:
         """Refuses new connections. Call `resume` only after this has returned."""
-        if self._reopening is not None:
-            await asyncio.wait([self._reopening])
+        await self._reopening.wait()
         if not CAN_REFUSE or self._server is None:
             return
         server, self._server = self._server, None
@@ -71,13 +70,12 @@ class Port:
         self._is_paused = False
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # the old connections may be in TIME_WAIT
         self._socket.listen(BACKLOG)
-        self._reopening = asyncio.create_task(self.open(), name="port")
+        self._reopening.start(self.open(), "reopening the port")
 
     def close(self) -> None:
         """Releases the address. Open connections stay. Idempotent."""
         self.is_closed = True
-        if self._reopening is not None:
-            self._reopening.cancel()
+        self._reopening.cancel()
         if self._server is not None:
             self._server.close()
         self._socket.close()

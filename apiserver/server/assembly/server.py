@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -66,7 +66,7 @@ from apiserver.server.subresources import Kubelets, kubelet_socket_path
 from apiserver.server.upstreams import ServiceAddresses
 from kvcluster.client import Client, TlsConfig
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
@@ -168,7 +168,7 @@ class ApiServer:
         self._interceptor: Interceptor | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._initial_objects: Sequence[InitialObject] = ()
-        self._background_tasks: list[asyncio.Task[None]] = []
+        self._tasks = Tasks(on_failure=self.registry.mark_failed)
         self._audit_policy: AuditPolicy | None = None
         self._auditor: Auditor | None = None
         if config.audit.log_path:
@@ -277,14 +277,17 @@ class ApiServer:
         except BaseException:
             await self.stop()
             raise
-        if config.compaction_interval_s:
-            on_compacted = self.registry.evict_changes
-            self._start_task(compact_periodically(self._kv, config.compaction_interval_s, on_compacted), "compaction")
-            if isinstance(self.registry.clock, VirtualClock):
-                self._start_task(self.registry.expiry.run(self.registry.clock, config.compaction_interval_s), "expiry")
-        self._start_task(enforce_limit_periodically(self.registry, self._kv, config.max_events), "old events")
-        self._start_task(self._repair.run(objects), "repair")
-        self._start_task(self._pipeline.dropped_caches.run(self._kv), "quorum")
+        registry, tasks = self.registry, self._tasks
+        if interval_s := config.compaction_interval_s:
+            tasks.keep_running(
+                partial(compact_periodically, self._kv, interval_s, registry.evict_changes), "compaction"
+            )
+            if isinstance(registry.clock, VirtualClock):
+                tasks.keep_running(partial(registry.expiry.run, registry.clock, interval_s), "expiring revisions")
+        tasks.keep_running(partial(enforce_limit_periodically, registry, self._kv, config.max_events), "old events")
+        tasks.keep_running(partial(self._repair.run, objects), "repair")
+        # A restart during an outage could miss its end, and leave the caches dropped.
+        tasks.start(self._pipeline.dropped_caches.run(self._kv), "following the quorum")
 
     async def _serve_extensions(self, request: Request, serve: Serve) -> Response | None:
         """Serves requests for aggregated API groups, and for the cluster's control endpoints."""
@@ -292,10 +295,6 @@ class ApiServer:
             return await self.control(request, serve)
         assert self._aggregator is not None
         return await self._aggregator.serve(request, serve)
-
-    def _start_task(self, job: Coroutine[Any, Any, None], name: str) -> None:
-        """Runs a task in the background until `stop`."""
-        self._background_tasks.append(asyncio.get_running_loop().create_task(job, name=name))
 
     def save(self) -> SavedServer:
         """Returns the state for `load` of another server. That server rejects the tokens that are issued from now on."""
@@ -412,8 +411,7 @@ class ApiServer:
             await self._pipeline.drain_writes(grace_s)
 
     async def _stop_own_watches(self) -> None:
-        tasks, self._background_tasks = self._background_tasks, []
-        await cancel_tasks(tasks)
+        await self._tasks.stop()
         await self._access.stop()
         await self._watches.stop()
         await self.custom_resources.stop()

@@ -9,15 +9,15 @@ Upstream: kube-aggregator/pkg/controllers/autoregister.
 
 from __future__ import annotations
 
-import asyncio
 from functools import partial
 from typing import NamedTuple
 
-from apiserver.errors import ignoring
+from apiserver.errors import StatusError, ignoring
 from apiserver.objects.kinds.catalogs import GROUPS, Catalog
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, join_api_version
 from apiserver.server.registry import DeleteOptions, Registry, Write, as_change
+from kvcluster.support.process.tasks import Nursery
 
 GROUP = "apiregistration.k8s.io"
 MANAGED = "kube-aggregator.kubernetes.io/automanaged"
@@ -42,7 +42,9 @@ async def sync_api_services(registry: Registry, catalog: Catalog, *, is_starting
     resource = registry.catalog.builtin(GROUP, "v1", "apiservices")
     existing = [stored.obj for stored in (await registry.list(resource)).items]
     repairs = find_repairs(existing, catalog, is_starting=is_starting)
-    await asyncio.gather(*(_create(registry, resource, service) for service in repairs.missing))
+    async with Nursery(expected=(StatusError,)) as nursery:
+        for service in repairs.missing:
+            nursery.start(_create(registry, resource, service), "creating an APIService")
     for service in repairs.changed:
         restore = as_change(partial(_restore_spec, service))
         with ignoring("NotFound"):

@@ -17,6 +17,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from apiserver.errors import StatusError, ignoring
@@ -52,7 +53,9 @@ from apiserver.server.registry import (
     track_update,
 )
 from apiserver.server.storage import Stored
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timers import TimerClock
 
@@ -108,8 +111,8 @@ class CrdController:
         self._published: dict[str, str] = {}  # by uid: the resourceVersion that is served
         self._settled: dict[str, str] = {}  # by uid: the resourceVersion whose status is complete
         self._changed = asyncio.Event()
-        self._task: asyncio.Task[None] | None = None
-        self._removals: dict[str, asyncio.Task[None]] = {}
+        self._tasks = Tasks(on_failure=registry.mark_failed)
+        self._removals: set[str] = set()  # the UIDs of the CRDs whose objects are being deleted
 
     async def load(self) -> None:
         """Adds the established CRDs to the catalog. Call it before the registry starts."""
@@ -143,11 +146,12 @@ class CrdController:
     async def start(self) -> None:
         """Starts the controller, after `load` and the start of the registry."""
         await self._watch_api_services()
-        self._start_tasks()
+        with using_features(self._registry.features):
+            self._tasks.keep_running(self._run, "custom resources")
 
     async def stop(self) -> None:
         await self._watch.stop()
-        await self._stop_tasks()
+        await self._tasks.stop()
         if self._service_watch is not None:
             await self._service_watch.stop()
 
@@ -164,15 +168,6 @@ class CrdController:
             self._are_services_stale = True
             self._changed.set()
 
-    def _start_tasks(self) -> None:
-        with using_features(self._registry.features):
-            self._task = asyncio.get_running_loop().create_task(self._run(), name="custom resources")
-
-    async def _stop_tasks(self) -> None:
-        await cancel_tasks(task for task in (self._task, *self._removals.values()) if task is not None)
-        self._task = None
-        self._removals.clear()
-
     def _on_change(self, crds: list[Object]) -> None:
         self._crds = crds
         self._changed.set()
@@ -185,11 +180,11 @@ class CrdController:
                     await self._wait_for_delay()
                 self._changed.clear()
                 await self._reconcile()
-            except StatusError as error:
+            except (StatusError, *STORE_ERRORS) as error:
                 log.warning("custom resources: %s", error)
                 await self._retry_later()
-            except Exception:
-                log.exception("custom resources")
+            except Exception as error:  # it never gives up, because the user can delete the CRD that causes it
+                report_bug("custom resources", error)
                 await self._retry_later()
 
     async def _wait_for_delay(self) -> None:
@@ -353,9 +348,9 @@ class CrdController:
     def _remove_objects(self, crd: Object) -> None:
         uid, name = crd["metadata"]["uid"], crd["metadata"]["name"]
         if uid not in self._removals:
-            task = asyncio.get_running_loop().create_task(self._finalize(uid, name), name=f"removing {name}")
-            task.add_done_callback(lambda _: self._removals.pop(uid, None))
-            self._removals[uid] = task
+            task = self._tasks.keep_running(partial(self._finalize, uid, name), f"removing {name}")
+            task.add_done_callback(lambda _: self._removals.discard(uid))
+            self._removals.add(uid)
 
     async def _finalize(self, uid: str, name: str) -> None:
         """Deletes the custom resources, waits until none is left, then removes the CRD's finalizer. Retries on failure."""
@@ -376,8 +371,8 @@ class CrdController:
                         break
                     await unpatched.sleep(RETRY_S)
                 return await self._update(name, as_change(self._remove_finalizer))
-            except Exception:
-                log.exception("removing the objects of %s", name)
+            except (StatusError, *STORE_ERRORS) as error:
+                log.warning("removing the objects of %s: %s", name, error)
                 await unpatched.sleep(RETRY_S)
 
     async def _delete_remaining(self, resource: Resource) -> bool:

@@ -22,7 +22,7 @@ from apiserver.server.http import field_indexer
 from apiserver.server.registry import Registry
 from apiserver.server.storage import Indexer, Stored, Term, WatchCache
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 
 RESOURCES = [
     ("", "pods"),
@@ -44,6 +44,7 @@ class CachedNodeGraph:
         self._by_node: Indexer | None = None
         # A kubelet asks about each Secret of each of its pods, and finding the references of one pod takes about 0.3 ms.
         self._vertices: WeakKeyDictionary[Stored, auth.Vertex] = WeakKeyDictionary()
+        self._tasks = Tasks(on_failure=registry.mark_failed)
         self._preparing: dict[WatchCache, asyncio.Task[None]] = {}
 
     async def start(self) -> None:
@@ -58,7 +59,7 @@ class CachedNodeGraph:
                 self._by_node = field_indexer(resource, "spec.nodeName")
 
     async def stop(self) -> None:
-        await cancel_tasks(list(self._preparing.values()))
+        await self._tasks.stop()
 
     def relist_lost_caches(self) -> None:
         """Relists the caches that have lost their watch on the store, in the background."""
@@ -117,4 +118,4 @@ class CachedNodeGraph:
 
         task = self._preparing.get(cache)
         if task is None or task.done():
-            self._preparing[cache] = asyncio.create_task(prepare(), name="indexing the objects of nodes")
+            self._preparing[cache] = self._tasks.keep_running(prepare, "indexing the objects of nodes")

@@ -9,7 +9,6 @@ Upstream uses informers for this.
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -22,7 +21,7 @@ from apiserver.server.configuration.watches import ConfigurationWatch
 from apiserver.server.registry import Registry
 from apiserver.server.storage import WatchCache
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.timers import TimerClock
 
 
@@ -66,7 +65,7 @@ class StoredIndex:
         self._registry = registry
         self._resources = resources
         self._caches: list[_IndexedCache] = []
-        self._listing: asyncio.Task[None] | None = None
+        self._listing = Tasks(on_failure=registry.mark_failed)
 
     async def start(self) -> None:
         """Starts the watch caches of the served resources, and fills the index. Propagates store errors."""
@@ -83,8 +82,7 @@ class StoredIndex:
     async def stop(self) -> None:
         for watch in self._watches:
             await watch.stop()
-        if self._listing is not None:
-            await cancel_tasks([self._listing])
+        await self._listing.stop()
 
     def refresh(self) -> None:
         for indexed in self._caches:
@@ -129,8 +127,8 @@ class StoredIndex:
             update()
 
     def _relist(self) -> None:
-        if self._listing is None or self._listing.done():
-            self._listing = asyncio.get_running_loop().create_task(self._list(), name="listing objects of an index")
+        if not self._listing:
+            self._listing.keep_running(self._list, "listing objects of an index")
 
     async def _list(self) -> None:
         try:

@@ -20,7 +20,7 @@ from apiserver.objects.meta import Object
 from apiserver.server.registry import Allocator, Registry, Reservation
 from apiserver.server.storage import EncodedLines, Replacement, Stored, WatchCache
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timers import TimerClock
 
@@ -57,6 +57,7 @@ class ConfigurationWatch:
         self._is_changed = False
         self._is_closed = False
         self._is_stopped = False
+        self._tasks = Tasks(on_failure=registry.mark_failed)
         self._task: asyncio.Task[None] | None = None
 
     async def start(self, on_start: Callable[[Sequence[Stored]], object] | None = None) -> None:
@@ -73,8 +74,7 @@ class ConfigurationWatch:
 
     async def stop(self) -> None:
         self._is_stopped = True
-        if self._task is not None:
-            await cancel_tasks([self._task])
+        await self._tasks.stop()
 
     async def wait_for_revision(self, revision: int) -> None:
         """Waits until `on_change` was called with the state at this revision, or PROPAGATION_TIMEOUT_S has passed."""
@@ -134,11 +134,10 @@ class ConfigurationWatch:
         self._is_changed = True
         if not self._is_stopped and (self._task is None or self._task.done()):
             with using_features(self._registry.features):
-                self._task = asyncio.get_running_loop().create_task(
-                    self._run(), name=f"watching {self.resource.plural}"
-                )
+                self._task = self._tasks.keep_running(self._run, f"watching {self.resource.plural}")
 
     async def _run(self) -> None:
+        self._is_changed = True  # a restart handles the change again
         while self._is_changed:
             self._is_changed = False
             try:

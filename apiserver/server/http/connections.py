@@ -26,6 +26,7 @@ from apiserver.server.http.http1 import Http1Connection
 from apiserver.server.http.http2 import Http2Connection, Http2Settings
 from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import SWEEP_S
+from kvcluster.support.process.tasks import Nursery
 
 MAX_UNREAD_BYTES = 256 * 1024 * 1024
 """The total of all write buffers: 64 watches at WATCH_BUFFER_BYTES.
@@ -119,7 +120,9 @@ class HttpServer:
     async def shutdown(self, grace_s: float) -> None:
         """Accepts no new requests, and gives those that are being served `grace_s` seconds to finish."""
         self._shared.is_stopping = True
-        await asyncio.gather(self._web.shutdown(grace_s), self._shut_down_http2(grace_s))
+        async with Nursery() as nursery:
+            nursery.start(self._web.shutdown(grace_s), "closing HTTP/1 connections")
+            await self._shut_down_http2(grace_s)
         if self._sweeper is not None:
             self._sweeper.cancel()
             self._sweeper = None

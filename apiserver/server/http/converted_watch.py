@@ -14,7 +14,6 @@ Upstream: apiextensions-apiserver/pkg/apiserver/conversion.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import aclosing
 
@@ -29,8 +28,7 @@ from apiserver.server.http.watch_events import INITIAL_EVENTS_END, build_rendere
 from apiserver.server.http.watching import WatchBodyStream, open_watch, read_changes
 from apiserver.server.registry import Registry
 from apiserver.server.storage import ADDED, BOOKMARK, DELETED, MODIFIED, EncodedLines, PageRequest, Stored
-
-log = logging.getLogger(__name__)
+from kvcluster.support.process.tasks import Tasks
 
 
 async def open_converted_watch(
@@ -149,7 +147,12 @@ class ConvertedWatch:
         if self._is_closed:
             sink.finish()
         elif self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._run(), name="converting watch")
+            owner = Tasks(on_failure=self._abort, expected=(ServerUnreachableError, ConnectionError))
+            self._task = owner.start(self._run(), "converting a watch")
+
+    def _abort(self, error: Exception) -> None:
+        assert self._sink is not None
+        self._sink.abort()
 
     async def _run(self) -> None:
         assert self._sink is not None
@@ -162,11 +165,6 @@ class ConvertedWatch:
                     await self._sink.drain()
         except StatusError as error:
             self._sink.deliver(EncodedLines(0, encode_error(error, self._translate.format), 1))
-        except Exception as error:
-            if not isinstance(error, ServerUnreachableError):
-                log.exception("failed to convert the objects of a watch")
-            self._sink.abort()  # otherwise the client would wait forever
-            return
         self._sink.finish()
 
     def end(self, error: StatusError | None = None) -> None:

@@ -2,6 +2,7 @@
 
 Each check also has its own path (/readyz/etcd), and can be excluded (?exclude=etcd). `?verbose` lists the results.
 The server listens only after its startup is complete. So only the store checks can fail, and _CRDS_SYNCED after an outage.
+Where a panic would end kube-apiserver, all endpoints get the additional check _TASKS, which fails.
 
 Upstream: apiserver/pkg/server/healthz.
 """
@@ -28,6 +29,7 @@ _POST_START_HOOKS = (
 """The post-start hooks of kube-apiserver that have an equivalent in this server."""
 _STARTUP = (*(f"poststarthook/{hook}" for hook in _POST_START_HOOKS), "autoregister-completion")
 _CRDS_SYNCED = "poststarthook/crd-informer-synced"
+_TASKS = "background-tasks"
 _LIVENESS = ("ping", "log", "etcd", *_STARTUP)
 CHECKS = {
     "healthz": _LIVENESS,
@@ -52,7 +54,8 @@ class HealthChecks:
         counts: The number of results for each (check, endpoint, whether it has passed).
     """
 
-    def __init__(self, check_store: Callable[[], Awaitable[StoreHealth]]) -> None:
+    def __init__(self, check_store: Callable[[], Awaitable[StoreHealth]], has_task_failed: Callable[[], bool]) -> None:
+        self._has_task_failed = has_task_failed
         self._check_store = check_store
         self.latest: dict[tuple[str, str], bool] = {}
         self.counts: Counter[tuple[str, str, bool]] = Counter()
@@ -71,11 +74,13 @@ class HealthChecks:
         return _ok()
 
     async def _run_all(self, request: Request, endpoint: str) -> Response:
-        checks = CHECKS[endpoint]
+        checks: Sequence[str] = CHECKS[endpoint]
         excluded = set(request.query["exclude"].split("\0")) if "exclude" in request.query else set()
         failed = await self._find_failed([check for check in checks if check not in excluded])
         if request.is_during_startup and _CRDS_SYNCED not in excluded:
             failed = [*failed, _CRDS_SYNCED]
+        if self._has_task_failed() and _TASKS not in excluded:
+            checks, failed = [*checks, _TASKS], [*failed, _TASKS]
         lines = []
         for check in checks:
             if check in excluded:
@@ -84,7 +89,7 @@ class HealthChecks:
             has_passed = self.latest[check, endpoint] = check not in failed
             self.counts[check, endpoint, has_passed] += 1
             lines.append(f"[+]{check} ok" if has_passed else f"[-]{check} failed: reason withheld")
-        if unknown := ",".join(f'"{name}"' for name in sorted(excluded.difference(checks))):
+        if unknown := ",".join(f'"{name}"' for name in sorted(excluded.difference(checks, [_TASKS]))):
             lines.append(f"warn: some health checks cannot be excluded: no matches for {unknown}")
         if failed:
             return text_response("\n".join([*lines, f"{endpoint} check failed\n"]), 500)

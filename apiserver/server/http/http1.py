@@ -27,6 +27,7 @@ from apiserver.server.http.responses import status_response
 from apiserver.server.http.tunnels import relay
 from apiserver.server.http.uploads import no_room_error
 from apiserver.server.storage import EncodedLines
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.listening import acknowledged_bytes
 
 FIRST_REQUEST_S = 32.0
@@ -176,6 +177,11 @@ class Http1Connection(web.RequestHandler):
                 is_sent and response.stream is None and await connection._discard_body()
             )
             return _SentResponse(keeps_connection=connection._keeps_alive and is_sent and is_received)
+        except (OSError, HttpProcessingError, web.HTTPException):  # the client has caused these
+            raise
+        except Exception as error:
+            report_bug("HTTP/1 request", error)
+            return _SentResponse(keeps_connection=False)
         finally:
             connection.exchange = None
             connection.expires_s = connection._now() + IDLE_TIMEOUT_S

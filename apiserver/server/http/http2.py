@@ -17,7 +17,6 @@ Upstream: golang.org/x/net/http2/server.go, as configured in apiserver/pkg/serve
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
 from collections.abc import Callable, Iterator
 from functools import lru_cache
@@ -34,14 +33,13 @@ from apiserver.server.http.responses import WATCH_BUFFER_BYTES, Response, text_r
 from apiserver.server.http.uploads import no_room_error
 from apiserver.server.storage import EncodedLines
 from kvcluster.support.process.listening import acknowledged_bytes
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 from kvcluster.wire import frames
 from kvcluster.wire.blocks import encode_block, encode_field
 from kvcluster.wire.http2 import Http2
 from kvcluster.wire.limits import WireLimits
 from kvcluster.wire.plain_requests import RequestHandler, RequestStream
-
-log = logging.getLogger(__name__)
 
 DEFAULT_MAX_STREAMS = 100
 """kube-apiserver's limit of streams on one connection. Go's clients open another connection for further ones."""
@@ -202,7 +200,7 @@ class Http2Connection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self.closed: asyncio.Future[None] = self._loop.create_future()
         self._connections = connections
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks(on_failure=lambda _: None)  # if `_serve` fails, it resets its stream
         self._is_going_away = False
         self.is_flush_scheduled = False
         self._has_large_chunk = False
@@ -372,9 +370,8 @@ class Http2Connection(asyncio.Protocol):
             http2.hold(stream)  # a client that is not authorized gets no more window
             channel = Http2Channel(self, stream)
             channel.missing_body_bytes = headers.content_length
-            channel.task = self._loop.create_task(self._serve(channel, headers))
-            channel.task.add_done_callback(self._forget_task)
-            self._tasks.add(channel.task)
+            channel.task = self._tasks.start(self._serve(channel, headers), "HTTP/2 request")
+            channel.task.add_done_callback(self._on_served)
 
     def _reset_later(self, stream: RequestStream) -> None:
         """Tells the client to stop sending the body of a request that has got its response (RFC 9113 §8.1)."""
@@ -406,8 +403,7 @@ class Http2Connection(asyncio.Protocol):
         if self._pings_left:
             self.http2.ping(bytes(8))
 
-    def _forget_task(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
+    def _on_served(self, task: asyncio.Task[None]) -> None:
         self._busy_s = self._loop.time()
         if self.transport is None:
             self._report_closed()
@@ -426,8 +422,6 @@ class Http2Connection(asyncio.Protocol):
                 self.go_away()
             self.http2.decay_overhead(1)  # a client that gets responses may also ping, and cancel
             await exchange.send(response)
-        except Exception:  # a bug, which must not affect the other streams
-            log.exception("cannot serve %s %s", headers.head.method, headers.head.path.partition("?")[0])
         finally:
             channel.task = None
             if channel.stream.local_ended:

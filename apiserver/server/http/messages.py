@@ -22,6 +22,7 @@ from apiserver.errors import StatusError
 from apiserver.protocols.web_sockets import WebSocket, upgrade_to_websocket
 from apiserver.server.http.responses import WATCH_BUFFER_BYTES, Response
 from apiserver.server.storage import EncodedLines
+from kvcluster.support.process.tasks import race
 
 LOG_TYPE = "text/plain"
 LOG_PROTOCOLS = ("", "binary.k8s.io", "base64.binary.k8s.io")
@@ -48,16 +49,8 @@ async def send_messages(
         socket = await upgrade_to_websocket(incoming, protocol)
         is_base64 = protocol == LOG_PROTOCOLS[-1]
         messages = _MessageSink(socket, response.headers["Content-Type"], count_written, is_base64=is_base64)
-        tasks = asyncio.ensure_future(messages.send(response)), asyncio.ensure_future(_ignore_messages(socket))
-        try:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for task in tasks:
-                task.cancel()
-            results = await asyncio.gather(*tasks, return_exceptions=True)
-        for error in results:
-            if isinstance(error, Exception) and not isinstance(error, ConnectionError):
-                raise error
+        with suppress(ConnectionError):
+            await race(messages.send(response), _ignore_messages(socket), expected=(StatusError,))
         await socket.close()
         return socket.response
     finally:

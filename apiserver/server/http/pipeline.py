@@ -51,7 +51,7 @@ from apiserver.server.http.responses import Response, error_response, indented, 
 from apiserver.server.http.routes import check_accept, check_media_types, find_handler, find_target
 from apiserver.server.http.startup import check_installed, without_custom_resources
 from apiserver.server.registry import Registry, set_write_author
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 
 Serve = Callable[[Request], Awaitable[Response]]
 Extension = Callable[[Request, Serve], Awaitable[Response | None]]
@@ -115,9 +115,8 @@ class Pipeline:
         self.registry = registry
         self._handlers = handlers
         self._address = address
-        self._health = HealthChecks(check_store)
-        # keyed by the future that the client awaits
-        self._writes: dict[asyncio.Future[Response], asyncio.Task[None]] = {}
+        self._health = HealthChecks(check_store, lambda: registry.has_failed)
+        self._writes = Tasks(on_failure=lambda _: None)  # however `_write` ends, its client gets a response
         self._is_draining = False
         self._routed: Catalog | None = None  # the catalog that `_routes` is for
         self._routes: dict[tuple[str | bool, ...], tuple[Resource, Handler, dict[Variant, Series]]] = {}
@@ -173,7 +172,7 @@ class Pipeline:
         result: asyncio.Future[Response] = loop.create_future()
         timeout_s = write_timeout_s(request)
         deadline = Deadline(timeout_s)
-        self._writes[result] = asyncio.create_task(self._write(request, seat, deadline, result))
+        self._writes.start(self._write(request, seat, deadline, result), "write request")
         timer = loop.call_later(timeout_s, _time_out_write, request, deadline, result)
         try:
             return await result  # works like asyncio.shield, at half the cost
@@ -199,7 +198,6 @@ class Pipeline:
             else:
                 result.set_result(response)
         finally:
-            del self._writes[result]
             if not result.done():
                 deadline.cancel()  # for the threads that still work on it
                 result.set_result(_abort_write())
@@ -208,8 +206,8 @@ class Pipeline:
         """Waits up to `grace_s` seconds for the writes in flight, then aborts them and all later ones with 503."""
         self._is_draining = True
         if self._writes:
-            _, late = await asyncio.wait(self._writes.values(), timeout=grace_s)
-            await cancel_tasks(late)
+            await asyncio.wait(list(self._writes), timeout=grace_s)
+            await self._writes.stop()
 
     async def _dispatch(self, request: Request, seat: Seat) -> Response:
         """Serves an authorized request, and then releases its `seat` in the max-in-flight limiter."""

@@ -10,7 +10,6 @@ Upstream: apiserver/pkg/endpoints/handlers/responsewriters.
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
 from collections.abc import AsyncIterator, Iterable, Mapping, MutableMapping, Sequence
 from typing import Any, NamedTuple, Protocol
@@ -81,9 +80,8 @@ from apiserver.server.storage import (
 )
 from kvcluster.errors import ConnectionLostError, EtcdError
 from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.timing import unpatched
-
-log = logging.getLogger(__name__)
 
 WATCH_BUFFER_BYTES = 4 * 1024 * 1024
 """The size of the write buffer above which a watch is terminated.
@@ -645,7 +643,7 @@ def error_response(error: Exception, accept: str = "") -> Response:
         return status_response(service_unavailable(f"the store cannot be reached: {error}"), accept)
     if isinstance(error, orjson.JSONEncodeError) and "Recursion limit" in str(error):
         return status_response(bad_request("the object is nested too deeply"), accept)
-    log.exception("a request failed", exc_info=error)
+    report_bug("request", error)
     return status_response(internal_error(f"{type(error).__name__}: {error}"), accept)
 
 

@@ -23,6 +23,7 @@ from apiserver.server.http.sandbox import sandbox_headers
 from apiserver.server.http.tunnels import upgraded_response
 from apiserver.server.storage import EncodedLines
 from apiserver.server.upstreams import Upstream, open_session, upgrade
+from kvcluster.support.process.tasks import Tasks
 
 Headers = Sequence[tuple[str, str]]
 
@@ -63,7 +64,6 @@ class ProxiedBody:
         self._ends_if_broken = ends_if_broken
         self._is_broken = False
         self._closing: asyncio.Future[None] | None = None
-        self._next: asyncio.Future[bytes] | None = None
         self._pump: asyncio.Task[None] | None = None
         self._sink: StreamSink | None = None
 
@@ -71,15 +71,12 @@ class ProxiedBody:
         """Reads the next chunk. Returns b"" at EOF or if the connection is broken, and None on timeout."""
         if self._is_broken:
             return b""
-        if self._next is None:
-            self._next = asyncio.ensure_future(self._response.content.readany())
-        await asyncio.wait({self._next}, timeout=timeout_s)
-        if not self._next.done():
-            return None
-        done, self._next = self._next, None
         try:
-            return done.result()
+            async with asyncio.timeout(timeout_s) as timeout:
+                return await self._response.content.readany()
         except (aiohttp.ClientError, OSError):
+            if timeout.expired():
+                return None
             self._is_broken = True
             return b""
 
@@ -90,7 +87,11 @@ class ProxiedBody:
     def attach(self, sink: StreamSink) -> None:
         self._sink = sink
         if self._pump is None:
-            self._pump = asyncio.ensure_future(self._push())
+            self._pump = Tasks(on_failure=self._abort, expected=(OSError,)).start(self._push(), "proxying a response")
+
+    def _abort(self, error: Exception) -> None:
+        if self._sink is not None:
+            self._sink.abort()
 
     async def _push(self) -> None:
         assert self._sink is not None
@@ -112,17 +113,9 @@ class ProxiedBody:
     def close(self) -> None:
         self._response.close()
         if self._closing is None:
-            self._closing = asyncio.ensure_future(self._session.close())
-        for task in (self._next, self._pump):
-            if task is not None and task is not _current_task():
-                task.cancel()
-
-
-def _current_task() -> asyncio.Task[object] | None:
-    try:
-        return asyncio.current_task()
-    except RuntimeError:
-        return None  # no loop is running any more
+            self._closing = Tasks(on_failure=self._abort).start(self._session.close(), "closing a proxied response")
+        if self._pump is not None and self._pump is not asyncio.current_task(self._pump.get_loop()):
+            self._pump.cancel()
 
 
 async def forward(

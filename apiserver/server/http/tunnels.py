@@ -18,6 +18,7 @@ from apiserver.protocols.upgrading import BUFFER_BYTES, upgrade_and_proxy
 from apiserver.server.http.responses import BodyStream, Response, StreamSink, Tunnel
 from apiserver.server.http.watching import read_stream
 from apiserver.server.storage import EncodedLines
+from kvcluster.support.process.tasks import Tasks
 
 # The frames of a WebSocket server (RFC 6455 5.2) have no mask. The low bits of the first byte are the opcode.
 _OPCODE_BITS = 0x0F
@@ -47,7 +48,11 @@ class TunnelBody:
     def attach(self, sink: StreamSink) -> None:
         self._sink = sink
         if self._pump is None:
-            self._pump = asyncio.ensure_future(self._push())
+            self._pump = Tasks(on_failure=self._abort, expected=(OSError,)).start(self._push(), "tunnel")
+
+    def _abort(self, error: Exception) -> None:
+        assert self._sink is not None
+        self._sink.abort()
 
     async def _push(self) -> None:
         assert self._sink is not None

@@ -52,6 +52,7 @@ from apiserver.server.storage import (
     end_of_chunk,
     join_lines,
 )
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 from kvcluster.support.timing.virtual_clock import find_period_clocks
@@ -153,7 +154,12 @@ class WatchBodyStream:
         if self.subscriber.send_backlog(sink.deliver):
             self.subscriber.attach(sink.deliver, self._finish)
         else:
-            self._backlog_task = asyncio.create_task(self._send_backlog(), name="backlog of a watch")
+            owner = Tasks(on_failure=self._abort, expected=(OSError,))
+            self._backlog_task = owner.start(self._send_backlog(), "backlog of a watch")
+
+    def _abort(self, error: Exception) -> None:
+        assert self._sink is not None
+        self._sink.abort()
 
     async def _send_backlog(self) -> None:
         """Sends the rest of a backlog of several chunks, at the client's pace."""

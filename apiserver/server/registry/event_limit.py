@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 from operator import attrgetter
 
+from apiserver.errors import StatusError
 from apiserver.server.registry.registry import Registry
 from apiserver.server.storage import Stored
 from kvcluster.client import Client, Compare, DeleteOp, TxnOp
@@ -49,5 +50,5 @@ async def enforce_limit_periodically(registry: Registry, kv: Client, limit: int)
         await unpatched.sleep(CHECK_S)
         try:
             await delete_oldest(registry, kv, limit)
-        except STORE_ERRORS as error:
+        except (StatusError, *STORE_ERRORS) as error:
             log.warning("deleting old events: %s", error)

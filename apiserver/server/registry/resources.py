@@ -61,6 +61,7 @@ class ServedResources:
         self._stores: dict[str, ObjectStore] = {}
         self._caches: dict[str, WatchCache] = {}
         self._is_stopped = False
+        self._has_failed = False
         self.call_webhook: Call | None = None
         """The function that calls conversion webhooks."""
         self.catalog = catalog
@@ -111,6 +112,14 @@ class ServedResources:
             await cache.stop()
         await self._store_watch.stop()
         clear_interned()
+
+    def mark_failed(self, error: Exception) -> None:
+        """Makes the health checks fail from now on. It is the `on_failure` of the tasks that the server needs."""
+        self._has_failed = True
+
+    @property
+    def has_failed(self) -> bool:
+        return self._has_failed or self._store_watch.has_failed
 
     def store(self, resource: Resource) -> ObjectStore:
         """Returns the store of a resource. Raises NotFound if the catalog no longer has it."""

@@ -29,7 +29,7 @@ from kvcluster.client import Client, Event, Watcher, prefix_end
 from kvcluster.errors import CompactedError
 from kvcluster.support.encoding.packed import GroupCompressor, Packed
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -82,6 +82,7 @@ class StoreWatch:
     Attributes:
         generation: The number of times that the watch was opened.
         revision: The revision up to which the receivers have every change.
+        has_failed: Whether a bug has ended the watch for good.
     """
 
     def __init__(self, kv: Client, on_unclaimed: Callable[[bytes], Receiver | None] = lambda _: None) -> None:
@@ -101,7 +102,9 @@ class StoreWatch:
         """Is called when the watch is lost, after which `on_events` may miss changes."""
         self._receivers: dict[bytes, Receiver] = {}
         self._opened = asyncio.Event()
-        self._task: asyncio.Task[None] | None = None
+        self._tasks = Tasks(on_failure=self._fail)
+        self._queries = Tasks(on_failure=lambda _: None, expected=STORE_ERRORS)  # `newest_revision` raises the error
+        self.has_failed = False
         self._is_stopped = False
         self._watcher: Watcher | None = None
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
@@ -114,7 +117,6 @@ class StoreWatch:
         self._has_exact_progress = False
         self._progress_timer: asyncio.TimerHandle | None = None
         self._progress_task: asyncio.Task[None] | None = None
-        self._closing: asyncio.Task[None] | None = None
 
     # ---- lifecycle ----
 
@@ -122,9 +124,18 @@ class StoreWatch:
         """Opens the watch. Waits until the store is available. Raises ServiceUnavailable after `stop`."""
         if self._is_stopped:  # a read woken by `stop` must not reopen the watch
             raise service_unavailable("the server is shutting down")
-        if self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._run(), name="store watch")
-        await self._opened.wait()
+        if not self.has_failed:
+            if not self._tasks:
+                self._tasks.keep_running(self._run, "store watch")
+            await self._opened.wait()
+        if self.has_failed:
+            raise service_unavailable("the watch of the store failed")
+
+    def _fail(self, error: Exception) -> None:
+        self.has_failed = True
+        self._tasks.cancel()
+        self._opened.set()  # wakes the callers of `start`
+        self._reset()
 
     @property
     def is_open(self) -> bool:
@@ -132,11 +143,10 @@ class StoreWatch:
 
     async def stop(self) -> None:
         """Stops the watch. Idempotent."""
-        await cancel_tasks(
-            task for task in (self._task, self._next_request, self._progress_task, self._closing) if task
-        )
-        self._task = self._next_request = None
         self._is_stopped = True
+        await self._tasks.stop()
+        await self._queries.stop()
+        self._next_request = None
         self._opened.clear()
         self._cancel_progress_timer()
         self._wake_waiters()
@@ -162,7 +172,8 @@ class StoreWatch:
             except STORE_ERRORS as error:
                 log.warning("watching the store: %s", error)
             except Exception:
-                log.exception("watching the store")
+                self._reset()  # no cache may serve stale objects until the restart
+                raise
             self._reset()
             if self.generation == generation:  # the watch could not even be opened
                 await unpatched.sleep(RETRY_S)
@@ -253,10 +264,8 @@ class StoreWatch:
         """
         if self._pending_query is not None:
             if self._next_request is None:
-                self._next_request = asyncio.get_running_loop().create_task(
-                    self._query_revision_after(self._pending_query)
-                )
-                self._next_request.add_done_callback(_retrieve_exception)
+                query = self._query_revision_after(self._pending_query)
+                self._next_request = self._queries.start(query, "reading the store's revision")
                 done = self._next_request_done = asyncio.Event()
                 self._next_request.add_done_callback(lambda _: done.set())
             response = self._next_request
@@ -289,7 +298,7 @@ class StoreWatch:
         if self.is_open and self.revision >= known and self._watcher is not None:
             log.warning("the store is at revision %d and was at %d", revision, known)
             self._reset()
-            self._closing = asyncio.get_running_loop().create_task(self._watcher.close())  # `_run` reopens it
+            self._tasks.start(self._watcher.close(), "closing the store watch")  # `_run` reopens it
 
     async def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
         """Waits until the receivers have every change up to `revision`. Returns False after the timeout."""
@@ -343,7 +352,9 @@ class StoreWatch:
         loop = asyncio.get_running_loop()
         self._progress_timer = loop.call_later(PROGRESS_INTERVAL_S, self._on_progress_timer)
         if self._watcher is not None and (self._progress_task is None or self._progress_task.done()):
-            self._progress_task = loop.create_task(self._request_progress(self._watcher))
+            self._progress_task = self._tasks.keep_running(
+                partial(self._request_progress, self._watcher), "requesting progress"
+            )
 
     async def _request_progress(self, watcher: Watcher) -> None:
         try:
@@ -359,12 +370,6 @@ class StoreWatch:
 
 def _share(share_packed: Callable[[bytes, int, bytes, Packed], None], stored: Stored, packed: Packed) -> None:
     share_packed(stored.key, stored.revision, stored.value, packed)
-
-
-def _retrieve_exception(task: asyncio.Task[int]) -> None:
-    """Retrieves the error of a request whose callers were all cancelled, so that asyncio does not log it."""
-    if not task.cancelled():
-        task.exception()
 
 
 def is_progress_exact(version: str) -> bool:

@@ -35,7 +35,7 @@ from typing import NamedTuple
 
 from sortedcontainers import SortedList
 
-from apiserver.errors import expired, service_unavailable, too_large_resource_version
+from apiserver.errors import StatusError, expired, service_unavailable, too_large_resource_version
 from apiserver.objects.meta import Object
 from apiserver.server.storage import indexes
 from apiserver.server.storage.changes import Accepts, CacheEvent
@@ -54,7 +54,8 @@ from apiserver.server.storage.watches import (
 )
 from kvcluster.client import Event, KeyValue, prefix_end
 from kvcluster.errors import CompactedError
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing import unpatched
 
 WAIT_S = 3.0
@@ -160,7 +161,8 @@ class WatchCache:
         """Fills the cache if it is not filled yet. Raises store errors, and ServiceUnavailable after `stop`."""
         while not self.is_listed:
             if self._listing is None:
-                self._listing = asyncio.create_task(self._list(), name=f"listing {self.store.prefix}")
+                owner = Tasks(on_failure=lambda _: None, expected=(StatusError, *STORE_ERRORS))  # raised below
+                self._listing = owner.start(self._list(), f"listing {self.store.prefix}")
                 self._listing.add_done_callback(self._on_listing_done)
             listing = self._listing
             # All readers share one listing. Unlike `await listing`, this does not cancel it if one of them is
@@ -173,8 +175,6 @@ class WatchCache:
     def _on_listing_done(self, task: asyncio.Task[None]) -> None:
         if self._listing is task:
             self._listing = None
-        if not task.cancelled():
-            task.exception()  # raised in `start`, unless all callers were cancelled
 
     async def stop(self) -> None:
         """Closes every watch."""

@@ -105,11 +105,12 @@ REJECTED: dict[str, str] = {
 REMOVED = (
     "enable-v2", "enable-v2v3", "experimental-enable-v2v3", "enable-lease-checkpoint",
     "experimental-enable-lease-checkpoint", "experimental-enable-distributed-tracing",
-    "debug", "log-output", "log-package-levels", "ca-file", "peer-ca-file",
+    "debug", "log-output", "log-package-levels",
 )  # fmt: skip
 """Settings of older versions of etcd, by their full names, besides those in IGNORED.
 
 `discovery` and `proxy` were removed too. They stay errors, because a member that ignored them would found a cluster of its own.
+Nor is `ca-file` listed, because a member that ignored it would serve without mTLS.
 """
 
 _REJECTED_GATES = {"LeaseCheckpoint": "enable-lease-checkpoint"}

@@ -8,6 +8,8 @@ import pytest
 
 from tests.simulation import CatchUp, SnapshotCount, Violation
 
+pytestmark = pytest.mark.logs_errors("the disk is full", "cannot be written")
+
 
 def find_problem(member: Callable[[int], int], newest: Callable[[int], int] = lambda now: now) -> str | None:
     """Runs the check for 200 steps, with revisions as functions of the time. Returns None if it passes."""

@@ -18,6 +18,8 @@ from tests.simulation.mistakes import Administrator, MistakeReport, Outcome, mac
 from tests.simulation.mistakes.machine import Flags
 from tests.simulation.mistakes.site import Site, build_url
 
+pytestmark = pytest.mark.logs_errors("the disk is full", "cannot be written")
+
 STEPS = 600
 SEEDS_PER_TEST = 4
 MAX_SEEDS = 200

@@ -22,6 +22,8 @@ from kvcluster.watch import WatchHub
 from tests.repetitions import integration_after
 from tests.simulation import RESTARTS, Simulation, draw_options
 
+pytestmark = pytest.mark.logs_errors("the disk is full", "cannot be written")
+
 MAX_SEEDS = 200
 
 

@@ -27,6 +27,8 @@ from tests.simulation import (
 )
 from tests.simulation.__main__ import main
 
+pytestmark = pytest.mark.logs_errors("the disk is full", "cannot be written")
+
 SEEDS, SLOW_SEEDS = 30, 600
 """How many seeds `make test` and `make integration` run together, and `make slow` after them."""
 STEPS = 600

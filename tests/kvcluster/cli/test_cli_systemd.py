@@ -36,6 +36,7 @@ def systemd(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
 
 
 @pytest.mark.parametrize("name", ["/nowhere", "@nowhere", "/" + "x" * 200, "vsock:2:1234"])
+@pytest.mark.logs_errors("failed to notify systemd")
 def test_failure_to_notify_is_logged(name: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture):
     monkeypatch.setenv("NOTIFY_SOCKET", name)
     notify_ready()

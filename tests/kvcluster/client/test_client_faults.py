@@ -248,6 +248,7 @@ async def test_watch_moves_away_from_a_member_without_a_leader():
             assert await take_values(watcher, 2) == [1, 2]
 
 
+@pytest.mark.logs_errors("cannot be decoded")
 async def test_watch_is_resumed_after_an_invalid_response(monkeypatch: pytest.MonkeyPatch):
     async with AsyncCluster() as cluster, await connect(await cluster.listen()) as client:
         watcher = await client.watch(b"a")

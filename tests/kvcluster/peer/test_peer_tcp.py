@@ -427,6 +427,7 @@ async def test_invalid_data_closes_only_its_own_connection(net: Net, data: bytes
 
 
 @pytest.mark.parametrize("error", [ValueError("no sense"), RuntimeError("two leaders in a term")])
+@pytest.mark.logs_errors("two leaders in a term")
 async def test_an_error_while_handling_a_message_closes_only_its_connection(net: Net, error: Exception):
     one, two = await net.start(1), await net.start(2)
     await exchange(two, one, append(2, 1))
@@ -503,6 +504,7 @@ async def test_messages_to_a_member_that_does_not_read_are_dropped(net: Net):
     silent_server.close()
 
 
+@pytest.mark.logs_errors("too large")
 async def test_a_message_above_the_size_limit_is_dropped(net: Net):
     net.limits = net.limits._replace(max_message_bytes=1000)
     one, two = await net.start(1), await net.start(2)

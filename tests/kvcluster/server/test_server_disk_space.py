@@ -20,6 +20,8 @@ from tests.ports import free_ports
 
 from .conftest import StartServer
 
+pytestmark = pytest.mark.logs_errors("the disk is full", "cannot be written")
+
 VALUE = bytes(30_000)
 
 

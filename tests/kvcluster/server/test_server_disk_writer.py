@@ -22,6 +22,8 @@ from kvcluster.raft import Entry, EntryType, Message, MessageType
 from kvcluster.server import ClientListener, Driver
 from kvcluster.wal import DirFiles, DiskStorage
 
+pytestmark = pytest.mark.logs_errors("the disk is full", "cannot be written")
+
 
 class Disk(DirFiles):
     """A directory on a disk with `free_bytes` left. `on_sync` is called before each fsync of the log."""

@@ -115,6 +115,7 @@ async def test_responses_are_written_before_background_work(driver: Driver):
     assert calls == ["flush", "background work"]
 
 
+@pytest.mark.logs_errors("the handler is closed")
 async def test_connection_that_fails_to_write_is_aborted(driver: Driver):
     """The other connections are still written."""
     broken, good = Connection([], RuntimeError("the handler is closed")), Connection([])
@@ -160,6 +161,7 @@ async def test_stop_fails_pending_and_later_requests(driver: Driver):
 
 
 @pytest.mark.parametrize("is_read", [False, True])
+@pytest.mark.logs_errors("ZeroDivisionError")
 async def test_callback_that_raises_fails_only_its_own_request(
     driver: Driver, caplog: pytest.LogCaptureFixture, is_read: bool
 ):
@@ -183,6 +185,7 @@ async def test_callback_that_raises_fails_only_its_own_request(
 
 
 @pytest.mark.pure
+@pytest.mark.logs_errors("ZeroDivisionError", "stopping after a fatal error")
 async def test_member_that_raises_is_stopped(
     driver: Driver, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ):

@@ -293,6 +293,7 @@ async def test_a_call_that_waits_for_a_thread_ends_at_the_stop():
         await busy
 
 
+@pytest.mark.logs_errors("permanently removed")
 async def test_a_removed_member_stops_by_itself(tmp_path: Path, stack: AsyncExitStack):
     # No election is wanted, and the first member campaigns without waiting for the timeout.
     configs = build_cluster(tmp_path, strict_reconfig_check=False, election_timeout=5000)
@@ -312,6 +313,7 @@ async def test_a_removed_member_stops_by_itself(tmp_path: Path, stack: AsyncExit
         pass  # the port is free
 
 
+@pytest.mark.logs_errors("the disk is broken")
 async def test_a_member_whose_disk_fails_stops_by_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     def fail(descriptor: int) -> None:
         raise OSError("the disk is broken")

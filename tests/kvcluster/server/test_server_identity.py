@@ -22,6 +22,8 @@ from tests.ports import free_ports
 
 from .conftest import build_member_config
 
+pytestmark = pytest.mark.logs_errors("the server stops: .*(has lost its log|the voters reject|permanently removed)")
+
 
 class Administrator:
     """Runs the members a, b and c, and perhaps a member d, each with its own data directory."""

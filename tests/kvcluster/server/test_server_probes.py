@@ -117,6 +117,7 @@ async def test_an_idle_connection_is_closed_and_released(server: MemberServer):
     [(b"GET /metrics HTTP/1.0\r\n\r\n", b"HTTP/1.0 500 Internal Server Error"), (PUT, b"")],
     ids=["probe", "hand-over"],
 )
+@pytest.mark.logs_errors("too many open files")
 async def test_an_unexpected_error_is_logged(
     server: MemberServer, monkeypatch, caplog, sent: bytes, status_line: bytes
 ):

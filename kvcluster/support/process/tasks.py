@@ -236,6 +236,13 @@ class Nursery:
             await asyncio.wait(awaited)
 
 
+async def run_all(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> list[T]:
+    """Like `asyncio.gather`, but the first error cancels the other coroutines. `expected` is as for a `Nursery`."""
+    async with Nursery(expected=expected) as nursery:
+        tasks = [nursery.start(work, work.__qualname__) for work in works]
+    return [_read_result(task) for task in tasks]
+
+
 async def race(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> T:
     """Returns the result of the coroutine that ends first, or raises its error. The others are cancelled and awaited.
 

@@ -26,6 +26,7 @@ from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.result import Result
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workers import STOP_S, BenchRun, OnProgress, Worker
+from kvcluster.bench.workload import make_tasks
 from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import ConfigError
 from kvcluster.support.predicates import check_callback
@@ -87,16 +88,16 @@ def _task(plan: Plan, run: str, index: int) -> tuple[str, Any]:
 class _DaskWorker(Worker):
     """The coordinator's handle of a worker on Dask. `messages` is the worker's input queue."""
 
-    def __init__(self, messages: Any) -> None:
+    def __init__(self, messages: Any, tasks: Tasks) -> None:
         super().__init__()
         self.address = ""
         """The address of the Dask worker that runs the task, once the task has started."""
         self._messages = messages
         self._send_lock = asyncio.Lock()
-        self._tasks = Tasks()
+        self._tasks = tasks
 
     def send(self, kind: str, data: Any = None) -> None:
-        self._tasks.start(self._send([kind, data]))
+        self._tasks.start(self._send([kind, data]), "message to a worker")
 
     async def _send(self, message: list[Any]) -> None:
         async with self._send_lock:  # keeps the messages in order
@@ -137,18 +138,18 @@ async def run_on_dask(
         plan = await stack.enter_async_context(prepared(await target_leader(plan)))
         name = f"kvcluster-bench-{uuid.uuid4().hex}"
         messages = await Queue(f"{name}-out", client=client)
-        workers = [
-            _DaskWorker(await Queue(f"{name}-in-{index}", client=client)) for index in range(count_processes(plan))
-        ]
         run = BenchRun(plan, on_progress, stop, lead_s=LEAD_S)
-        listener = asyncio.create_task(_listen(run, messages, workers))
-        monitor = asyncio.create_task(_report_lost_workers(client, run, workers))
-        finish_tasks = [
-            asyncio.create_task(_finish(run, worker, client.submit(
-                _task, _with_absolute_paths(plan), name, index, key=f"{name}-{index}", pure=False, retries=0
-            )))
-            for index, worker in enumerate(workers)
-        ]  # fmt: skip
+        tasks = make_tasks(run.interrupt)
+        stack.push_async_callback(tasks.stop)
+        queues = [await Queue(f"{name}-in-{index}", client=client) for index in range(count_processes(plan))]
+        workers = [_DaskWorker(queue, tasks) for queue in queues]
+        tasks.start(_listen(run, messages, workers), "messages of the workers")
+        tasks.start(_report_lost_workers(client, run, workers), "liveness of the workers")
+        finish_tasks = []
+        for index, worker in enumerate(workers):
+            key = f"{name}-{index}"
+            submitted = client.submit(_task, _with_absolute_paths(plan), name, index, key=key, pure=False, retries=0)
+            finish_tasks.append(tasks.start(_finish(run, worker, submitted), "result of a worker"))
         try:
             return await run.run_until_done(workers)
         finally:
@@ -157,8 +158,6 @@ async def run_on_dask(
             running = [task for task, worker in zip(finish_tasks, workers, strict=True) if not worker.is_finished]
             if running:
                 await asyncio.wait(running, timeout=STOP_S)  # a task that never got a thread does not finish
-            for task in (listener, monitor, *finish_tasks):
-                task.cancel()
 
 
 async def _wait_for_threads(client: Any, plan: Plan) -> None:
@@ -191,7 +190,10 @@ def _with_absolute_paths(plan: Plan) -> Plan:
 
 async def _listen(run: BenchRun, messages: Any, workers: Sequence[_DaskWorker]) -> None:
     while True:
-        index, kind, data = await messages.get()
+        try:
+            index, kind, data = await messages.get()
+        except OSError:  # the scheduler is gone, which `_report_lost_workers` reports
+            return
         if kind == "started":
             workers[index].address = data
         elif kind == "over":

@@ -18,10 +18,11 @@ from typing import NamedTuple, Self
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.measurements import ServerMetrics, ServerSample
 from kvcluster.bench.plan import Plan
+from kvcluster.bench.workload import make_tasks
 from kvcluster.client import Endpoint, parse_endpoints
 from kvcluster.errors import KvClusterError
 from kvcluster.support.process.dialing import new_tcp_socket
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import run_all
 from kvcluster.support.security.tls import build_grpc_client_context
 
 CPU = "process_cpu_seconds_total"
@@ -59,22 +60,25 @@ class MetricsScraper:
         self._sources = sources
         self._readings: dict[str, list[_Reading]] = {endpoint: [] for endpoint in sources}
         self._errors: dict[str, str] = {}
-        self._tasks: list[asyncio.Task[None]] = []
+        self._failures: list[str] = []
+        self._tasks = make_tasks(self._failures.append)
 
     async def __aenter__(self) -> Self:
         """Reads each server once, which may make it load code, and then keeps reading those that have responded."""
-        await asyncio.gather(*map(self._read, self._sources))
+        await run_all(*map(self._read, self._sources))
         for endpoint, readings in self._readings.items():
             if readings:
-                self._tasks.append(asyncio.create_task(self._keep_reading(endpoint)))
+                self._tasks.start(self._keep_reading(endpoint), "metrics of a server")
         return self
 
     async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        """Reads each server a last time, so that its counters cover the whole run."""
-        await cancel_tasks(self._tasks)
+        """Reads each server a last time, so that its counters cover the whole run. Raises LoadError if a task failed."""
+        await self._tasks.stop()
         if error_type is None:
+            if self._failures:
+                raise LoadError(self._failures[0])
             responsive = [endpoint for endpoint, readings in self._readings.items() if readings]
-            await asyncio.gather(*map(self._read_last, responsive))
+            await run_all(*map(self._read_last, responsive))
 
     async def _read_last(self, endpoint: str) -> None:
         readings = self._readings[endpoint]

@@ -20,8 +20,9 @@ from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.result import WorkerResult
 from kvcluster.bench.usage import read_waited_s
-from kvcluster.bench.workload import BenchWorkload, WorkerContext, clock_of
+from kvcluster.bench.workload import BenchWorkload, WorkerContext, clock_of, make_tasks
 from kvcluster.bench.workloads import count_processes, import_workload
+from kvcluster.support.process.tasks import Nursery
 
 TICK_S = 1.0
 LAG_SAMPLE_S = 0.02
@@ -50,14 +51,14 @@ async def run_worker(plan: Plan, index: int, channel: WorkerChannel) -> WorkerRe
     context = WorkerContext(plan, index, count_processes(plan), recorder, lambda data: channel.send("broadcast", data))
     workload: BenchWorkload = import_workload(plan.workload).make(context)
     go: asyncio.Future[float] = asyncio.get_running_loop().create_future()
-    # The workers of a watch test exchange messages while they prepare.
-    listener = asyncio.ensure_future(_listen(channel, context, go))
     try:
-        await workload.prepare()
-        channel.send("ready")
-        return await _measure(workload, context, channel, await go)
+        async with Nursery() as nursery:
+            # The workers of a watch test exchange messages while they prepare.
+            nursery.start(_listen(channel, context, go), "messages of the coordinator", is_daemon=True)
+            await workload.prepare()
+            channel.send("ready")
+            return await _measure(workload, context, channel, await go)
     finally:
-        listener.cancel()
         await workload.close()
 
 
@@ -126,28 +127,25 @@ async def _measure(
     await asyncio.sleep(max(start_s - context.now(), 0))
     meter = GeneratorMeter(context)
     meter.begin()
-    timer_task: asyncio.Future[None] | None = None
+    tasks = make_tasks(context.interrupt)
 
     def begin_measurement() -> None:
-        nonlocal timer_task
         meter.begin()
         workload.begin()
         channel.send("measuring")
-        timer_task = asyncio.ensure_future(_run_timer(workload, context, channel, meter.begun_s))
+        tasks.start(_run_timer(workload, context, channel, meter.begun_s), "timer of the measurement")
 
     context.begin_measurement = begin_measurement
     if not plan.warm_up_s:
         begin_measurement()
     elif workload.is_timed:
-        timer_task = asyncio.ensure_future(_call_after(plan.warm_up_s, begin_measurement))
-    sampler_task = asyncio.ensure_future(meter.sample_lag())
+        tasks.start(_call_after(plan.warm_up_s, begin_measurement), "timer of the warm-up")
+    tasks.start(meter.sample_lag(), "event loop lag")
     try:
         await workload.run()
+        finished_s = context.now()
     finally:
-        if timer_task is not None:
-            timer_task.cancel()
-        sampler_task.cancel()
-    finished_s = context.now()
+        await tasks.stop()
     extra = workload.extra()
     measurements = meter.measurements(finished_s, workload.last_operation_s())
     return WorkerResult(

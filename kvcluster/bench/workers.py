@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime
+import logging
 import math
 import os
 import time
@@ -34,7 +35,7 @@ from kvcluster.bench.result import Result, WorkerResult, build_result
 from kvcluster.bench.server_metrics import MetricsScraper
 from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
-from kvcluster.bench.workload import clock_of
+from kvcluster.bench.workload import clock_of, make_tasks
 from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import KvClusterError
 from kvcluster.support.predicates import check_callback
@@ -42,6 +43,8 @@ from kvcluster.support.process.event_loop import new_fastest_loop
 from kvcluster.support.process.gc_tuning import GcTuner
 from kvcluster.support.process.pool import Connection, WorkerPool, WorkerProcess
 from kvcluster.version import build_version
+
+log = logging.getLogger(__name__)
 
 PREPARE_S = 120.0
 """The timeout for the slowest worker to connect and write its keys, per million keys.
@@ -178,6 +181,7 @@ class BenchRun:
         self._failure: str | None = None
         self._interrupted: str | None = None
         self._has_lost_worker = False
+        self._tasks = make_tasks(self.interrupt)
         self._workers: Sequence[Worker] = ()
         self._usage: CpuUsage | None = None
         self._measuring_since_s = math.inf
@@ -189,16 +193,20 @@ class BenchRun:
         If the workers run on this host, the result describes the host and the servers in plan.server_pids.
         """
         self._workers = workers
-        stopper = asyncio.ensure_future(self._fail_on_stop())
+        self._tasks.start(self._fail_on_stop(), "stop of the run")
         try:
             return await self._run()
         finally:
-            stopper.cancel()
+            await self._tasks.stop()
+
+    def interrupt(self, reason: str) -> None:
+        """Ends the run early. The result has the reason; before the start, `run_until_done` raises it as a LoadError."""
+        self._failure = reason
+        self._changed.set()
 
     async def _fail_on_stop(self) -> None:
         await self._stop.wait()
-        self._failure = STOPPED_BY_USER
-        self._changed.set()
+        self.interrupt(STOPPED_BY_USER)
 
     async def _run(self) -> Result:
         plan = self._plan
@@ -234,7 +242,7 @@ class BenchRun:
         start_s = clock_of(self._plan)() + self._lead_s
         for worker in self._workers:
             worker.send("go", start_s)
-        ticker = asyncio.ensure_future(self._tick(time.monotonic() + self._lead_s))
+        ticker = self._tasks.start(self._tick(time.monotonic() + self._lead_s), "progress")
         try:
             await self._wait_until(self._all_finished)
             if self._failure is not None:  # the last worker to finish was the one that failed
@@ -286,7 +294,11 @@ class BenchRun:
             reports = [worker.progress for worker in self._workers if worker.progress]
             totals = {name: sum(report[name] for report in reports) for name in ("operations", "errors", "rate")}
             is_warming_up = bool(self._plan.warm_up_s) and not reports
-            self._on_progress(BenchProgress(time.monotonic() - start_s, **totals, is_warming_up=is_warming_up))
+            try:
+                self._on_progress(BenchProgress(time.monotonic() - start_s, **totals, is_warming_up=is_warming_up))
+            except Exception:  # the caller's display does not affect the measurement
+                log.exception("on_progress failed, and is not called again")
+                self._on_progress = lambda progress: None
 
     def on_message(self, worker: Worker, kind: str, data: Any) -> None:
         """Handles a worker's message: a kind from WorkerChannel.send, or the final "result".

@@ -30,6 +30,7 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import format_time
 from apiserver.server.interception import Stored, WatchCache, encode_value, parse_selection
 from kvcluster.bench import STOPPED_BY_USER, LoadError, PlanError
+from kvcluster.support.process.tasks import run_all
 
 if TYPE_CHECKING:
     from apiserver.testing.access import LocalBackend
@@ -243,7 +244,7 @@ class Copies:
             if stop is not None and stop.is_set():
                 raise LoadError(STOPPED_BY_USER)
             indexes = range(start, min(start + CREATE_BATCH, self.count))
-            results = await asyncio.gather(*(kv.put_if(*self._build_copy(index), mod_revision=0) for index in indexes))
+            results = await run_all(*(kv.put_if(*self._build_copy(index), mod_revision=0) for index in indexes))
             for index, result in zip(indexes, results, strict=True):
                 if not result.succeeded:
                     name = self.name_of(index)
@@ -285,7 +286,7 @@ class Copies:
         self.drop_decoded(self._last_changed)  # their events have been encoded by now
         self._last_changed = [turn.copy for turn in turns]
         written_s = perf_counter()
-        written = await asyncio.gather(*(self._change_one(turn, written_s) for turn in turns))
+        written = await run_all(*(self._change_one(turn, written_s) for turn in turns))
         return sorted(written, key=lambda each: each.revision)
 
     def drop_decoded(self, indexes: Iterable[int]) -> None:

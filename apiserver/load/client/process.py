@@ -22,7 +22,8 @@ from apiserver.testing.operator.redaction import read_hidden_values, redact
 from apiserver.testing.operator.samples import ProcessUsage
 from apiserver.testing.operator.supervisor import Supervisor
 from kvcluster.bench import STOPPED_BY_USER, Incident, LoadError, Pacer, Plan, read_waited_s
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.failed_checks import FailedChecks
+from kvcluster.support.process.tasks import Tasks
 
 if TYPE_CHECKING:
     from apiserver.testing.access import LocalBackend
@@ -57,7 +58,8 @@ class ClientProcess:
         self._scraper = QueueScraper(supervisor.pod, load.metrics_url)
         self._started_s = perf_counter()
         self._start_revision = copies.cache.revision if copies.is_admitted else 0
-        self._tasks: list[asyncio.Task[None]] = []
+        self._bugs = FailedChecks()
+        self._tasks = Tasks(self._bugs.record)
         self._first_request: FirstRequest | None = None
         self._watches = WatchFollower(supervisor, copies, self._note_first_request)
         cluster.fault_injector.inspector = self._watches
@@ -69,14 +71,15 @@ class ClientProcess:
 
     async def start(self) -> None:
         """Starts the process. Raises OperatorStartError."""
+        self._bugs.collect_bugs()  # also those of the cluster, for which the client must be neither blamed nor passed
         await self._supervisor.start()
         if self._load.metrics_url:
-            self._tasks.append(asyncio.create_task(self._scraper.run(), name="the client's metrics"))
+            self._tasks.start(self._scraper.run(), "metrics of the client")
 
     async def kill(self) -> None:
         self._cluster.fault_injector.inspector = None
         self._observer.close()
-        await cancel_tasks(self._tasks)
+        await self._tasks.stop()
         await self._supervisor.kill()
 
     async def wait_for(self, goal: Phase) -> None:
@@ -200,6 +203,7 @@ class ClientProcess:
         # The supervisor keeps every request for the failure report of a test. Here there may be millions.
         self._supervisor.requests.clear()
         self._supervisor.own_requests.clear()
+        self._bugs.check()
         self.machine.on_sample(sample)
 
     async def _read_dependents(self) -> list[Dependent] | None:

@@ -27,7 +27,7 @@ from apiserver.load.driver.requests import (
 from apiserver.load.driver.servers import MAX_RETRIES, RequestError, Servers
 from kvcluster.bench import LoadError, Readers, Watchers, Writers
 from kvcluster.bench.driver import Deliveries, DriverContext, Read, ReadDone, Watcher, Write, WriteDone
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.bench.workload import make_tasks
 from kvcluster.support.terminal import echo
 
 METADATA_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json"
@@ -62,7 +62,7 @@ class KubernetesDriver:
         self._may_have_written = False
         self._uids: dict[int, str] = {}
         self._lineages: list[tuple[int, int, int]] = []
-        self._tasks = Tasks()
+        self._tasks = make_tasks(context.interrupt)
         self._groups: list[Reflectors] = []
 
     @property
@@ -392,6 +392,6 @@ class KubernetesDriver:
         for group in self._groups:
             group.throttle(0)
             group.disconnect()
-            await cancel_tasks(group.tasks)
-        await cancel_tasks(self._tasks)
+            await group.tasks.stop()
+        await self._tasks.stop()
         self._servers.close()

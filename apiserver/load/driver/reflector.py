@@ -30,7 +30,8 @@ from apiserver.load.driver.requests import Collection
 from apiserver.load.driver.servers import Exchange, RequestError, Servers
 from kvcluster.bench import LoadError, Watchers
 from kvcluster.bench.driver import Batch, Deliveries, DriverContext, Listed, Watcher
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.bench.workload import make_tasks
+from kvcluster.support.process.tasks import run_all
 
 MAX_STARTING = 100
 """The most watchers of a worker that start at the same time, before the test. The others wait, and are not timed meanwhile.
@@ -67,7 +68,7 @@ class Reflectors:
         self.encoding = ENCODINGS[group.encoding]
         self.read_rate: float | None = None
         self.is_before_test = group.connected
-        self.tasks = Tasks()
+        self.tasks = make_tasks(context.interrupt)
         self.recent_reads: dict[int, tuple[bytes, list[Batch]]] = {}
         """Reads of a socket that consisted of whole events, and their batches, by length. Most watchers read the same bytes.
 
@@ -93,7 +94,7 @@ class Reflectors:
             async with slots:
                 await reflector.start(must_relist=self._must_relist)
 
-        await asyncio.gather(*(self.tasks.start(start(reflector)) for reflector in self._reflectors))
+        await run_all(*map(start, self._reflectors))
         self.is_before_test = False
         self._must_relist = False
 
@@ -112,8 +113,7 @@ class Reflectors:
 
     def disconnect(self, *, relist: bool = False) -> None:
         self._must_relist = self._must_relist or relist
-        for task in self.tasks:
-            task.cancel()
+        self.tasks.cancel()
         for reflector in self._reflectors:
             reflector.stop()
         for client in self._clients.values():
@@ -189,7 +189,7 @@ class Reflector:
         """Returns when the first watch is established. Raises LoadError if that is not possible before the test."""
         self._must_sync = self._must_sync or must_relist or not self._watcher.revision
         self._established = asyncio.get_running_loop().create_future()
-        self._shared.tasks.start(self._run()).add_done_callback(self._on_exit)
+        self._shared.tasks.start(self._run(), "watcher").add_done_callback(self._on_exit)
         await self._established
 
     def stop(self) -> None:
@@ -202,9 +202,7 @@ class Reflector:
 
     def _on_exit(self, task: asyncio.Task[None]) -> None:
         error = None if task.cancelled() else task.exception()
-        if error is not None and self._established.done():
-            self._shared.context.interrupt(f"a watcher has crashed: {error!r}")
-        elif error is not None:
+        if error is not None and not self._established.done():
             self._established.set_exception(error)
 
     async def _run(self) -> None:
@@ -221,7 +219,8 @@ class Reflector:
                 is_announced = status in (HTTPStatus.GONE, HTTPStatus.TOO_MANY_REQUESTS)
                 is_overdue = time.monotonic() - began_s > shared.context.plan.timeout_s
                 if shared.is_before_test and not self._established.done() and (is_overdue or not is_announced):
-                    raise LoadError(f"cannot watch {self._collection.path}: {error}") from error
+                    self._established.set_exception(LoadError(f"cannot watch {self._collection.path}: {error}"))
+                    return
                 if not is_announced:
                     shared.context.fail(f"a watcher failed: {error}")
                 if status not in (0, HTTPStatus.TOO_MANY_REQUESTS):

@@ -147,7 +147,7 @@ class ObjectWriter:
         self._tasks = tasks
 
     def write(self, ticket: int, verb: int, key: int, stamp: int, revision: int) -> None:
-        self._tasks.start(self._write(ticket, verb, key, stamp, revision))
+        self._tasks.start(self._write(ticket, verb, key, stamp, revision), "write")
 
     async def _write(self, ticket: int, verb: int, key: int, stamp: int, last_revision: int) -> None:
         try:
@@ -251,7 +251,7 @@ class ObjectReader:
         self._tasks = tasks
 
     def read(self, ticket: int, key: int) -> None:
-        self._tasks.start(self._read(ticket, key))
+        self._tasks.start(self._read(ticket, key), "read")
 
     async def _read(self, ticket: int, key: int) -> None:
         try:

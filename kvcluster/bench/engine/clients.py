@@ -17,8 +17,7 @@ from kvcluster.bench.engine.lists import ListLog
 from kvcluster.bench.engine.phases import PhaseRunner
 from kvcluster.bench.model import DataSet, Readers, Writers
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workload import WorkerContext
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.bench.workload import WorkerContext, make_tasks
 
 MAX_CONFLICTS = 5
 """A write is retried after this many conflicts, and then fails. One conflict is usual for a key that an earlier run has left."""
@@ -58,7 +57,7 @@ class Writer(ABC):
         self.highest_revision = 0
         self.marks: list[tuple[int, int]] = []
         self.leases: list[tuple[int, int, int]] = []
-        self._tasks = Tasks()
+        self._tasks = make_tasks(context.interrupt)
         self.is_preload = False
         self.on_success: Callable[[int], object] | None = None
         self.runner = PhaseRunner(
@@ -75,7 +74,7 @@ class Writer(ABC):
         self._last_stamp = max(preload.stamps, default=0)
 
     async def close(self) -> None:
-        await cancel_tasks(self._tasks)
+        await self._tasks.stop()
 
     @abstractmethod
     def _send(self, due_times_ns: range) -> None: ...
@@ -147,12 +146,12 @@ class LeaseWriter(Writer):
         now_ns = self._context.now_ns()
         for ticket in tickets:
             if not self._puts_left or now_ns > self._usable_until_ns:
-                self._granting = self._tasks.start(self._grant())
+                self._granting = self._tasks.start(self._grant(), "lease grant")
                 self._puts_left = self._settings.keys_per_lease
                 # The other half of the TTL is for the last put to reach the server.
                 self._usable_until_ns = now_ns + self._settings.lease_ttl_s * 10**9 // 2
             self._puts_left -= 1
-            self._tasks.start(self._put(ticket, self._granting))
+            self._tasks.start(self._put(ticket, self._granting), "put with a lease")
 
     async def _grant(self) -> Lease | Failure:
         sent_ns = self._context.now_ns()

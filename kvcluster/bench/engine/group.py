@@ -21,8 +21,7 @@ from kvcluster.bench.engine.history import History, Rules, WriteLog
 from kvcluster.bench.engine.results import GroupReport
 from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, Violation
 from kvcluster.bench.model import Model, Watchers
-from kvcluster.bench.workload import WorkerContext
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.bench.workload import WorkerContext, make_tasks
 
 LINGER_POLLS = 5
 """How many polls the check waits after the last due event, so that it sees an event that is repeated or invented at the end.
@@ -76,7 +75,7 @@ class Group:
         self._is_throttled = False
         self._connecting: asyncio.Task[None] | None = None
         self._catch_ups: list[CatchUp] = []
-        self._tasks = Tasks()
+        self._tasks = make_tasks(context.interrupt)
         self.history: History | None = None
         self._first_violation: Violation | None = None
         self._tally = Tally()
@@ -205,7 +204,7 @@ class Group:
         )
 
     async def close(self) -> None:
-        await cancel_tasks(self._tasks)
+        await self._tasks.stop()
         self._connections.disconnect()
 
     def _throttle(self, read_rate: float | None) -> None:
@@ -222,10 +221,10 @@ class Group:
 
     def _catch_up(self, revision: int) -> None:
         self._catch_ups.append(CatchUp(self._watchers, revision, self._context.now))
-        self._tasks.start(self._catch_ups[-1].follow())
+        self._tasks.start(self._catch_ups[-1].follow(), "catch-up of the watchers")
         if not self._is_connected:
             self._is_connected = True
-            self._connecting = self._tasks.start(self._reconnect())
+            self._connecting = self._tasks.start(self._reconnect(), "reconnection of the watchers")
 
     async def _reconnect(self) -> None:
         try:

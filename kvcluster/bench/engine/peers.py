@@ -6,8 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from kvcluster.bench.workload import WorkerContext
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.bench.workload import WorkerContext, make_tasks
 
 STOP = "stop"
 
@@ -24,7 +23,9 @@ class Peers:
         self._context = context
         self._received: dict[str, list[Any]] = {}
         self._changed = asyncio.Event()
-        self._tasks = [asyncio.ensure_future(self._receive()), asyncio.ensure_future(self._forward_stop())]
+        self._tasks = make_tasks(self._interrupt)
+        self._tasks.start(self._receive(), "messages of the other workers")
+        self._tasks.start(self._forward_stop(), "stop of the other workers")
 
     def send(self, topic: str, data: Any = None) -> None:
         self._context.broadcast([topic, data])
@@ -45,7 +46,11 @@ class Peers:
         return messages
 
     async def close(self) -> None:
-        await cancel_tasks(self._tasks)
+        await self._tasks.stop()
+
+    def _interrupt(self, reason: str) -> None:
+        self._context.interrupt(reason)
+        self.send(STOP)  # the task that failed may be the one that forwards it
 
     def _on_message(self, topic: str, data: Any) -> None:
         if topic in self.handlers:

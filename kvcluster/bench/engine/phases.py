@@ -15,6 +15,7 @@ from kvcluster.bench.backlog import open_loop_duration_s
 from kvcluster.bench.pacer import Pacer
 from kvcluster.bench.recorder import LATENCY_MASKS, Recorder
 from kvcluster.bench.workload import WorkerContext
+from kvcluster.support.process.tasks import race
 
 MAX_IN_FLIGHT = 10_000
 """The open loop's limit on requests in flight. At the limit, due requests are not sent and count as failed.
@@ -90,21 +91,17 @@ class PhaseRunner:
         else:
             self._send_next(self._clients)
 
-        finishing = asyncio.ensure_future(self._finished.wait())
-        stopping = asyncio.ensure_future(context.stop.wait())
         try:
-            while not finishing.done() and not context.stop.is_set():
+            while not self._finished.is_set() and not context.stop.is_set():
                 was_waiting, responses = self.in_flight > 0, self._responses
                 timeout_s = context.plan.timeout_s
-                await asyncio.wait((finishing, stopping), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+                await race(self._finished.wait(), context.stop.wait(), asyncio.sleep(timeout_s))
                 is_silent = was_waiting and self._responses == responses
-                if is_silent and not finishing.done() and not context.stop.is_set():
+                if is_silent and not self._finished.is_set() and not context.stop.is_set():
                     context.interrupt(f"no response for {timeout_s:g} s")
             self.finish()
-            await asyncio.wait((finishing,), timeout=STOP_GRACE_S)
+            await race(self._finished.wait(), asyncio.sleep(STOP_GRACE_S))
         finally:
-            finishing.cancel()
-            stopping.cancel()
             self.finish()
         for _ in range(self.in_flight):
             self.fail(NO_RESPONSE, has_response=False)

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from kvcluster.bench.driver import Driver, DriverContext
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
+from kvcluster.support.process.tasks import Nursery
 
 DRIVERS = {"etcd": "kvcluster.bench.etcd.driver", "kubernetes": "apiserver.load.driver"}
 """The module with `make_driver(context)` for each protocol. It is loaded by name: `kvcluster` never imports `apiserver`."""
@@ -57,11 +58,12 @@ async def prepared(plan: Plan) -> AsyncIterator[Plan]:
         try:
             yield plan
         finally:
-            cleanup = asyncio.ensure_future(driver.clean_up())
-            try:
-                await asyncio.shield(cleanup)
-            except asyncio.CancelledError:
-                await cleanup
-                raise
+            async with Nursery() as nursery:
+                cleanup = nursery.start(driver.clean_up(), "cleanup")
+                try:
+                    await asyncio.shield(cleanup)
+                except asyncio.CancelledError:
+                    await cleanup
+                    raise
     finally:
         await driver.close()

@@ -33,9 +33,8 @@ from kvcluster.bench.measurements import READS, WRITES
 from kvcluster.bench.model import Model, Writers
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workload import BenchWorkload, WorkerContext
-from kvcluster.bench.workloads.unary import wait_any
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.bench.workload import BenchWorkload, WorkerContext, make_tasks
+from kvcluster.support.process.tasks import race
 
 __all__ = ["make", "merge", "processes"]
 
@@ -69,7 +68,7 @@ class ModelWorkload(BenchWorkload):
         self._writer_count = sum(other.is_writer for other in roles)
         writer_index = context.index - (len(roles) - self._writer_count)
         self._peers = Peers(context)
-        self._tasks = Tasks()
+        self._tasks = make_tasks(context.interrupt)
         self._counters: Counter[str] = Counter()
         self._logs: list[WriteLog] = []
         """The writes of all workers, in the preload and in the phases that have ended."""
@@ -207,7 +206,7 @@ class ModelWorkload(BenchWorkload):
         await self._peers.gather(topic, self._context.processes)
 
     async def _run_phase(self, phase: str, *, total: float = math.inf, seconds: float = math.inf) -> None:
-        reading = [self._tasks.start(reader.runner.run(seconds=seconds)) for reader in self._readers]
+        reading = [self._tasks.start(reader.runner.run(seconds=seconds), "readers") for reader in self._readers]
         await asyncio.sleep(0)  # the readers must have started before they are told to finish
         if self._role.is_writer:
             self._peers.send(phase, await self._write(phase, total, seconds))
@@ -276,7 +275,7 @@ class ModelWorkload(BenchWorkload):
         incidents_done = asyncio.Event()
         incidents = None
         if conductor is not None and phase == "measurement":
-            incidents = self._tasks.start(conductor.run(self._role.total, self._revision))
+            incidents = self._tasks.start(conductor.run(self._role.total, self._revision), "incidents")
             incidents.add_done_callback(lambda task: incidents_done.set())
 
         first_ticket = 0
@@ -284,14 +283,12 @@ class ModelWorkload(BenchWorkload):
             first_ticket = len(writer.log.keys)
             await writer.runner.run(total=total, seconds=seconds)
         else:
-            time_is_up = asyncio.Event()
-            asyncio.get_running_loop().call_later(seconds, time_is_up.set)
-            await wait_any(time_is_up, context.stop)
+            await race(asyncio.sleep(seconds), context.stop.wait())
 
         message = self._describe_writes(writer, first_ticket)
 
         if conductor is not None and incidents is not None:
-            await wait_any(incidents_done, context.stop)
+            await race(incidents_done.wait(), context.stop.wait())
             incidents.cancel()
             conductor.check_recovery()
         return {**message, "entry": self._role.entry, "compacted": conductor.compacted if conductor else 0}
@@ -319,7 +316,7 @@ class ModelWorkload(BenchWorkload):
         )
 
     async def close(self) -> None:
-        await cancel_tasks(self._tasks)
+        await self._tasks.stop()
         await self._peers.close()
         if self._group is not None:
             await self._group.close()

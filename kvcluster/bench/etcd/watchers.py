@@ -13,7 +13,8 @@ from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint
 from kvcluster.bench.etcd.stream import StreamContext, WatchStream
 from kvcluster.bench.model import Watchers
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.bench.workload import make_tasks
+from kvcluster.support.process.tasks import run_all
 from kvcluster.wire import CLIENT_LIMITS, Outcome, Pipeline, codes
 
 SLOW_WINDOW_BYTES = 256 * 1024
@@ -57,7 +58,7 @@ class EtcdWatchers:
         self._streams: dict[int, list[WatchStream]] = {}
         self._moved: set[int] = set()
         self._read_rate: float | None = None
-        self._tasks = Tasks()
+        self._tasks = make_tasks(context.interrupt)
         self._confirmed: asyncio.Future[None] | None = None
         """It exists while `connect` waits for the confirmations."""
 
@@ -71,14 +72,12 @@ class EtcdWatchers:
 
         self._confirmed = confirmed = asyncio.get_running_loop().create_future()
         try:
-            async with asyncio.TaskGroup() as connecting:
-                for number in self._layout:
-                    connecting.create_task(self._open_connection(number))
-        except* LoadError as failures:
+            await run_all(*map(self._open_connection, self._layout))
+        except LoadError:
             confirmed.cancel()
-            raise failures.exceptions[0] from None
+            raise
         if self._group.progress_request_s:
-            self._tasks.start(self._request_progress())
+            self._tasks.start(self._request_progress(), "progress requests")
         if self._read_rate is not None:  # a slow stream reads its confirmations slowly, too
             confirmed.cancel()
             return
@@ -90,8 +89,7 @@ class EtcdWatchers:
             raise LoadError(f"{count} of {len(self._watchers)} watchers were confirmed in time") from None
 
     def disconnect(self, *, relist: bool = False) -> None:
-        for task in list(self._tasks):
-            task.cancel()
+        self._tasks.cancel()
         for number in list(self.channels):
             self._close_connection(number)
 
@@ -159,7 +157,7 @@ class EtcdWatchers:
         elif self._read_rate is not None:  # etcd's grpc-proxy ends the stream of a slow watcher
             self._context.count("terminated")
             self._close_connection(number)
-            self._tasks.start(self._reopen(number))
+            self._tasks.start(self._reopen(number), "reconnection of the watchers")
         elif not self._fail_connect(reason):
             self._context.interrupt(reason)
 
@@ -182,7 +180,7 @@ class EtcdWatchers:
             for watcher in watchers:
                 watcher.is_confirmed = False
         self._context.member_failed(number % len(self._context.plan.endpoints), reason)
-        self._tasks.start(self._move(number))
+        self._tasks.start(self._move(number), "failover of the watchers")
 
     async def _move(self, number: int) -> None:
         try:

@@ -17,9 +17,9 @@ from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint, read_key
 from kvcluster.bench.model import Writers
 from kvcluster.bench.ownership import NOT_OURS, is_marked
+from kvcluster.bench.workload import make_tasks
 from kvcluster.bench.workloads import unary
 from kvcluster.support.encoding.varints import read_varint
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.wire import Outcome
 
 GRANT = "/etcdserverpb.Lease/LeaseGrant"
@@ -43,7 +43,7 @@ class _Connections:
         self._waiting: list[Callable[[], None]] | None = None
         """During a failover: the writes that wait for its end. They count as in flight, which bounds them."""
         self._has_failed_over = False
-        self._tasks = Tasks()
+        self._tasks = make_tasks(context.interrupt)
 
     async def connect(self) -> None:
         plan = self._context.plan
@@ -58,7 +58,7 @@ class _Connections:
             self._all_channels.append(channel)
 
     async def close(self) -> None:
-        await cancel_tasks(self._tasks)
+        await self._tasks.stop()
         for channel in self._all_channels:
             channel.close()
 
@@ -73,7 +73,7 @@ class _Connections:
         if not self._has_failed_over:
             self._has_failed_over = True
             self._waiting = []
-            self._tasks.start(self._fail_over(endpoint))
+            self._tasks.start(self._fail_over(endpoint), "failover of the writers")
         self._context.member_failed(endpoint, reason)
 
     async def _fail_over(self, failed: int) -> None:

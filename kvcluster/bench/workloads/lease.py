@@ -21,6 +21,7 @@ from kvcluster.bench.tokens import is_token_error
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.bench.workloads.unary import FILL_AHEAD, Unary, fill
 from kvcluster.client import UNAVAILABLE
+from kvcluster.support.process.tasks import run_all
 from kvcluster.wire import ClientConnection, ClientStream, Outcome
 
 GRANT, REVOKE, KEEP_ALIVE = (
@@ -94,7 +95,7 @@ class KeepAlives(Unary):
         grant = pb.LeaseGrantRequest(TTL=TTL_S).SerializeToString()
         for left in range(max(plan.worker_share(plan.leases, index), 1), 0, -FILL_AHEAD):
             calls = [self._channels[0].call(GRANT, grant, plan.timeout_s) for _ in range(min(left, FILL_AHEAD))]
-            outcomes = await asyncio.gather(*calls)
+            outcomes = await run_all(*calls)
             self._ids += [pb.LeaseGrantResponse.FromString(outcome.payload).ID for outcome in outcomes if outcome.ok]
             if failed := [outcome for outcome in outcomes if not outcome.ok]:
                 raise LoadError(f"granting leases: {failed[0].details} (code {failed[0].code})")

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from itertools import count
 from random import Random
-from typing import Any
 
 from kvcluster import pb
 from kvcluster.bench.arrivals import Arrivals, Check, ClosedLoop, OpenLoop, Source, UnaryConnection
@@ -19,6 +18,7 @@ from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
 from kvcluster.bench.ownership import MARK, check_overwrites
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
+from kvcluster.support.process.tasks import race
 from kvcluster.wire import Outcome
 
 PUT = "/etcdserverpb.KV/Put"
@@ -101,7 +101,7 @@ class Unary(BenchWorkload):
         arrivals.on_dead = context.interrupt
         arrivals.begin(self._limit)
         arrivals.start()
-        await wait_any(arrivals.finished, context.stop)
+        await race(arrivals.finished.wait(), context.stop.wait())
         arrivals.stop()
 
     def begin(self) -> None:
@@ -117,16 +117,6 @@ class Unary(BenchWorkload):
     async def close(self) -> None:
         for channel in self._channels:
             channel.close()
-
-
-async def wait_any(*events: Any) -> None:
-    """Returns when one of the asyncio.Events is set."""
-    waiting = [asyncio.ensure_future(event.wait()) for event in events]
-    try:
-        await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for task in waiting:
-            task.cancel()
 
 
 async def fill(connection: UnaryConnection, requests: Iterable[bytes], path: str = PUT) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, NamedTuple
@@ -47,7 +46,7 @@ from apiserver.explore.running.stack_traces import find_stack_traces
 from apiserver.explore.running.verdicts import VERDICTS, describe_recording, summarize
 from apiserver.explore.steps import build_scenario
 from apiserver.explore.tolerances import PENDING_POD, SAMPLE_NOT_CHECKED, UNCONFIRMED, Tolerance
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Nursery, run_all
 
 ALL_FIELDS_HINT = "all_fields=True (--all-fields) changes them too, and a pattern for `only` selects some."
 
@@ -186,7 +185,7 @@ class Explorer:
             first = FirstReference(sample, changes)
             firsts.append(first)
             runs.append(first.record(self._pool, reports_convergence=selection.will_execute(name_convergence(sample))))
-        await asyncio.gather(*runs)
+        await run_all(*runs, expected=(ExplorationError,))
         self._samples = firsts
 
         if not any(first.can_check_convergence for first in firsts):
@@ -248,14 +247,15 @@ class Explorer:
                 is_reference=True,
                 is_derived=True,
             )
-            # Most changes work, so they are tried while the references run.
-            attempts = [
-                asyncio.create_task(first.try_main_change(self._pool, self._known_profile))
-                for first in self._usable_samples
-            ]
             try:
-                references = await record_references(self._pool, experiment)
-                defects = list(filter(None, await asyncio.gather(*attempts)))
+                async with Nursery(expected=(ExplorationError,)) as nursery:
+                    # Most changes work, so they are tried while the references run.
+                    attempts = [
+                        nursery.start(first.try_main_change(self._pool, self._known_profile), "trial of a change")
+                        for first in self._usable_samples
+                    ]
+                    references = await record_references(self._pool, experiment)
+                defects = [defect for attempt in attempts if (defect := attempt.result())]
             except ReferenceFailedError as error:
                 part, failure = life_cycle.find_failed_part(error.recording), error.recording
                 if part is None:
@@ -269,8 +269,6 @@ class Explorer:
                     break
                 self._notes += defects
                 continue
-            finally:
-                await cancel_tasks(attempts)
 
             # No spec justifies a crash or a hot loop. Like any alarm, it must happen twice.
             is_crash = failure.ending in (Ending.EXITED, Ending.HOT_LOOP)
@@ -301,8 +299,9 @@ class Explorer:
         """Returns the selected checks, and a case for each one that needs a run."""
         usable = self._usable_samples
         # The scenario for the faults begins with the creation of the first sample, so they share their references.
-        self._checks = await asyncio.gather(
-            *(self._build_checks(first, life_cycle if first is usable[0] else []) for first in usable)
+        self._checks = await run_all(
+            *(self._build_checks(first, life_cycle if first is usable[0] else []) for first in usable),
+            expected=(ExplorationError,),
         )
         scripts: list[Script] = []
         cases: dict[Check, Case] = {}

@@ -99,6 +99,7 @@ def explore_cluster(
             _run_with_progress(explorer)
     except KeyboardInterrupt:
         is_interrupted = True
+    thread_of(kube).failed_checks.check()  # if a task of a copy failed, the runs are no evidence
 
     exploration = explorer.build_result(is_interrupted=is_interrupted)
     exploration = exploration._replace(duration_s=monotonic() - began_s, clock_rate=clock_rate)
@@ -139,6 +140,7 @@ def _run_with_progress(explorer: Explorer) -> None:
     thread = LoopThread("explore")
     with show_progress() as progress:
         try:
+            thread.start().call_soon_threadsafe(thread.failed_checks.collect_bugs)
             running = thread.submit(explorer.run, progress.say)
             is_done = False
             while not is_done:
@@ -149,3 +151,4 @@ def _run_with_progress(explorer: Explorer) -> None:
             running.result()
         finally:
             thread.stop()  # it cancels all runs, which kills their operators
+    thread.failed_checks.check()

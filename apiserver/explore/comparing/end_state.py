@@ -31,6 +31,8 @@ from apiserver.explore.tolerances import EVENTS_AND_LEASES, Tolerances
 from apiserver.objects.kinds.resource import Resource
 from apiserver.testing.operator.redaction import REDACTED, choose_hidden_values, list_secret_values, redact
 from kvcluster.client import Event, Watcher
+from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
@@ -150,6 +152,7 @@ class StateRecorder:
         self._step = 0
         self._revision = 0
         self._has_progressed = asyncio.Event()
+        self._tasks = Tasks(lambda error: None, expected=(KvClusterError,))  # `catch_up` raises the error
 
     async def __aenter__(self) -> StateRecorder:
         initial = await self._store.range(b"\0", b"\0")
@@ -165,12 +168,11 @@ class StateRecorder:
                 self._put(decoded.name, decoded.obj)
         self._revision = initial.revision
         self._watcher = await self._store.watch(b"\0", b"\0", start_revision=initial.revision + 1)
-        self._following = asyncio.create_task(self._follow(self._watcher))
+        self._following = self._tasks.start(self._follow(self._watcher), "recording of the state")
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self._following.cancel()
-        await asyncio.gather(self._following, return_exceptions=True)
+        await self._tasks.stop()
         await self._watcher.close()
         await self._store.close()
 

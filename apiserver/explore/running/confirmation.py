@@ -20,6 +20,7 @@ from apiserver.explore.running.experiment import Recording, Symptoms
 from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.verdicts import mark_not_checked, summarize, tolerate
 from apiserver.explore.tolerances import ALSO_WITHOUT_FAULT, UNCONFIRMED
+from kvcluster.support.process.tasks import Nursery
 
 CONTROLS = 3
 """The controls for each checkpoint at which a run fails. If that run has waited for a timer, so does one control.
@@ -66,9 +67,10 @@ class Confirmation:
         suspects: The cases that have failed or are in a wrong state, and are not decided yet, each with its result so far.
     """
 
-    def __init__(self, pool: ClusterPool) -> None:
+    def __init__(self, pool: ClusterPool, nursery: Nursery) -> None:
         self.suspects: dict[Case, Run] = {}
         self._pool = pool
+        self._nursery = nursery  # for the controls, which several cases share
         self._tolerances = pool.settings.tolerances
         self._controls: dict[Hashable, asyncio.Task[Symptoms | None]] = {}
         self._confirmed: defaultdict[Hashable, set[Hashable]] = defaultdict(set)  # by the key of the control
@@ -184,7 +186,7 @@ class Confirmation:
             return None
         key = (control.key, number, hold_s)
         if key not in self._controls:
-            self._controls[key] = asyncio.create_task(self._run_control(control))
+            self._controls[key] = self._nursery.start(self._run_control(control), "control run", is_daemon=True)
         return self._controls[key]
 
     async def _run_control(self, control: Control) -> Symptoms | None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import operator
 from collections.abc import Sequence
 from functools import reduce
@@ -16,7 +15,7 @@ from apiserver.explore.running.pool import ClusterPool
 from apiserver.explore.running.stack_traces import find_stack_traces
 from apiserver.explore.running.verdicts import describe_recording
 from apiserver.testing.operator.permissions import list_missing_rules
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import run_all
 
 REFERENCES = 3
 """The number of runs that define what is right.
@@ -52,11 +51,8 @@ async def record_reference(pool: ClusterPool, experiment: Experiment) -> Recordi
 
 async def record_references(pool: ClusterPool, experiment: Experiment) -> list[Recording]:
     """Runs references in parallel. The first error cancels the other runs."""
-    tasks = [asyncio.create_task(record_reference(pool, experiment)) for _ in range(REFERENCES)]
-    try:
-        return await asyncio.gather(*tasks)
-    finally:
-        await cancel_tasks(tasks)
+    runs = [record_reference(pool, experiment) for _ in range(REFERENCES)]
+    return await run_all(*runs, expected=(ExplorationError, RuntimeError))  # the latter if the scenario resets
 
 
 def merge_activities(checkpoints: Sequence[Checkpoint]) -> Activity:

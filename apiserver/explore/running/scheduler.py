@@ -14,7 +14,7 @@ from functools import partial
 from math import inf
 
 from apiserver.explore.planning.budget import choose_candidates
-from apiserver.explore.results import FAILURES, Check, PlannedFault, Run
+from apiserver.explore.results import FAILURES, Check, ExplorationError, PlannedFault, Run
 from apiserver.explore.running.cases import Case
 from apiserver.explore.running.confirmation import Confirmation, describe_miss
 from apiserver.explore.running.experiment import Ending, Profile, Recording
@@ -22,6 +22,7 @@ from apiserver.explore.running.pool import ClusterPool
 from apiserver.server.interception import LoggedRequest
 from apiserver.testing.operator.durations import POLL_S
 from apiserver.testing.operator.permissions import list_missing_rules
+from kvcluster.support.process.tasks import Nursery, run_all
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.unpatched import monotonic
 
@@ -39,7 +40,8 @@ class Scheduler:
     def __init__(self, pool: ClusterPool) -> None:
         self.results: dict[PlannedFault | Check, Run] = {}
         self._pool = pool
-        self._confirmation = Confirmation(pool)
+        self._nursery = Nursery(expected=(ExplorationError,))
+        self._confirmation = Confirmation(pool, self._nursery)
         self._queue: list[Case] = []
         self._misses: Counter[Case] = Counter()
         self._decided: dict[Case, Run] = {}
@@ -58,19 +60,18 @@ class Scheduler:
         self._queue = list(cases)
         began_s = monotonic()
         tasks: set[asyncio.Task[None]] = set()
-        while self._queue or tasks:
-            spent_share = (monotonic() - began_s) / budget_s
-            if spent_share >= 1:
-                self._queue = [case for case in self._queue if case.has_started]
-            if self._queue and self._pool.has_capacity:
-                has_budget = budget_s < inf
-                group = take_group(self._choose_within_budget(cases, spent_share) if has_budget else self._queue)
-                self._queue = [case for case in self._queue if case not in group]
-                tasks.add(asyncio.create_task(self._prepare_and_run(group, has_budget=has_budget)))
-            await unpatched.sleep(POLL_S)
-            for task in [task for task in tasks if task.done()]:
-                tasks.remove(task)
-                task.result()
+        async with self._nursery:
+            while self._queue or tasks:
+                spent_share = (monotonic() - began_s) / budget_s
+                if spent_share >= 1:
+                    self._queue = [case for case in self._queue if case.has_started]
+                if self._queue and self._pool.has_capacity:
+                    has_budget = budget_s < inf
+                    group = take_group(self._choose_within_budget(cases, spent_share) if has_budget else self._queue)
+                    self._queue = [case for case in self._queue if case not in group]
+                    tasks.add(self._nursery.start(self._prepare_and_run(group, has_budget=has_budget), "run"))
+                await unpatched.sleep(POLL_S)
+                tasks = {task for task in tasks if not task.done()}
 
     def _choose_within_budget(self, cases: Sequence[Case], spent_share: float) -> list[Case]:
         """Returns the cases that may be in the next run. Vacuous cases get only the time that the others leave."""
@@ -93,7 +94,7 @@ class Scheduler:
 
     async def _prepare_and_run(self, group: Sequence[Case], *, has_budget: bool) -> None:
         promising = [case for case in group if not case.why_vacuous]
-        recordings = await asyncio.gather(*(case.prepare() for case in group))
+        recordings = await run_all(*(case.prepare() for case in group), expected=(ExplorationError,))
         work = []
         remaining = []
         for case, recording in zip(group, recordings, strict=True):
@@ -103,7 +104,7 @@ class Scheduler:
                 self._queue.append(case)
             else:
                 remaining.append(case)
-        await asyncio.gather(self._run_group(remaining), *work)
+        await run_all(self._run_group(remaining), *work, expected=(ExplorationError,))
 
     async def _run_group(self, group: Sequence[Case]) -> None:
         if not group:
@@ -175,12 +176,13 @@ class Scheduler:
         # caused a stack trace or a denial.
         is_due_to_last = recording.ending is not Ending.FINISHED or bool(result.differences)
         groups = [earlier] if is_due_to_last else [[case] for case in earlier]
-        others = asyncio.gather(*(self._run_group(group) for group in groups))
-
-        is_explained = await last.refine(recording)
-        alone = await confirmation.run_alone(last, is_fast=True)
-        run = await confirmation.decide(last, alone, recording if has_failed and not is_explained else None)
-        await others
+        async with Nursery(expected=(ExplorationError,)) as nursery:
+            nursery.start(
+                run_all(*map(self._run_group, groups), expected=(ExplorationError,)), "runs of the earlier cases"
+            )
+            is_explained = await last.refine(recording)
+            alone = await confirmation.run_alone(last, is_fast=True)
+            run = await confirmation.decide(last, alone, recording if has_failed and not is_explained else None)
 
         # What no case shows by itself needs a race or several cases, and must not get lost.
         results = [run, *(self._decided[case] for case in earlier if case in self._decided)]

@@ -9,7 +9,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 from apiserver.client import Client, Object, key_of, resource_name, split_key
@@ -19,10 +18,11 @@ from apiserver.dashboard.view_model import WATCHED, find_devices, read_columns
 from apiserver.diagnosis.history import fetch_history
 from apiserver.diagnosis.known_objects import time_of_event
 from apiserver.diagnosis.loading import diagnose_object
-from apiserver.errors import ignoring
+from apiserver.errors import ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import encode_yaml, format_local_time, parse_time
 from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
+from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.timing import unpatched
 
 HIDDEN = ("Name", "Age", "Node Selector", "Selector", "Readiness Gates", "Nominated Node")
@@ -53,13 +53,12 @@ async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any
         obj = await client.get(WATCHED[kind], name, namespace or None)
     if obj is None:
         return {"title": title, "text": "It no longer exists.", "facts": [], "sections": {}}
-    diagnosis, events, history, extra_facts, pods = await asyncio.gather(
-        diagnose_object(client, kind, obj),
-        _read_events(client, kind, obj),
-        fetch_history(client, resource_name(WATCHED[kind]), name, namespace or None),
-        _read_extra_facts(client, kind, obj),
-        _read_pods(client, name) if kind == "Node" else unpatched.sleep(0, []),
-    )
+    async with Nursery(expected=(StatusError, ServerUnreachableError)) as nursery:
+        events = nursery.start(_read_events(client, kind, obj), "events of an object")
+        history = nursery.start(fetch_history(client, resource_name(WATCHED[kind]), name, namespace or None), "history")
+        extra_facts = nursery.start(_read_extra_facts(client, kind, obj), "facts of an object")
+        diagnosis = await diagnose_object(client, kind, obj)
+        pods = await _read_pods(client, name) if kind == "Node" else []
     columns = {name: cell for name, cell in read_columns(kind, obj, unpatched.time()).items() if name not in HIDDEN}
     facts = [[name, str(cell)] for name, cell in columns.items() if cell not in EMPTY]
     conditions = [
@@ -76,11 +75,11 @@ async def _describe_object(client: Client, kind: str, key: str) -> dict[str, Any
         "text": "\n".join(
             f"{problem.label.capitalize() or 'Not ready: '}{problem.message}" for problem in diagnosis.problems
         ),
-        "facts": facts + extra_facts,
+        "facts": facts + extra_facts.result(),
         "sections": {
-            "Events": events,
+            "Events": events.result(),
             **({"Pods": pods} if pods else {}),
-            "Who changed what": str(history),
+            "Who changed what": str(history.result()),
             **({"Conditions": conditions} if conditions else {}),
             "YAML": encode_yaml({**obj, "metadata": metadata}).decode(),
         },

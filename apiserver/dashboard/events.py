@@ -19,7 +19,7 @@ A message is sent at least every HEARTBEAT_S seconds, so that the browser can de
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import AsyncExitStack, closing
 from typing import Any
 
@@ -32,7 +32,9 @@ from apiserver.diagnosis.activity import describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
 from apiserver.diagnosis.crash_logs import BackgroundCrashLogs
 from apiserver.diagnosis.health import check_health
+from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.placement.services import service_key_of
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 HEARTBEAT_S = 1.0
@@ -48,31 +50,33 @@ Message = dict[str, Any]
 
 async def stream_events(client: Client, namespace: str | None = None) -> AsyncGenerator[Message, None]:
     """Yields the messages for a namespace, or for all if it is None. Raises StatusError if nothing is readable."""
+    failures: list[Exception] = []
+    tasks = Tasks(failures.append, expected=(StatusError, ServerUnreachableError))
     async with AsyncExitStack() as stack:
-        reading = asyncio.ensure_future(stack.enter_async_context(Changes(client, WATCHED, namespace)))
+        reading = tasks.start(stack.enter_async_context(Changes(client, WATCHED, namespace)), "dashboard lists")
         try:
             while not (await asyncio.wait({reading}, timeout=HEARTBEAT_S))[0]:
                 yield await _poll_health(client)  # a large cluster is loading, or the store has no quorum
         finally:
-            reading.cancel()
-            await asyncio.wait({reading})
+            await tasks.stop()
         changes = reading.result()
         model = ViewModel(changes.present, changes.past)
         first = {"objects": dict(model.items), "rejected": [*changes.rejected]}
         yield {**first, "changes": _apply_changes(model, changes.past)}
         batches = aiter(changes)
-        batch = asyncio.ensure_future(anext(batches))
+        batch = tasks.start(_read_batch(batches), "dashboard changes")
         next_heartbeat_s = next_diagnosis_s = 0.0
         has_changed = True
         logs = stack.enter_context(closing(BackgroundCrashLogs(client)))
-        unwatched = stack.enter_context(closing(UnwatchedObjects(client, namespace, model.objects)))
+        unwatched = UnwatchedObjects(client, namespace, model.objects)
+        tasks.start(unwatched.run(), "dashboard polling")
         try:
-            while True:
+            while not failures:
                 message: Message = {}
                 await asyncio.wait({batch}, timeout=max(next_heartbeat_s - unpatched.monotonic(), 0.0))
                 if batch.done():
                     message["changes"] = _apply_changes(model, batch.result())
-                    batch = asyncio.ensure_future(anext(batches))
+                    batch = tasks.start(_read_batch(batches), "dashboard changes")
                     has_changed = True
                 started_s = unpatched.monotonic()
                 if started_s >= next_heartbeat_s:
@@ -84,8 +88,13 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
                     next_diagnosis_s = started_s + max(HEARTBEAT_S, IDLE_FACTOR * (unpatched.monotonic() - started_s))
                 if message not in ({}, {"changes": []}):
                     yield message
+            raise failures[0]
         finally:
-            batch.cancel()
+            await tasks.stop()
+
+
+async def _read_batch(batches: AsyncIterator[Iterable[ObjectChange]]) -> Iterable[ObjectChange]:
+    return await anext(batches)
 
 
 def _apply_changes(model: ViewModel, changes: Iterable[ObjectChange]) -> list[Message]:

@@ -5,7 +5,6 @@ A cluster may serve hundreds of kinds, and gains new ones while it runs. A watch
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 
@@ -43,7 +42,6 @@ class UnwatchedObjects:
         self._others = OtherObjects()
         self._targets = Targets({}, namespace)
         self._referrers: set[tuple[str, int]] = set()
-        self._polling = asyncio.create_task(self._poll_forever())
 
     def diagnose(self) -> Diagnosis:
         """Diagnoses the watched objects together with those of the last poll.
@@ -60,10 +58,8 @@ class UnwatchedObjects:
         ]
         return Diagnosis(problems, self._others.unlisted)
 
-    def close(self) -> None:
-        self._polling.cancel()
-
-    async def _poll_forever(self) -> None:
+    async def run(self) -> None:
+        """Polls until it is cancelled."""
         while True:
             started_s = unpatched.monotonic()
             with suppress(StatusError, ServerUnreachableError):

@@ -28,6 +28,7 @@ from apiserver.real_nodes.runtimes.node_network import (
 )
 from apiserver.real_nodes.runtimes.process import ProcessRuntime
 from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.timing.clock import Clock, SystemClock
 
 log = logging.getLogger(__name__)
@@ -87,8 +88,8 @@ async def open_node_host(
                 node = await open_namespace(runs_images=True)
             except NamespacesRejectedError as error:
                 raise UnusableHostError(explain_rejected_namespaces(str(error))) from error
+            containerd = Containerd(node, directory, Path(sockets), ImageArchives(), is_rootless=os.getuid() != 0)
             try:
-                containerd = Containerd(node, directory, Path(sockets), ImageArchives(), is_rootless=os.getuid() != 0)
                 try:
                     await containerd.start()
                     await _try_sandbox(containerd.runtime(TRIAL, node.address), sockets)
@@ -98,6 +99,7 @@ async def open_node_host(
                 yield NodeHost(node, lambda name, address: opened(runtime_of(name, address)), directory)
             finally:
                 await node.close()
+                await containerd.close()
 
 
 async def _try_sandbox(runtime: CriRuntime, log_dir: str) -> None:
@@ -158,6 +160,7 @@ async def run_container(
             open_node_host("cri") as host,
             host.network.node_address() as address,
             host.open_runtime(NAME, address) as runtime,
+            Nursery(expected=(RuntimeFailure,)) as nursery,
         ):
             mappings = [
                 PortMapping(container_port, host_port, host_ip="127.0.0.1")
@@ -169,7 +172,7 @@ async def run_container(
                 raise RuntimeFailure("CreatePodSandboxError", "; ".join(sandbox.port_problems))
             config = ContainerConfig(NAME, pulled_image, "log", args=command)
             container = await runtime.create_container(sandbox.id, config)
-            exited = asyncio.create_task(_wait_exited(runtime, container))
+            exited = nursery.start(_wait_exited(runtime, container), "exit of the container")
             await runtime.start_container(container)
             async for output in read_log(
                 Path(logs) / "log", LogQuery(follow=True), LoopClock(), lambda: not exited.done()

@@ -27,13 +27,15 @@ from apiserver.nodes.pods import ClusterDns
 from apiserver.nodes.reports.assumptions import AssumptionRecord
 from apiserver.protocols.forwarding import forward
 from apiserver.real_nodes.kubelet import Kubelet, NodeIdentity
+from apiserver.real_nodes.kubelet.kubelet import KUBELET_ERRORS
 from apiserver.real_nodes.node_files import PROVISIONED_VOLUMES
 from apiserver.real_nodes.node_host import NodeHost
 from apiserver.real_nodes.node_host import open_node_host as open_real_host
 from apiserver.real_nodes.proxy import ServiceNetwork, ServiceProxy
 from apiserver.real_nodes.runtimes.node_network import BareNode, NodeNamespace
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.private_dir import PrivateDir
-from kvcluster.support.process.tasks import track_cancellation
+from kvcluster.support.process.tasks import Nursery
 
 log = logging.getLogger(__name__)
 
@@ -121,7 +123,7 @@ class RealNodes:
 
         def start(name: str) -> None:
             running = self._run_node(name, node_host, directory / name)
-            self._tasks[name] = group.create_task(running, context=context.copy())
+            self._tasks[name] = nursery.start(running, f"node {name}", context=context.copy())
 
         async def remove(name: str) -> None:
             """Stops a node whose Node object was deleted. A later node may reuse the name, and starts without files."""
@@ -153,12 +155,11 @@ class RealNodes:
             feature_gates=self._features.overrides,
         )
         try:
-            async with asyncio.TaskGroup() as group:
-                group.create_task(manager.run())
+            async with Nursery(expected=KUBELET_ERRORS) as nursery:
+                nursery.start(manager.run(), "cloud controllers")
                 if isinstance(network, NodeNamespace):
-                    group.create_task(
-                        ServiceProxy(self._client.with_user_agent(PROXY_AGENT), network, self._clock, SERVICES).run()
-                    )
+                    proxy = ServiceProxy(self._client.with_user_agent(PROXY_AGENT), network, self._clock, SERVICES)
+                    nursery.start(proxy.run(), "service proxy")
                 for name in self._names:
                     start(name)
                 while network.is_running:
@@ -172,7 +173,6 @@ class RealNodes:
         taint = {"key": UNINITIALIZED, "value": "true", "effect": "NoSchedule"}
         has_services = isinstance(node_host.network, NodeNamespace)
         dns = ClusterDns(SERVICES.dns_address if has_services else "", SERVICES.domain)
-        is_cancelled = track_cancellation()
         async with node_host.network.node_address() as address, node_host.open_runtime(name, address) as runtime:
             self._addresses[name] = address
             identity = NodeIdentity(name, address, self._host, taints=(taint,))
@@ -188,18 +188,15 @@ class RealNodes:
                     assumptions=self.assumptions,
                     list_network_pods=self._list_active_pods,
                 )
-                self._kubelet_tasks[name] = running = asyncio.create_task(kubelet.run())
                 try:
-                    await running
-                except asyncio.CancelledError:
-                    if is_cancelled():
-                        raise
-                except Exception:
+                    async with Nursery(expected=KUBELET_ERRORS) as nursery:  # `pause` cancels only the kubelet
+                        self._kubelet_tasks[name] = nursery.start(kubelet.run(), f"kubelet of {name}")
+                except KUBELET_ERRORS:
                     log.exception("the kubelet of %s has failed", name)
+                except Exception as error:
+                    report_bug(f"kubelet of {name}", error)
                 finally:
                     del self.kubelets[name]
-                if is_cancelled():  # the kubelet was cancelled, and failed during its shutdown
-                    return
                 if name in self._paused:
                     await self._paused[name].wait()
                 else:

@@ -20,7 +20,7 @@ from apiserver.errors import StatusError
 from apiserver.real_nodes.devices.health import DeviceHealth
 from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket
 from kvcluster import pb
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
@@ -60,14 +60,21 @@ class DraDriver:
 class Drivers:
     """The registered DRA drivers of the node named `node`. `health` receives their health reports."""
 
-    def __init__(self, client: Client, clock: TimerClock, node: str, health: DeviceHealth) -> None:
+    def __init__(
+        self,
+        client: Client,
+        clock: TimerClock,
+        node: str,
+        health: DeviceHealth,
+        on_failure: Callable[[Exception], object],
+    ) -> None:
         self._client = client
         self._clock = clock
         self._node = node
         self._health = health
         self._by_name: dict[str, list[DraDriver]] = {}
         self._wipes: dict[str, asyncio.Task[None]] = {}
-        self._tasks = Tasks()
+        self._tasks = Tasks(on_failure)
 
     def get(self, name: str) -> DraDriver:
         """Returns a driver. Raises DriverError if it is not registered."""
@@ -94,8 +101,10 @@ class Drivers:
         driver = DraDriver(name, _SERVICES[chosen], DriverSocket(endpoint, self._clock, partial(self._sync_wipe, name)))
         drivers.append(driver)
         tasks = [
-            self._tasks.start(driver.socket.keep_connected()),
-            self._tasks.start(self._health.watch_driver(name, driver.socket, versions)),
+            self._tasks.start(driver.socket.keep_connected(), f"connection to driver {name}"),
+            self._tasks.start(
+                self._health.watch_driver(name, driver.socket, versions), f"device health of driver {name}"
+            ),
         ]
         self._sync_wipe(name)
 
@@ -126,7 +135,7 @@ class Drivers:
             await self._clock.routine.sleep(backoff_s(failures, INITIAL_BACKOFF_S, MAX_BACKOFF_S))
 
     async def close(self) -> None:
-        await cancel_tasks(self._tasks)
+        await self._tasks.stop()
 
     def _sync_wipe(self, name: str) -> None:
         """Schedules the deletion of a disconnected driver's ResourceSlices after WIPE_S, or cancels it on reconnect."""
@@ -134,7 +143,7 @@ class Drivers:
             if name in self._wipes:
                 self._wipes.pop(name).cancel()
         elif name not in self._wipes:
-            self._wipes[name] = self._tasks.start(self._wipe_later(name))
+            self._wipes[name] = self._tasks.start(self._wipe_later(name), f"cleanup after driver {name}")
 
     async def _wipe_later(self, name: str) -> None:
         await self._clock.routine.sleep(WIPE_S)

@@ -30,6 +30,7 @@ from apiserver.real_nodes.devices.registry import DriverRegistry
 from apiserver.real_nodes.devices.sockets import DriverError, serve
 from apiserver.real_nodes.node_files import CDI, NodeFiles
 from kvcluster import pb
+from kvcluster.support.process.tasks import Nursery, run_all
 
 log = logging.getLogger(__name__)
 
@@ -86,16 +87,20 @@ class DeviceManager:
         self._root = root = files.drivers
         self._pods = pods
         self._health = DeviceHealth(clock, lambda driver: self.on_change(self.claims.pods_using(driver)))
-        self.drivers = Drivers(client, clock, node, self._health)
+        self._failures: asyncio.Queue[Exception] = asyncio.Queue()
+        self.drivers = Drivers(client, clock, node, self._health, self._failures.put_nowait)
         self.plugins = DevicePlugins(
-            clock, root / "device-plugins", lambda resource: self.on_change(self.plugins.pods_using(resource))
+            clock,
+            root / "device-plugins",
+            lambda resource: self.on_change(self.plugins.pods_using(resource)),
+            self._failures.put_nowait,
         )
         self.claims = Claims(client, self.drivers, root)
         handlers = {"DRAPlugin": self.drivers.register, "DevicePlugin": self.plugins.register}
         self._registry = DriverRegistry(root / REGISTRY, clock, handlers, self._locate_endpoint)
 
     async def run(self) -> None:
-        """Registers drivers until cancelled."""
+        """Registers drivers until cancelled. Raises the error of a task that failed."""
         for directory in (CDI, "plugins", REGISTRY):  # Drivers expect these to exist.
             try:
                 (self._root / directory).mkdir(parents=True, exist_ok=True)
@@ -110,18 +115,23 @@ class DeviceManager:
                     log.warning("failed to start a device gRPC service: %s", error)
             stack.push_async_callback(self.drivers.close)
             await self.drivers.wipe()  # No pod may be scheduled for a driver until it registers again.
-            await self._registry.run()
+            async with Nursery() as nursery:
+                nursery.start(self._registry.run(), "driver registry")
+                raise await self._failures.get()
 
     async def cleanup_loop(self) -> None:
         """Releases the devices of terminated pods until cancelled. Start it only once all pods of the node are known."""
         while True:
             running = {pod["metadata"]["uid"] for pod in self._pods()}
             terminated = sorted((self.claims.pods() | self.plugins.pods()) - running)
-            errors = await asyncio.gather(*(self.release(uid) for uid in terminated), return_exceptions=True)
-            for uid, error in zip(terminated, errors, strict=True):
-                if error is not None:
-                    log.info("failed to release the devices of pod %s: %s", uid, error)
+            await run_all(*map(self._try_release, terminated))
             await self._clock.routine.sleep(CLEAN_S)
+
+    async def _try_release(self, uid: str) -> None:
+        try:
+            await self.release(uid)
+        except RuntimeFailure as error:
+            log.info("failed to release the devices of pod %s: %s", uid, error)
 
     def capacity(self) -> tuple[dict[str, str], dict[str, str]]:
         """Returns the capacity and the allocatable quantities of extended resources."""

@@ -27,7 +27,7 @@ from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket, Plug
 from apiserver.sandbox.safe_open import read_beneath
 from kvcluster import pb
 from kvcluster.support.process.private_dir import write_private_file
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.wire import UNARY, RpcMethod, ServiceCall, codes
 
 log = logging.getLogger(__name__)
@@ -91,7 +91,13 @@ Allocated = dict[tuple[str, str], tuple[Sequence[str], pb.AllocatedDevices]]
 class DevicePlugins:
     """The device plugins with sockets in `directory`. `on_change` is called with a resource whose devices have changed."""
 
-    def __init__(self, clock: TimerClock, directory: Path, on_change: Callable[[str], object]) -> None:
+    def __init__(
+        self,
+        clock: TimerClock,
+        directory: Path,
+        on_change: Callable[[str], object],
+        on_failure: Callable[[Exception], object],
+    ) -> None:
         self._clock = clock
         self._directory = directory
         self._checkpoint = (
@@ -100,7 +106,7 @@ class DevicePlugins:
         self._on_change = on_change
         self._resources: dict[str, ExtendedResource] = {}
         self._pods: dict[str, Allocated] = {}
-        self._tasks = Tasks()
+        self._tasks = Tasks(on_failure)
         self._read_state()
 
     # ------------------------------------------------------------------------------------------------ plugins
@@ -117,7 +123,7 @@ class DevicePlugins:
             async with serve(self._directory / SOCKET, methods):
                 yield
         finally:
-            await cancel_tasks(self._tasks)
+            await self._tasks.stop()
 
     def _on_register(self, call: ServiceCall, payload: bytes) -> None:
         async def respond() -> None:
@@ -132,7 +138,7 @@ class DevicePlugins:
             else:
                 call.respond(b"")
 
-        self._tasks.start(respond())
+        self._tasks.start(respond(), "registration of a device plugin")
 
     async def register(self, name: str, endpoint: Path, versions: Sequence[str]) -> Callable[[], object]:
         """Registers a device plugin, replacing any other for the resource. Implements `registry.PluginHandler`."""
@@ -161,7 +167,7 @@ class DevicePlugins:
         resource.stopped_s = None
         if old is not None:
             old.close()
-        following = self._tasks.start(self._list_and_watch(resource, plugin))
+        following = self._tasks.start(self._list_and_watch(resource, plugin), f"devices of {name}")
         return following.cancel
 
     async def _list_and_watch(self, resource: ExtendedResource, plugin: DriverSocket) -> None:

@@ -17,7 +17,8 @@ from typing import Protocol
 from apiserver.client import TimerClock
 from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket
 from kvcluster import pb
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
@@ -60,16 +61,14 @@ class DriverRegistry:
     async def run(self) -> None:
         """Scans the directory every SCAN_S until cancelled."""
         tasks: dict[tuple[Path, int, int], asyncio.Task[None]] = {}
-        try:
+        async with Nursery() as nursery:
             while True:
                 present = self._scan()
                 for socket in tasks.keys() - present:
                     tasks.pop(socket).cancel()
                 for socket in present - tasks.keys():
-                    tasks[socket] = asyncio.create_task(self._serve(socket[0]))
+                    tasks[socket] = nursery.start(self._serve(socket[0]), f"driver at {socket[0].name}")
                 await self._clock.routine.sleep(SCAN_S)
-        finally:
-            await cancel_tasks(tasks.values())
 
     def _scan(self) -> set[tuple[Path, int, int]]:
         """Lists the sockets with inode and modification time, which distinguish a recreated socket from the old one."""
@@ -93,8 +92,8 @@ class DriverRegistry:
                 break
             except DriverError as error:
                 log.warning("failed to register the driver at %s: %s", path.name, error)
-            except Exception:  # one driver must not stop the others
-                log.exception("unexpected error while registering the driver at %s", path.name)
+            except Exception as error:  # one driver must not stop the others
+                report_bug(f"driver at {path.name}", error)
             finally:
                 socket.close()
             failures += 1

@@ -28,6 +28,7 @@ from apiserver.nodes.pods import (
 from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.protocols.requesting import InvalidResponseError, send_request
+from kvcluster.support.process.tasks import run_all
 from kvcluster.support.security.trust import build_client_context
 from kvcluster.wire import ClientConnection, Outcome, codes
 
@@ -101,7 +102,7 @@ async def _run_command(target: HandlerTarget, command: Sequence[str]) -> ActionF
     running = await target.runtime.exec(target.id, command)
     try:
         streams = [running.stdout] + ([running.stderr] if running.stderr is not None else [])
-        outputs = await asyncio.gather(*map(_read_limited, streams))
+        outputs = await run_all(*map(_read_limited, streams))
         exit_code = await running.wait()
     finally:
         await running.close()

@@ -32,6 +32,7 @@ from apiserver.client import (
     key_of,
 )
 from apiserver.config import ExtraMount
+from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.nodes.pods import MIN_GRACE_S, ActionFailure, ClusterDns, HostInfo, Sources
 from apiserver.nodes.reports.admit import find_rejection, find_resize_rejection
 from apiserver.nodes.reports.assumptions import AssumptionRecord
@@ -50,12 +51,16 @@ from apiserver.real_nodes.kubelet.pod_worker import PodWorker, PodWorkerContext
 from apiserver.real_nodes.kubelet.runtime_view import PodContents, RuntimeView
 from apiserver.real_nodes.kubelet.secure_port import Check, SecurePort
 from apiserver.real_nodes.node_files import DIR_ANNOTATION, NodeFiles
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.own_dir import make_own_dir
+from kvcluster.support.process.tasks import Nursery, run_all
 
 log = logging.getLogger(__name__)
 
 LOG_CHECK_S = 10.0
 """The kubelet's default containerLogMonitorInterval. A log can exceed its size limit by the output of this long."""
+KUBELET_ERRORS = (StatusError, ServerUnreachableError, RuntimeFailure, OSError)
+"""The errors with which the API server, the runtime or the host can end a kubelet. Any other error is a bug."""
 
 
 class Kubelet:
@@ -165,27 +170,32 @@ class Kubelet:
         services = informers.informer("services")
         view = RuntimeView(self.runtime, self._clock, self._runtime_changed)
         runtime_name, _ = await self.runtime.version()
-        async with Sources(self._client, self._clock) as sources, informers, asyncio.TaskGroup() as group:
+        failures: asyncio.Queue[Exception] = asyncio.Queue()
+        async with (
+            Sources(self._client, self._clock) as sources,
+            informers,
+            Nursery(expected=KUBELET_ERRORS) as nursery,
+        ):
             self._context = PodWorkerContext(
                 self._client, self.runtime, self._clock, recorder, sources, services, view, self._root, self._files,
-                HostInfo(self._identity.address, runtime_name), self._dns, devices, capacity,
+                HostInfo(self._identity.address, runtime_name), self._dns, devices, capacity, failures.put_nowait,
             )  # fmt: skip
-            self._group = group
-            group.create_task(view.run())
-            group.create_task(agent.run())
-            group.create_task(self._rotate_logs())
-            group.create_task(devices.run())
+            self._nursery = nursery
+            nursery.start(view.run(), "container list")
+            nursery.start(agent.run(), "node heartbeat")
+            nursery.start(self._rotate_logs(), "log rotation")
+            nursery.start(devices.run(), "device manager")
             if port is not None:
-                group.create_task(port.serve(self._build_server, self._root / "pki"))
+                nursery.start(port.serve(self._build_server, self._root / "pki"), "kubelet API")
             try:
                 await informers.synced()
                 await view.refresh()
                 self._pods.add_handler(on_change=self._pod_changed, on_delete=self._pod_deleted)
                 self._remove_orphans()
-                group.create_task(devices.cleanup_loop())
-                await asyncio.Event().wait()
+                nursery.start(devices.cleanup_loop(), "device cleanup")
+                raise await failures.get()
             finally:
-                await asyncio.gather(*(worker.close() for worker in self.workers.values()))
+                await run_all(*(worker.close() for worker in self.workers.values()))
                 await recorder.close()
 
     def find_pod(self, namespace: str, name: str) -> PodWorker | None:
@@ -269,8 +279,8 @@ class Kubelet:
             if contents.get(uid) != before.get(uid):
                 try:
                     worker.on_runtime_change(contents.get(uid) or PodContents([], []))
-                except Exception:  # one pod must not stop the others
-                    log.exception("pod %s", key_of(worker.state_machine.pod))
+                except Exception as error:  # one pod must not stop the others
+                    report_bug(f"pod {key_of(worker.state_machine.pod)}", error)
         self._retry_resizes()  # Another pod may have terminated.
 
     def _retry_resizes(self) -> None:
@@ -295,15 +305,15 @@ class Kubelet:
         """Removes the pods that were deleted while no kubelet was running."""
         for uid, contents in self._contents.items():
             if uid not in self.workers:
-                self._group.create_task(self._remove(contents))
+                self._nursery.start(self._remove(contents), "removal of an orphaned pod")
         for directory in [*self._root.glob("pods/*"), *self._root.glob("logs/*")]:
             if directory.name.rpartition("_")[2] not in self.workers:  # Both names end with the pod's UID.
-                self._group.create_task(self.runtime.remove_dir(str(directory)))
+                self._nursery.start(self.runtime.remove_dir(str(directory)), "removal of an orphaned directory")
 
     async def _remove(self, contents: PodContents) -> None:
         try:
             running = [container.id for container in contents.containers if container.state == "running"]
-            await asyncio.gather(*(self.runtime.stop_container(id, MIN_GRACE_S) for id in running))
+            await run_all(*(self.runtime.stop_container(id, MIN_GRACE_S) for id in running), expected=(RuntimeFailure,))
             for sandbox in contents.sandboxes:
                 await self.runtime.remove_sandbox(sandbox.id)
         except RuntimeFailure as error:

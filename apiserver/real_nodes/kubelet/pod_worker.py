@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -63,9 +62,9 @@ from apiserver.real_nodes.kubelet.runtime_view import PodContents, RuntimeView
 from apiserver.real_nodes.kubelet.volumes import Volumes
 from apiserver.real_nodes.node_files import NodeFiles
 from apiserver.real_nodes.runtimes.host import read_resolver
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks
 
-log = logging.getLogger(__name__)
 
 _WITHOUT_CHANGE = ("hook", "probe", "resize")
 """The actions that do not change any sandbox or container in the runtime."""
@@ -90,6 +89,8 @@ class PodWorkerContext(NamedTuple):
     devices: DeviceManager
     # The node's resources: quantities by name.
     allocatable: Mapping[str, str]
+    # Ends the kubelet after a task of a worker failed. The next kubelet adopts the pods.
+    on_failure: Callable[[Exception], object]
 
 
 class PodWorker:
@@ -111,10 +112,10 @@ class PodWorker:
         self._on_end = on_end
         self._volumes = Volumes(
             self.directory / "volumes", context.client, context.sources, context.clock,
-            lambda: self._background.start(self._refresh()), context.runtime, context.files,
+            lambda: self._background.start(self._refresh(), "volume update"), context.runtime, context.files,
         )  # fmt: skip
         self.tasks: dict[PodAction, asyncio.Task[None]] = {}
-        self._background = Tasks()
+        self._background = Tasks(context.on_failure)
         self._timer: TimerHandle | None = None
         self._status = StatusWriter(context.client, context.clock, pod)
         self._messages: dict[str, str] = {}
@@ -129,7 +130,7 @@ class PodWorker:
         self.state_machine.update(pod)
         self._status.observe(pod)
         if any(before["metadata"].get(field) != pod["metadata"].get(field) for field in ("labels", "annotations")):
-            self._background.start(self._refresh())
+            self._background.start(self._refresh(), "volume update")
         self.reconcile()
 
     def on_pod_delete(self) -> None:
@@ -171,10 +172,9 @@ class PodWorker:
         self._volumes.close()
         if self._timer is not None:
             self._timer.cancel()
-        tasks = [*self.tasks.values(), *self._background]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(self._status.close(), *tasks, return_exceptions=True)
+        self._background.cancel()
+        await self._status.close()
+        await self._background.wait()
 
     # ------------------------------------------------------------------------------------------------ actions
 
@@ -184,7 +184,7 @@ class PodWorker:
             return
         now_s = self._context.clock.now_s()
         for action in self.state_machine.advance(now_s):
-            task = self.tasks[action] = asyncio.get_running_loop().create_task(self._run(action))
+            task = self.tasks[action] = self._background.start(self._run(action), "pod action")
             task.add_done_callback(partial(self._check_cancelled, action))
         if self.state_machine.is_terminating:
             for action, task in self.tasks.items():
@@ -212,7 +212,7 @@ class PodWorker:
         except OSError as error:
             result = ActionFailure("", format_os_error(error))
         except Exception as error:
-            log.exception("pod %s: %s", key_of(self.state_machine.pod), action)
+            report_bug(f"{action.verb} of pod {key_of(self.state_machine.pod)}", error)
             result = ActionFailure("", str(error))
         if action.verb not in _WITHOUT_CHANGE:
             await self._context.view.refresh()

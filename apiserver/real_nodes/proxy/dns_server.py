@@ -65,7 +65,9 @@ class DnsServer:
     ) -> None:
         self._names = names
         self._resolvers = resolvers
-        self._tasks = Tasks()
+        self._tasks = Tasks(
+            lambda error: None
+        )  # only that query ends, and its client times out as after a lost datagram
         self._cache: dict[bytes, bytes] = {}
         self._changes = 0
 
@@ -78,15 +80,14 @@ class DnsServer:
                 await loop.create_future()
         finally:
             transport.close()
-            for task in self._tasks:
-                task.cancel()
+            await self._tasks.stop()
 
     def start(self, work: Coroutine[None, None, None]) -> None:
         """Runs a task in the background; drops it if there are too many."""
         if len(self._tasks) >= MAX_QUERIES:
             work.close()
             return
-        self._tasks.start(work)
+        self._tasks.start(work, "DNS query")
 
     async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.IncompleteReadError, TimeoutError):
@@ -141,7 +142,8 @@ class DnsServer:
             resolved = self._names.resolve(onward)
             if resolved is None:
                 relayed = await self._forward(onward.to_wire(), over_tcp=False)
-                resolved = dns.message.from_wire(relayed) if relayed else None
+                with contextlib.suppress(dns.exception.DNSException):  # the resolver sent garbage
+                    resolved = dns.message.from_wire(relayed) if relayed else None
             if resolved is None or not resolved.answer:
                 return
             response.answer += resolved.answer

@@ -25,6 +25,7 @@ from apiserver.real_nodes.proxy.node_ports import NodePortForwarder
 from apiserver.real_nodes.proxy.rules import NO_RULES, RuleSet, build_base_table, build_changes, build_rules
 from apiserver.real_nodes.proxy.service_ports import SLICES, Endpoint, ServicePort, read_service, service_key_of
 from apiserver.real_nodes.runtimes.node_network import NODE_RANGE, NodeNamespace
+from kvcluster.support.process.tasks import Nursery
 
 log = logging.getLogger(__name__)
 
@@ -82,12 +83,12 @@ class ServiceProxy:
         )
         await self._node.add_route(self._network.addresses)
         try:
-            async with self._informers, asyncio.TaskGroup() as group:
+            async with self._informers, Nursery() as nursery:
                 datagrams, listener, dns_ports = self._open_dns()
-                group.create_task(self._publish_dns(listener.getsockname()))
-                group.create_task(DnsServer(self._names).serve(datagrams, listener))
+                nursery.start(self._publish_dns(listener.getsockname()), "DNS Service")
+                nursery.start(DnsServer(self._names).serve(datagrams, listener), "DNS server")
                 await self._informers.synced()
-                group.create_task(node_ports.run())
+                nursery.start(node_ports.run(), "node ports")
                 await self._sync_rules(dns_ports)
         finally:
             await recorder.close()

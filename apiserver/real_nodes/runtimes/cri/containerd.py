@@ -43,6 +43,7 @@ from apiserver.real_nodes.runtimes.requirements import find_busybox, find_cni_pl
 from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.process.own_dir import make_own_dir
 from kvcluster.support.process.private_dir import PrivateDir, hide_from_pods
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -218,6 +219,7 @@ class Containerd:
         self._loaded: dict[Path, int] = {}
         self._lock, self._mounting = asyncio.Lock(), asyncio.Lock()
         self._registry_locks: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)  # by port
+        self._tasks = Tasks(lambda error: log.warning("if containerd exits, its nodes will stay NotReady"))
 
     async def start(self) -> None:
         """Starts containerd and waits until it responds. Raises RuntimeFailure with the last line of its log."""
@@ -245,7 +247,11 @@ class Containerd:
                 "", f"containerd did not respond within {START_S:g} s: {self._last_log_line()}"
             ) from None
         await self._load_pause(busybox)
-        self._supervisor_task = asyncio.create_task(self._keep_running(running, proxy))
+        self._tasks.start(self._keep_running(running, proxy), "supervisor of containerd")
+
+    async def close(self) -> None:
+        """Stops supervising containerd. Call it after closing the node, which ends the process."""
+        await self._tasks.stop()
 
     async def _remove_imported_images(self) -> None:
         """Empties the image store if the previous cluster has imported images into it.
@@ -266,7 +272,7 @@ class Containerd:
                 return
             log.warning("containerd exited with code %s and will be restarted: %s", code, self._last_log_line())
             await unpatched.sleep(RESTART_S)
-            with contextlib.suppress(RuntimeFailure):
+            with contextlib.suppress(RuntimeFailure, OSError):
                 running = await self._run(proxy)
 
     def runtime(self, name: str, address: str, *, allow_host_namespaces: bool = False) -> CriRuntime:

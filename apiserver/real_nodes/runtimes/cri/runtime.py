@@ -43,6 +43,7 @@ from kvcluster import pb
 from kvcluster.client import Channel, open_channel, parse_endpoints
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.private_dir import remove_dir
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 POLL_S = 1.0
@@ -137,10 +138,11 @@ class CriRuntime:
         self._pids: dict[str, int] = {}
         self._limits: dict[str, Limits] = {}
         self._sub_paths: dict[str, SubPathMounts] = {}
-        self._memory_limits = MemoryLimits(network, self._kill) if network is not None else None
+        self._failures: list[str] = []
+        self._tasks = Tasks(lambda error: self._failures.append(f"A task of the runtime failed: {error!r}"))
+        self._memory_limits = MemoryLimits(network, self._kill, self._tasks) if network is not None else None
         self._host_ports: dict[str, HostPorts] = {}
         self._channel: Channel | None = None
-        self._watching: asyncio.Task[None] | None = None
         self._opening = asyncio.Lock()
         self._has_events = False
         self._addresses: dict[str, str] = {}
@@ -151,14 +153,10 @@ class CriRuntime:
     async def open(self) -> None:
         """Connects and starts watching for changes. Raises RuntimeFailure if no runtime responds at the socket."""
         await self._call("Version", pb.CriId(), pb.CriVersion)
-        self._watching = asyncio.create_task(self._watch())
+        self._tasks.keep_running(self._watch, "container events")
 
     async def close(self) -> None:
-        if self._watching is not None:
-            self._watching.cancel()
-            await asyncio.gather(self._watching, return_exceptions=True)
-        if self._memory_limits is not None:
-            self._memory_limits.close()
+        await self._tasks.stop()
         for host_ports in self._host_ports.values():
             host_ports.close()
         if self._channel is not None:
@@ -206,6 +204,8 @@ class CriRuntime:
         return response.runtime_name, response.runtime_version
 
     async def problems(self) -> list[str]:
+        if self._failures:
+            return self._failures[:1]
         try:
             response = await self._call("Status", pb.CriId(), pb.CriStatusResponse)
         except RuntimeFailure as failure:

@@ -21,6 +21,7 @@ from apiserver.protocols.forwarding import NewSocket
 from apiserver.protocols.requesting import InvalidResponseError, send_request
 from apiserver.protocols.spdy import Opened, Received, SpdyConnection, SpdyError
 from kvcluster.support.process.dialing import dial_socket
+from kvcluster.support.process.tasks import Tasks, run_all
 
 REMOTE_COMMAND_PROTOCOL, PORT_FORWARD_PROTOCOL = "v4.channel.k8s.io", "portforward.k8s.io"
 """The subprotocols on top of SPDY."""
@@ -40,7 +41,7 @@ class SpdyClientSession(asyncio.Protocol):
     """
 
     def __init__(self, received: bytes) -> None:
-        self.work: asyncio.Task[None] | None = None
+        self.tasks = Tasks(lambda error: self.close(), expected=(OSError,))  # either side may disconnect
         self._received = received
         self._spdy = SpdyConnection()
         self._streams: dict[int, asyncio.StreamReader] = {}
@@ -156,8 +157,9 @@ class CommandStreams:
         exit_code: Callable[[], Awaitable[int]] | None = None,
     ) -> None:
         self._session, self._exit_code = session, exit_code
-        _, result = session.open({"streamtype": "error"})
-        self._result = asyncio.ensure_future(result.read())
+        _, self._errors = session.open({"streamtype": "error"})
+        self._result = b""
+        self._reading = asyncio.Lock()
         self._has_stdin = stdin
         self._stdin = session.open({"streamtype": "stdin"})[0] if stdin else 0
         _, self.stdout = session.open({"streamtype": "stdout"})
@@ -184,12 +186,14 @@ class CommandStreams:
 
     async def wait(self) -> int:
         """Returns the exit code. Raises RuntimeFailure if the command could not start, which is only reported here."""
-        result = await asyncio.shield(self._result)
+        async with self._reading:
+            while chunk := await self._errors.read(CHUNK_BYTES):  # in chunks, so that a cancellation loses nothing
+                self._result += chunk
         if self._exit_code is not None:
             return await self._exit_code()
-        if not result:
+        if not self._result:
             return 137  # the container has exited, or `close` was called
-        status = json.loads(result)
+        status = json.loads(self._result)
         if status.get("status") == "Success":
             return 0
         for cause in (status.get("details") or {}).get("causes") or ():
@@ -238,13 +242,8 @@ async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.S
         writer.write_eof()
 
     async def relay() -> None:
-        try:
-            await asyncio.gather(send(), receive())
-        except OSError:
-            pass  # one side has disconnected
-        finally:
-            writer.close()
-            session.close()
+        with contextlib.closing(session), contextlib.closing(writer):
+            await run_all(send(), receive())
 
-    session.work = asyncio.create_task(relay())
+    session.tasks.start(relay(), "port forwarding")
     return near_reader, near_writer

@@ -28,6 +28,7 @@ from apiserver.sandbox.safe_open import make_dir, open_beneath, path_of, set_gro
 from kvcluster.support.process.dialing import dial_streams
 from kvcluster.support.process.interpreter import python_command
 from kvcluster.support.process.private_dir import PrivateDir, private_paths, remove_dir
+from kvcluster.support.process.tasks import Tasks
 
 _SUPERVISOR = python_command("apiserver.real_nodes.runtimes.isolation.supervisor", is_isolated=True)
 _DEVICES = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty")
@@ -60,7 +61,7 @@ class BareNode:
         self._addresses: dict[str, str] = {}
         self._supervisors: dict[int, asyncio.subprocess.Process] = {}
         self._environments: dict[int, _Environment] = {}
-        self._waiting: set[asyncio.Future[int]] = set()
+        self._waiting = Tasks(lambda error: None)  # the runtime awaits each task, as `RunningProcess.exited`
         self.is_running = False
 
     async def start(self) -> None:
@@ -73,7 +74,7 @@ class BareNode:
             self.is_running = False
             os.close(self._lifeline_writer)
             os.close(self._lifeline)
-        await asyncio.gather(*self._waiting)
+        await self._waiting.wait()
         self._directory.cleanup()
 
     @contextlib.asynccontextmanager
@@ -142,9 +143,7 @@ class BareNode:
             os.close(error_pipe_writer)
         self._supervisors[supervisor.pid] = supervisor
         self._environments[supervisor.pid] = environment
-        exited = asyncio.ensure_future(self._wait(supervisor))
-        self._waiting.add(exited)
-        exited.add_done_callback(self._waiting.discard)
+        exited = self._waiting.start(self._wait(supervisor), "exit of a process")
         return await finish_start(RunningProcess(supervisor.pid, exited), error_pipe)
 
     def _make_dir(self, spec: ProcessSpec, address: str) -> _Environment:

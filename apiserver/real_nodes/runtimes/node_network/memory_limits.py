@@ -11,6 +11,7 @@ from typing import NamedTuple
 from apiserver.nodes.runtime import Limits, RuntimeFailure
 from apiserver.real_nodes.runtimes.node_network.bare_node import BareNode
 from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 CHECK_S = 1.0
@@ -32,7 +33,8 @@ class _Limit(NamedTuple):
 class MemoryLimits:
     """Polls the containers that have a limit, or whose pod has one. `kill` kills a container's process."""
 
-    def __init__(self, node: NodeNamespace | BareNode, kill: Callable[[int], Awaitable[None]]) -> None:
+    def __init__(self, node: NodeNamespace | BareNode, kill: Callable[[int], Awaitable[None]], tasks: Tasks) -> None:
+        self._tasks = tasks
         self._node = node
         self._kill_process = kill
         self._limits: dict[int, _Limit] = {}
@@ -45,7 +47,7 @@ class MemoryLimits:
         if limits.memory_bytes or limits.pod_memory_bytes:
             self._limits[process] = _Limit(limits.memory_bytes or inf, pod, limits.pod_memory_bytes or inf)
         if self._limits and self._task is None:
-            self._task = asyncio.create_task(self._poll_loop())
+            self._task = self._tasks.keep_running(self._poll_loop, "memory limits")
 
     def remove(self, process: int) -> str:
         """Stops tracking an exited process. Returns "OOMKilled" if it was killed for its memory usage, or else ""."""

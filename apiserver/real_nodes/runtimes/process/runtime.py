@@ -43,7 +43,7 @@ from apiserver.real_nodes.runtimes.process.entrypoints import (
 from apiserver.real_nodes.runtimes.process.streams import ParentStdio, ProcessStreams
 from apiserver.sandbox.safe_open import open_beneath
 from kvcluster import __version__
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.process.tasks import Tasks, run_all
 from kvcluster.support.timing.clock import Clock, SystemClock
 
 _PAUSE_COMMAND = ["sh", "-c", "trap '' CHLD; exec sleep infinity"]
@@ -112,27 +112,34 @@ class ProcessRuntime:
         self._node, self._address = node, address or node.address
         self._known_images = images
         self._clock = clock
-        self._memory_limits = MemoryLimits(node, partial(node.send_signal, number=signal.SIGKILL))
+        self._failures: list[str] = []
+        self._tasks = Tasks(lambda error: self._failures.append(f"A task of the runtime failed: {error!r}"))
+        self._memory_limits = MemoryLimits(node, partial(node.send_signal, number=signal.SIGKILL), self._tasks)
         self._pods: dict[str, _Pod] = {}
         self._runs: dict[str, _Run] = {}
         self._images: dict[str, Image] = {}
-        self._watchers = Tasks()
+        # Calls that a cancellation must not interrupt. Their callers await them, and so get their errors.
+        self._calls = Tasks(lambda error: None, expected=(RuntimeFailure, OSError))
 
     async def version(self) -> tuple[str, str]:
         return "process", __version__
 
     async def problems(self) -> list[str]:
+        if self._failures:
+            return self._failures[:1]
         return [] if self._node.is_running else ["The process that holds the node's namespaces has exited."]
 
     async def close(self) -> None:
         """Kills all containers."""
+        await self._calls.wait()
         for sandbox_id in [*self._pods]:
             await self.remove_sandbox(sandbox_id)
+        await self._tasks.stop()
 
     # Sandboxes --------------------------------------------------------------------------------------------------------
 
     async def run_sandbox(self, config: SandboxConfig) -> Sandbox:
-        return await asyncio.shield(asyncio.create_task(self._run_sandbox(config)))
+        return await asyncio.shield(self._calls.start(self._run_sandbox(config), "start of a sandbox"))
 
     async def _run_sandbox(self, config: SandboxConfig) -> Sandbox:
         for name in config.sysctls:
@@ -181,9 +188,7 @@ class ProcessRuntime:
             return
         pod.sandbox = pod.sandbox._replace(is_ready=False)
         pod.host_ports.close()
-        await asyncio.gather(
-            *(self.stop_container(container_id, 0) for container_id in self._containers_of(sandbox_id))
-        )
+        await run_all(*(self.stop_container(container_id, 0) for container_id in self._containers_of(sandbox_id)))
         with contextlib.suppress(ConnectionResetError):
             if pod.pause_process is not None:
                 await self._node.send_signal(pod.pause_process.process, signal.SIGKILL)
@@ -245,7 +250,7 @@ class ProcessRuntime:
         run = self._run(container_id)
         if run.start is not None:
             raise RuntimeFailure("", f'container "{container_id}" was started before')
-        run.start = asyncio.create_task(self._start(run))
+        run.start = self._calls.start(self._start(run), "start of a container")
         await asyncio.shield(run.start)  # if the caller is cancelled, the container can still be found and stopped
 
     async def _start(self, run: _Run) -> None:
@@ -268,7 +273,8 @@ class ProcessRuntime:
             raise RuntimeFailure("RunContainerError", message) from error
         run.container = run.container._replace(state="running", started_s=started_s)
         self._memory_limits.set(run.running.process, run.config.limits, run.container.sandbox_id)
-        self._watchers.start(self._wait_for_exit(run, run.running, run.stdio, sharing is not None))
+        waiting = self._tasks.start(self._wait_for_exit(run, run.running, run.stdio, sharing is not None), "container")
+        waiting.add_done_callback(lambda _: run.exited.set())  # if it fails, `stop_container` must not wait forever
 
     def _find_target(self, run: _Run) -> RunningProcess | None:
         """Returns the process of the container whose PID namespace this one joins."""
@@ -286,7 +292,7 @@ class ProcessRuntime:
                 await self._node.send_signal(command, signal.SIGKILL)
         reason = self._memory_limits.remove(running.process)
         # The log must be complete before the container is reported as exited.
-        await asyncio.wait([asyncio.ensure_future(stdio.wait_closed())], timeout=LAST_OUTPUT_S if is_shared else None)
+        await stdio.wait_closed(LAST_OUTPUT_S if is_shared else None)
         self._finish(run, run.container._replace(exit_code=exit_code, reason=reason))
 
     def _finish(self, run: _Run, container: Container) -> None:
@@ -355,11 +361,11 @@ class ProcessRuntime:
     async def exec(
         self, container_id: str, command: Sequence[str], *, tty: bool = False, stdin: bool = False
     ) -> AttachedStreams:
-        starting = asyncio.create_task(self._exec(container_id, command, tty, stdin))
+        starting = self._calls.start(self._exec(container_id, command, tty, stdin), "start of a command")
         try:
             return await asyncio.shield(starting)
         except asyncio.CancelledError:  # For example, a probe has timed out.
-            self._watchers.start(_kill_when_started(starting))
+            self._calls.start(_kill_when_started(starting), "end of a command")
             raise
 
     async def _exec(self, container_id: str, command: Sequence[str], tty: bool, stdin: bool) -> AttachedStreams:

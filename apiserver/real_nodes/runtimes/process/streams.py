@@ -211,10 +211,9 @@ class ParentStdio:
         """Returns readers for the output from now on."""
         return Readers(self.stdout.attach(), None if self.stderr is None else self.stderr.attach())
 
-    async def wait_closed(self) -> None:
-        """Waits until the process, and everything that it has started, has closed its output."""
-        for output in self._outputs():
-            await output.closed
+    async def wait_closed(self, timeout_s: float | None = None) -> None:
+        """Waits until the process, and everything that it has started, has closed its output, or the timeout expires."""
+        await asyncio.wait([output.closed for output in self._outputs()], timeout=timeout_s)
 
     async def write(self, data: bytes) -> None:
         """Writes to stdin. Raises BrokenPipeError if there is none, or the reader has closed it."""

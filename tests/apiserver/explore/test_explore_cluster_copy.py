@@ -97,6 +97,7 @@ def test_a_handler_that_matches_no_pod_in_any_run_is_unused(kube: LocalCluster):
         rule.end()
 
 
+@pytest.mark.logs_errors("the check of the test")
 def test_a_failed_check_in_a_run_is_raised_by_the_original_cluster():
     def fail(*_: object) -> str:
         raise AssertionError("the check of the test")

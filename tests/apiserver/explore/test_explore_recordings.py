@@ -17,6 +17,7 @@ def test_a_recorded_exploration_has_the_right_result(name: str):
     check_subject(name)
 
 
+@pytest.mark.logs_errors("The state machine chooses another action")
 def test_a_replay_fails_if_the_state_machine_chooses_another_action(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(waiting, "QUIET_S", 0.01)
     with pytest.raises(AssertionError, match="(?s)chooses another action.*StartScenario.*record again"):

@@ -167,8 +167,12 @@ async def test_nodes_can_be_paused_killed_and_started(client, clock, eventually)
         await asyncio.wait([task])
 
 
-async def test_a_kubelet_that_fails_is_started_again_and_other_nodes_continue(client, clock, eventually, caplog):
+@pytest.mark.logs_errors("the task 'kubelet of node-.' failed")
+async def test_a_kubelet_that_fails_is_started_again_and_other_nodes_continue(
+    client, clock, eventually, caplog, monkeypatch
+):
     """node-0 fails once, and both fail again when they are cancelled."""
+    monkeypatch.setattr("kvcluster.support.process.failed_checks.FailedChecks.record", lambda *_: None)  # planted bugs
     runtimes = {name: FailingRuntime(clock, failures) for name, failures in (("node-0", 1), ("node-1", 0))}
 
     def starts() -> list[int]:
@@ -179,7 +183,7 @@ async def test_a_kubelet_that_fails_is_started_again_and_other_nodes_continue(cl
     try:
         await eventually(lambda: task.done() or starts() == [2, 1], step_s=0.1)
         assert not task.done()
-        assert "the kubelet of node-0 has failed" in caplog.text and "KeyError: 'first'" in caplog.text
+        assert "the task 'kubelet of node-0' failed" in caplog.text and "KeyError: 'first'" in caplog.text
         await nodes.kill("node-1")
         assert starts() == [2, 1]
     finally:

@@ -13,6 +13,7 @@ import pytest
 from kvcluster import pb
 from kvcluster.bench import Model, Plan, Readers, Result, Watchers, Writers
 from kvcluster.bench.arrivals import NOT_SENT, OpenLoop
+from kvcluster.bench.connections import LoadError
 from kvcluster.bench.driver import Failure, Write, WriteDone
 from kvcluster.bench.engine.phases import PhaseRunner
 from kvcluster.bench.etcd.driver import EtcdDriver
@@ -248,3 +249,31 @@ def test_the_operations_of_a_test_without_watchers_are_its_requests():
     result = run(FaultyStub(), model=Model(writers=(Writers(rate=10),), readers=(Readers(rate=30),)), duration_s=1)
     assert (result.unit, result.operations, result.series["reads"].operations) == ("requests", 40, 30)
     assert result.throughput == pytest.approx(40, rel=0.05)
+
+
+@pytest.mark.logs_errors("KeyError: 'planted'")
+@pytest.mark.parametrize(
+    "task",
+    [
+        "engine.incidents.Conductor.run",
+        "worker.GeneratorMeter.sample_lag",
+        "worker._run_timer",
+    ],
+)
+def test_a_task_that_fails_interrupts_the_run(monkeypatch: pytest.MonkeyPatch, task: str):
+    async def fail(*_: object) -> None:
+        raise KeyError("planted")
+
+    monkeypatch.setattr(f"kvcluster.bench.{task}", fail)
+    assert run(FaultyStub()).interrupted == "a task of the load tester failed: KeyError('planted')"
+
+
+@pytest.mark.logs_errors("KeyError: 'planted'")
+@pytest.mark.parametrize("task", ["_receive", "_forward_stop"])
+def test_a_task_that_fails_before_the_start_ends_all_workers(monkeypatch: pytest.MonkeyPatch, task: str):
+    async def fail(*_: object) -> None:
+        raise KeyError("planted")
+
+    monkeypatch.setattr(f"kvcluster.bench.engine.peers.Peers.{task}", fail)
+    with pytest.raises(LoadError, match="planted"):
+        run(FaultyStub())

@@ -11,6 +11,8 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
+from kvcluster.support.errors import KvClusterError
+
 __all__ = [
     "AssumedOutcomeWarning",
     "Cause",
@@ -235,3 +237,7 @@ def internal_error(message: str) -> StatusError:
 
 def __dir__() -> list[str]:
     return __all__
+
+
+ORDINARY_ERRORS = (StatusError, ServerUnreachableError, KvClusterError, OSError)
+"""The errors with which a request or the host can fail. In one of our tasks, any other error is a bug."""

@@ -16,12 +16,13 @@ from apiserver.client import Client, is_ready, wait_for
 from apiserver.cluster.control import NodeControl, serve_control
 from apiserver.cluster.free_nodes import find_free_nodes
 from apiserver.cluster.runtimes import check_runtime, parse_extra_mounts
-from apiserver.errors import UnusableHostError, ignoring
+from apiserver.errors import ORDINARY_ERRORS, UnusableHostError, ignoring
 from apiserver.features.delays import Delays
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
 from kvcluster.cli.running import UsageError
 from kvcluster.support.process.lifecycle import EXIT_S
 from kvcluster.support.process.listening import listen_tcp
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.terminal import echo
 
 LOOPBACK = "127.0.0.1"
@@ -150,14 +151,15 @@ async def _choose_first_node(client: Client, count: int, name_lock: ExitStack, *
 async def _run(running: Coroutine[Any, Any, None], registered: Coroutine[Any, Any, Any], name_lock: ExitStack) -> None:
     """Runs nodes until cancelled. Releases the lock when they are registered, or after REGISTER_S at the latest."""
     asyncio.get_running_loop().call_later(REGISTER_S, name_lock.close)
-    registering = asyncio.create_task(registered)
+    tasks = Tasks(on_failure=lambda error: name_lock.close(), expected=ORDINARY_ERRORS)
+    registering = tasks.start(registered, "wait for the registration")
     registering.add_done_callback(lambda _: name_lock.close())
     try:
         await running
     except UnusableHostError as cause:
         raise UsageError(str(cause)) from cause
     finally:
-        registering.cancel()
+        await tasks.stop()
 
 
 async def _wait_ready(client: Client, name: str) -> None:

@@ -27,7 +27,7 @@ from apiserver.testing.local_backend import LocalBackend
 from kvcluster.cli.wrapped_command import check_command, run_wrapped
 from kvcluster.support.process.lifecycle import EXIT_S
 from kvcluster.support.process.private_dir import PrivateDir
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.terminal import echo
 
 DIAGNOSIS_S = 10.0
@@ -42,14 +42,12 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
         return code
 
     async def use(running: RunningCluster) -> int:
-        failure = asyncio.create_task(running.wait_failed())
-        try:
+        async with Nursery() as nursery:
+            failure = nursery.start(running.wait_failed(), "failures of the cluster", is_daemon=True)
             with PrivateDir() as run_dir:
                 code = await run_wrapped(command, _prepare_environment(running, Path(run_dir)), EXIT_S)
             if failure.done():  # tests that pass without a scheduler, for example, prove nothing
                 return fail(f"the cluster has failed while the command ran: {failure.result()}", code or 1)
-        finally:
-            await cancel_tasks([failure])
         outcome = f"{os.path.basename(command[0])} exited with code {code}"
         with suppress(OSError):  # a full disk behind stderr must not replace the command's exit code
             if isinstance(running.cluster, LocalBackend) and (warning := running.cluster.take_observer_warning()):

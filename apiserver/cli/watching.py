@@ -19,8 +19,9 @@ from apiserver.client import Client, discover
 from apiserver.diagnosis.activity import Activity, describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
 from apiserver.diagnosis.health import check_health
+from apiserver.errors import ORDINARY_ERRORS
 from apiserver.objects.meta import format_local_time
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.terminal import echo, new_console, sanitize_line
 
 RESOURCES = {
@@ -166,12 +167,10 @@ def run_watch(kubeconfig: Path | None, change_filter: Filter) -> int:
 
     async def command(client: Client) -> int:
         console = new_console(highlight=False)
-        reporting = asyncio.create_task(_report_health(client))
-        try:
+        async with Nursery(expected=ORDINARY_ERRORS) as nursery:
+            nursery.start(_report_health(client), "health of the control plane", is_daemon=True)
             async for line in _stream_changes(client, change_filter):
                 console.print(line, soft_wrap=True)
-        finally:
-            await cancel_tasks([reporting])
         return 0
 
     return run_on_cluster(kubeconfig, command)

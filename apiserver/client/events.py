@@ -15,8 +15,10 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from apiserver.client.client import Client, Object
-from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
 from apiserver.objects.meta import format_micro_time, format_time
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import Tasks, finish_all
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
@@ -70,6 +72,8 @@ class EventRecorder:
         self._aggregator = EventAggregator()
         self._spam = SpamFilter()
         self._cache: OrderedDict[Key, tuple[str, int]] = OrderedDict()  # the name and count of each written Event
+        queue = self._queue  # the handler must not refer to the recorder, which would be a reference cycle
+        self._tasks = Tasks(on_failure=lambda error: queue.clear())  # the next event starts a new writer
         self._writer: asyncio.Task[None] | None = None
         self._sequence = 0
         self._dropping = False
@@ -123,8 +127,8 @@ class EventRecorder:
         if related is not None:
             built["related"] = reference_to(related)
         self._queue[key] = _Queued(built, self._clock.now_s(), self._clock.now_s())
-        if self._writer is None:
-            self._writer = asyncio.get_running_loop().create_task(self._write(), name=f"events of {self._component}")
+        if self._writer is None or self._writer.done():
+            self._writer = self._tasks.start(self._write(), f"events of {self._component}")
 
     def build_first(self, obj: Object, type: str, reason: str, message: str) -> Object:
         """Returns the Event that `event` would write for a first occurrence now, without writing it."""
@@ -140,15 +144,14 @@ class EventRecorder:
 
     async def flushed(self) -> None:
         """Waits until all queued events have been written or dropped."""
-        while self._writer is not None:
-            await asyncio.wait([self._writer])
+        while self._tasks:
+            await self._tasks.wait()
 
     async def close(self) -> None:
         """Drops events that are not written yet."""
         self._queue.clear()
-        if self._writer is not None:
-            self._writer.cancel()
-            await asyncio.wait([self._writer])
+        await self._tasks.stop()
+        self._writer = None
 
     def _new_name(self, involved: str) -> str:
         """Returns an Event name as client-go does: the object's name and the time in hexadecimal.
@@ -186,11 +189,8 @@ class EventRecorder:
         return {"firstTimestamp": format_time(first_s), "source": {"component": self._component}}
 
     async def _write(self) -> None:
-        try:
-            while self._queue:
-                await asyncio.gather(*(self._try_write(*queued) for queued in self._next_events()))
-        finally:
-            self._writer = None
+        while self._queue:
+            await finish_all(self._try_write(*queued) for queued in self._next_events())
 
     def _next_events(self) -> list[tuple[Key, _Queued]]:
         """Takes a batch of events about distinct objects, so that the events of one object are stored in order."""
@@ -220,8 +220,10 @@ class EventRecorder:
                     continue
                 # For example, a namespace that is being deleted accepts no events.
                 log.debug("event %s %s: %s", event["reason"], event["message"], error)
-            except Exception:
-                log.exception("event %s %s", event["reason"], event["message"])
+            except ORDINARY_ERRORS as error:
+                log.warning("event %s %s: %s", event["reason"], event["message"], error)
+            except Exception as error:
+                report_bug(f"events of {self._component}", error)
             return
 
     async def _write_one(self, key: Key, queued: _Queued) -> None:

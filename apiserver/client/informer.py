@@ -19,14 +19,16 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from random import Random
-from typing import Any, Unpack
+from typing import Any, NoReturn, Unpack
 
 from apiserver.client.client import Client, Named, Object, Objects
 from apiserver.client.objects import key_of
 from apiserver.client.reflector import LaggingReceiver, ListOptions, Reflector
 from apiserver.client.resources import resource_name
 from kvcluster.support.predicates import check_callback
-from kvcluster.support.process.failed_checks import report_failed_check, sync_callback_errors
+from kvcluster.support.process.failed_checks import report_bug, report_failed_check, sync_callback_errors
+from kvcluster.support.process.tasks import FirstFailure, Tasks
+from kvcluster.support.process.user_code import is_raised_by_own_code
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
@@ -178,6 +180,7 @@ class Informer:
         self._on_update: Handlers = []
         self._on_delete: Handlers = []
         self._synced = asyncio.Event()
+        self._error: Exception | None = None
         self._postponed: Handlers | None = None  # see InformerFactory.adding_consumer
         receiver = weakref.proxy(self)  # avoids a reference cycle (see kvcluster/support/process/gc_tuning.py)
         clock = clock or LoopClock()
@@ -188,14 +191,17 @@ class Informer:
 
     def get(self, name: str, namespace: str = "") -> Object | None:
         """Returns the cached object, or None. Omit the namespace for a cluster-scoped resource."""
+        self._check()
         return self.store.find(f"{namespace}/{name}" if namespace else name)
 
     def list(self, namespace: str = "") -> Objects:
         """Returns all cached objects, or those of one namespace, in the order in which they appeared."""
+        self._check()
         return self.store.by_index(NAMESPACE_INDEX, namespace) if namespace else self.store.objects()
 
     def owned_by(self, uid: str) -> Objects:
         """Returns the cached objects that have an owner reference with this UID."""
+        self._check()
         return self.store.by_index(OWNER_INDEX, uid)
 
     @property
@@ -204,11 +210,16 @@ class Informer:
 
     def is_synced(self) -> bool:
         """Whether the initial list has been loaded into the cache (upstream: HasSynced)."""
-        return self._synced.is_set()
+        return self._synced.is_set() and self._error is None
 
     async def synced(self) -> None:
         """Waits until the initial list is in the cache and the handlers have seen it."""
         await self._synced.wait()
+        self._check()
+
+    def _check(self) -> None:
+        if self._error is not None:
+            raise RuntimeError(f"the cache of {self.resource} may be stale: an informer failed") from self._error
 
     # ------------------------------------------------------------------------------------------------ handlers
 
@@ -306,15 +317,19 @@ class Informer:
             try:
                 handler(*objects)
             except sync_callback_errors() as error:  # one failing handler must not stop the shared watch
-                report_failed_check(error)
-                log.exception("a handler of %s raised", self.resource)
+                if is_raised_by_own_code(error):
+                    report_bug(f"a handler of {self.resource}", error)
+                else:
+                    report_failed_check(error)
+                    log.exception("a handler of %s raised", self.resource)
 
 
 class InformerFactory:
     """Creates and shares informers. `async with factory:` runs them, and may be nested.
 
     Use one factory for all controllers of a process, so that they share watches. An informer that is requested while
-    the factory runs starts immediately.
+    the factory runs starts immediately. An informer that fails is restarted. If it keeps failing, `synced`, `get`, `list`
+    and `owned_by` of the factory's informers raise RuntimeError.
 
     Args:
         client: Sends the list and watch requests.
@@ -336,6 +351,8 @@ class InformerFactory:
         self._random = Random(0).random
         self._informers: dict[tuple[Any, ...], Informer] = {}
         self._tasks: dict[tuple[Any, ...], asyncio.Task[None]] = {}
+        self._failure = FirstFailure()
+        self._owner = Tasks(on_failure=partial(_fail_informers, self._informers.values(), self._failure))
         self._ref_count = 0
         self._on_request: Callable[[Informer], None] | None = None
 
@@ -414,16 +431,17 @@ class InformerFactory:
         for informer in list(self._informers.values()):
             await informer.synced()
 
+    async def wait_failed(self) -> NoReturn:
+        """Waits until an informer has failed permanently, and raises its error."""
+        await self._failure.wait()
+
     async def stop(self) -> None:
         """Stops the watches when the last `start` has been matched by a `stop`."""
         self._ref_count -= 1
         if self._ref_count > 0:
             return
-        tasks = list(self._tasks.values())
         self._tasks.clear()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await self._owner.stop()
 
     async def __aenter__(self) -> InformerFactory:
         self.start()
@@ -433,4 +451,11 @@ class InformerFactory:
         await self.stop()
 
     def _start(self, key: tuple[Any, ...], informer: Informer) -> None:
-        self._tasks[key] = asyncio.get_running_loop().create_task(informer.run(), name=f"informer {informer.resource}")
+        self._tasks[key] = self._owner.keep_running(informer.run, f"informer {informer.resource}", clock=self._clock)
+
+
+def _fail_informers(informers: Iterable[Informer], failure: FirstFailure, error: Exception) -> None:
+    failure.set(error)
+    for informer in informers:
+        informer._error = error
+        informer._synced.set()

@@ -19,6 +19,7 @@ from apiserver.client.client import Client, Object
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import format_micro_time
 from kvcluster.support.predicates import check_callback
+from kvcluster.support.process.tasks import Nursery, race
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
@@ -74,20 +75,23 @@ class LeaderElector:
             await self._clock.sleep(RETRY_PERIOD_S)
         self.is_leader = True
         log.info("%s is the leader of %s", self._identity, self._name)
-        leading = asyncio.ensure_future(lead())
-        renewing = asyncio.ensure_future(self._renew())
+        is_lost = False
+
+        async def run_leader() -> None:
+            await lead()
+
         try:
-            await asyncio.wait([leading, renewing], return_when=asyncio.FIRST_COMPLETED)
+            async with Nursery(expected=(Exception,)) as nursery:  # `lead` is the user's code
+                leading = nursery.start(run_leader(), f"leader of {self._name}", is_daemon=True)
+                renewing = nursery.start(self._renew(), f"leadership of {self._name}", is_daemon=True)
+                try:
+                    await asyncio.wait([leading, renewing], return_when=asyncio.FIRST_COMPLETED)
+                finally:
+                    self.is_leader = False
+                    is_lost = renewing.done() and not renewing.cancelled()
         finally:
-            self.is_leader = False
-            lost = renewing.done() and not renewing.cancelled()
-            for task in (leading, renewing):
-                task.cancel()
-            await asyncio.gather(leading, renewing, return_exceptions=True)
-            if not lost:
+            if not is_lost:
                 await self._release()
-        if leading.done() and not leading.cancelled():
-            leading.result()
 
     async def _renew(self) -> None:
         """Renews the lease. Returns when that has not succeeded for RENEW_DEADLINE_S, even if a request hangs."""
@@ -101,14 +105,11 @@ class LeaderElector:
                     deadline[0].cancel()
                     deadline[0] = self._clock.call_later(RENEW_DEADLINE_S, expired.set)
 
-        renewing = asyncio.ensure_future(renew_periodically())
         try:
-            await expired.wait()
+            await race(expired.wait(), renew_periodically())
             log.warning("%s is no longer the leader of %s: the lease was not renewed", self._identity, self._name)
         finally:
             deadline[0].cancel()
-            renewing.cancel()
-            await asyncio.gather(renewing, return_exceptions=True)
 
     async def _try_acquire(self) -> bool:
         """Tries once to acquire or renew the lease. Returns False on any failure."""

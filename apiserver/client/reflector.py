@@ -33,7 +33,9 @@ from apiserver.client.objects import key_of
 from apiserver.client.resources import resource_name
 from apiserver.client.responses import WatchStream
 from apiserver.client.transport import Transport
-from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.user_code import is_raised_by_own_code
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.timers import TimerClock, TimerHandle
 
@@ -194,9 +196,11 @@ class Reflector:
                     log.warning("%s: %s", self._resource, error.message)
             except ServerUnreachableError as error:
                 log.warning("%s: %s", self._resource, error)
-            except Exception:
-                # For example, an event was malformed. A relist may succeed.
-                log.exception("%s: listing again", self._resource)
+            except Exception as error:  # a relist may succeed
+                if is_raised_by_own_code(error) and not isinstance(error, (ValueError, *ORDINARY_ERRORS)):
+                    report_bug(f"informer {self._resource}", error)
+                else:  # for example, an event was malformed
+                    log.exception("%s: listing again", self._resource)
             await self._backoff.wait()
 
     async def _wait_while_empty(self) -> bool:

@@ -21,7 +21,7 @@ from typing import Generic, TypeVar
 from apiserver.errors import ServerUnreachableError, StatusError
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
-from kvcluster.support.process.tasks import StrayCancellationError, track_cancellation
+from kvcluster.support.process.tasks import Nursery, StrayCancellationError, track_cancellation
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.timers import TimerClock, TimerHandle
 
@@ -185,17 +185,22 @@ class WorkQueue(Generic[Key]):
         check_callback("report", report, ["key", "error"])
         is_cancelled = track_cancellation()  # `run_in_task` would cost a task for each key
         started = 0
+        has_worker_ended = asyncio.Event()  # if one worker fails, the nursery cancels the others
+
+        def is_stopping() -> bool:
+            return has_worker_ended.is_set() or is_cancelled()
 
         def start_worker() -> None:
             nonlocal started
             started += 1
-            group.create_task(self._work(handle, report, ensure_idle_worker, is_cancelled))
+            worker = nursery.start(self._work(handle, report, ensure_idle_worker, is_stopping), "worker of a queue")
+            worker.add_done_callback(lambda _: has_worker_ended.set())
 
         def ensure_idle_worker() -> None:
             if started < workers and not self._getters:
                 start_worker()
 
-        async with asyncio.TaskGroup() as group:
+        async with Nursery() as nursery:
             start_worker()
 
     async def _work(

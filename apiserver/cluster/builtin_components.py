@@ -211,7 +211,7 @@ class BuiltinComponents:
         if self.server.config.delays == "observed":
             from apiserver.cluster.observed.gate import ObserverGate
 
-            self.gate = ObserverGate(self.server, self.clock)
+            self.gate = ObserverGate(self.server, self.clock, self.supervisor.on_fail)
             self.intercept_requests().requests.on_response = self.gate.on_response
         dormancy = self.supervisor.dormancy = Dormancy(state.dormant, self._wake, self.server.registry, self.clock)
         for name, uid in state.initial_nodes.items() if NODES in state.dormant else ():

@@ -9,53 +9,20 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from apiserver.client import TimerClock
-from apiserver.errors import UnusableHostError
-from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
-from kvcluster.support.process.tasks import cancel_tasks, run_in_task
-from kvcluster.support.timing.clock import backoff_s
+from apiserver.errors import ORDINARY_ERRORS, UnusableHostError
+from kvcluster.support.process.failed_checks import callback_errors
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.user_code import running_user_code
 
 if TYPE_CHECKING:
     from apiserver.cluster.dormancy import Dormancy
 
 log = logging.getLogger(__name__)
-
-INITIAL_BACKOFF_S = 1.0
-"""The delay before the first restart; it doubles with each failure. Without it, a component that fails at once would spin."""
-MAX_FAILURES = 5
-"""After this many failures in a row, a component stays down.
-
-The backoff then adds up to some seconds, which outlasts an election in the store but does not hide a bug for long.
-"""
-BACKOFF_RESET_S = 60.0
-"""A run of this length resets the failure count.
-
-It is longer than all backoffs together, so only unrelated failures are forgiven.
-"""
-
-
-async def keep_running(name: str, run: Callable[[], Awaitable[None]], clock: TimerClock) -> None:
-    """Calls `run()` again each time it raises, until it returns or has failed MAX_FAILURES times in a row."""
-    failures = 0
-    while True:
-        started_s = clock.monotonic_s()
-        try:
-            await run_in_task(run())
-            return
-        except UnusableHostError:  # only the user can change the host
-            raise
-        except callback_errors() as error:
-            report_failed_check(error)
-            failures = 1 if clock.monotonic_s() - started_s >= BACKOFF_RESET_S else failures + 1
-            if failures == MAX_FAILURES:
-                log.error("%s failed %d times in a row, and is not started again", name, failures)
-                raise
-            delay_s = backoff_s(failures, INITIAL_BACKOFF_S, BACKOFF_RESET_S)
-            log.error("%s failed, and is started again in %g s", name, delay_s, exc_info=error)
-        await clock.sleep(delay_s)
 
 
 class Component(Protocol):
@@ -74,7 +41,7 @@ class Components:
 
     def __init__(self, clock: TimerClock, on_fail: Callable[[Exception], None]) -> None:
         self._clock = clock
-        self._on_fail = on_fail
+        self.on_fail = on_fail
         self._builders: dict[str, Callable[[], Component]] = {}
         self.dormancy: Dormancy | None = None
         """The components that have not been needed yet. To a caller who kills or pauses one, they are running."""
@@ -106,7 +73,8 @@ class Components:
             running.set()  # the cleanup of a paused component may send requests
         tasks, self._tasks = self._tasks, {}
         await cancel_tasks(tasks.values())
-        await asyncio.gather(*self._killed, return_exceptions=True)
+        if self._killed:
+            await asyncio.wait(self._killed)
 
     def kill_one(self, name: str) -> None:
         """Stops "scheduler" or "controllers" until `start_one`. Raises ValueError if it is not running."""
@@ -135,23 +103,26 @@ class Components:
             raise ValueError(f"{name} is running" if name in self._tasks else f"the cluster has no {name}")
         self._run(name, self._builders[name]())
 
-    def _run(self, name: str, component: Component) -> None:
-        self.running[name].set()
-        self._tasks[name] = asyncio.create_task(self._supervise(name, component), name=name)
-
-    async def _supervise(self, name: str, first: Component) -> None:
+    def _run(self, name: str, first: Component) -> None:
         """Runs a component, and builds a new instance after each failure."""
         prebuilt = [first]
 
         async def run() -> None:
             try:
-                await (prebuilt.pop() if prebuilt else self._builders[name]()).run()
+                with running_user_code():  # the constructors of controllers and plugins
+                    component = prebuilt.pop() if prebuilt else self._builders[name]()
+                await component.run()
             except callback_errors():
                 self._wake_all()  # a new instance is complete, so nothing must be added to it later
                 raise
 
-        try:
-            await keep_running(name, run, self._clock)
-        except callback_errors() as error:
-            self._tasks.pop(name, None)
-            self._on_fail(error)
+        self.running[name].set()
+        owner = Tasks(partial(self._on_failure, name), expected=(UnusableHostError, *ORDINARY_ERRORS))
+        self._tasks[name] = owner.keep_running(run, name, clock=self._clock, fatal=(UnusableHostError,))
+
+    def _on_failure(self, name: str, error: Exception) -> None:
+        if name in self._tasks and self._tasks[name].done():
+            del self._tasks[name]
+            self.on_fail(error)
+        else:
+            log.warning("%s failed while it was being stopped: %r", name, error)

@@ -21,6 +21,7 @@ from apiserver.cluster.triggers import GARBAGE_COLLECTOR, TRIGGERS, Ownership, T
 from apiserver.server.http import Request
 from apiserver.server.registry import Registry
 from kvcluster.client import Event
+from kvcluster.support.process.tasks import Tasks
 
 LISTING_S = 5.0
 """How long a request waits for a waking component, in seconds of real time. Then it is served anyway.
@@ -66,7 +67,8 @@ class Dormancy:
         self._registry = registry
         self._clock = clock
         self._context = copy_context()  # a component must not inherit the context of the request that wakes it
-        self._waking: set[asyncio.Task[object]] = set()
+        # These tasks only wait for components, which have their own owner. If one fails, the requests go ahead.
+        self._waking = Tasks(on_failure=lambda error: None)
         self._timers: list[TimerHandle] = []
         self.ownership = Ownership()
         if self._names:
@@ -84,9 +86,7 @@ class Dormancy:
             self._context.copy().run(self._begin, name)
 
     def _begin(self, name: str) -> None:
-        task = asyncio.create_task(self._start(name)(), name=f"waking {name}")
-        self._waking.add(task)
-        task.add_done_callback(self._waking.discard)
+        self._waking.start(self._start(name)(), f"waking {name}")
 
     def wake_after(self, delay_s: float, *names: str) -> None:
         """Wakes components when they have their first periodic work."""
@@ -103,8 +103,7 @@ class Dormancy:
         self._names.clear()
         for timer in self._timers:
             timer.cancel()
-        for task in self._waking:
-            task.cancel()
+        self._waking.cancel()
 
     async def before_request(self, request: Request) -> None:
         """Wakes the components that a request concerns, and waits for them."""
@@ -125,7 +124,7 @@ class Dormancy:
     async def wait_listed(self) -> None:
         """Waits until the waking components have listed their objects, for at most LISTING_S."""
         if self._waking:
-            _, late = await asyncio.wait(self._waking, timeout=LISTING_S)
+            _, late = await asyncio.wait(list(self._waking), timeout=LISTING_S)
             for task in late:
                 task.cancel()  # so that further requests do not wait again
 

@@ -23,14 +23,13 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 
-from apiserver.client import Client, HttpTransport, LoopClock, ServerUnreachableError, load_kubeconfig
-from apiserver.cluster.components import keep_running
+from apiserver.client import Client, HttpTransport, ServerUnreachableError, load_kubeconfig
 from apiserver.cluster.control import COMPONENTS, Control, apply_verb, forward_request, serve_control
 from apiserver.cluster.data_version import record_version
 from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime, parse_extra_mounts
 from apiserver.cluster.store_access import HOST, StoreAccess
 from apiserver.config import ApiServerConfig, Cloud
-from apiserver.errors import StatusError, UnusableHostError
+from apiserver.errors import ORDINARY_ERRORS, StatusError, UnusableHostError
 from apiserver.nodes.reports.assumptions import Assumptions
 from apiserver.nodes.simulated import DeviceSource
 from apiserver.objects.meta import decode_json
@@ -47,7 +46,7 @@ from kvcluster.support.process.file_locks import list_kept_locks
 from kvcluster.support.process.inspection import find_identity, is_paused
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S
 from kvcluster.support.process.private_dir import PrivateDir
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import FirstFailure, Tasks, finish_all
 from kvcluster.support.timing import unpatched
 
 GRACE_S = 1.5
@@ -185,7 +184,8 @@ class SupervisedCluster:
         """An event for each supervised process, by name. It is set unless the control API has killed the process."""
         self._killed_members: set[str] = set()
         self._control = AsyncExitStack()
-        self._supervised: list[asyncio.Task[None]] = []
+        self._failure = FirstFailure()
+        self._tasks = Tasks(self._failure.set, expected=(ProcessFailed, UnusableHostError, *ORDINARY_ERRORS))
         self._transport: HttpTransport | None = None
         self.url = ""
         self.store_urls: list[str] = []
@@ -238,7 +238,7 @@ class SupervisedCluster:
             if self._data_dir:
                 record_version(self._data_dir, self._server.version)
             self._transport = HttpTransport.from_kubeconfig(load_kubeconfig(self.kubeconfig_path))
-            self._supervised.append(asyncio.create_task(self._wait_exited(server)))
+            self._tasks.start(self._wait_exited(server), "supervision of the API server")
             if self._scheduler_args is not None:
                 self._supervise("scheduler", *self._scheduler_args)
             delays = f"--delays={self._server.delays}"
@@ -280,8 +280,8 @@ class SupervisedCluster:
         await self._store.start(exit_with_parent=True)
         self.store_urls = [member.flags["listen-client-urls"].split(",")[-1] for member in self._store.members]
         await _clear_old_alarm(self._store)
-        self._supervised.append(asyncio.create_task(self._supervise_store(self._store)))
-        self._supervised.append(asyncio.create_task(_log_alarms(self._store)))
+        self._tasks.start(self._supervise_store(self._store), "supervision of the store")
+        self._tasks.keep_running(partial(_log_alarms, self._store), "alarms of the store")
         return sockets
 
     async def _supervise_store(self, store: ProcessCluster) -> None:
@@ -320,7 +320,7 @@ class SupervisedCluster:
                     if child.exit_code is not None:
                         self._children.remove(child)
 
-        self._supervised.append(asyncio.create_task(keep_running(name, run, LoopClock()), name=name))
+        self._tasks.keep_running(run, name, fatal=(UnusableHostError,))
 
     async def _wait_exited(self, child: Component) -> None:
         """Waits until the process exits, and then raises ProcessFailed."""
@@ -466,22 +466,23 @@ class SupervisedCluster:
 
     async def wait_failed(self) -> str:
         """Waits until a process has failed permanently, and returns a message for the user."""
-        done, _ = await asyncio.wait(self._supervised, return_when=asyncio.FIRST_COMPLETED)
-        return str(done.pop().exception())
+        try:
+            await self._failure.wait()
+        except Exception as error:
+            return str(error)
 
     async def stop(self) -> None:
         """Stops all processes in reverse order. Idempotent."""
         if self._transport is not None:
             await self._transport.close()
             self._transport = None
-        supervised, self._supervised = self._supervised, []
-        await cancel_tasks(supervised)
+        await self._tasks.stop()
         children, self._children = self._children, []
         # Real nodes first remove their pods and the files of those, which takes seconds. The other processes stop after them.
         graces_s = {} if self._runtime == "simulated" else {"nodes": STOP_TIMEOUT_S - 2 * GRACE_S}
         clients = [child for child in children if child.name != "apiserver"]
-        await asyncio.gather(*(child.stop(graces_s.get(child.name, GRACE_S)) for child in clients))
-        await asyncio.gather(*(child.stop(GRACE_S) for child in children))
+        await finish_all(child.stop(graces_s.get(child.name, GRACE_S)) for child in clients)
+        await finish_all(child.stop(GRACE_S) for child in children)
         await self._control.aclose()
         if self._store is not None:
             await self._store.stop()

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager
+from typing import Any
 
 from apiserver.client import (
     Client,
@@ -17,8 +18,9 @@ from apiserver.client import (
     watch_objects,
 )
 from apiserver.controllers import Controller, choose_controllers
+from apiserver.errors import ORDINARY_ERRORS
 from apiserver.nodes.simulated import DeviceSource
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import race
 
 STALL_S = 60.0
 """How long to wait without progress before giving up. In total, thousands of nodes may take minutes.
@@ -56,16 +58,13 @@ async def stall_timeout(
             timer.cancel()
 
 
-async def wait_unless_failed(readiness: Awaitable[object], failure: Awaitable[BaseException]) -> None:
+async def wait_unless_failed(
+    readiness: Coroutine[Any, Any, object], failure: Coroutine[Any, Any, BaseException]
+) -> None:
     """Waits for `readiness`. If `failure` returns the error of a component first, that error is raised."""
-    ready, failed = asyncio.ensure_future(readiness), asyncio.ensure_future(failure)
-    try:
-        await asyncio.wait([ready, failed], return_when=asyncio.FIRST_COMPLETED)
-        if not ready.done():
-            raise failed.result()
-        ready.result()
-    finally:
-        await cancel_tasks([ready, failed])
+    outcome = await race(readiness, failure, expected=ORDINARY_ERRORS)
+    if isinstance(outcome, BaseException):
+        raise outcome
 
 
 async def wait_nodes(

@@ -9,7 +9,6 @@ Ready.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -20,6 +19,7 @@ from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.reports.pod_conditions import build_pod_conditions, preserve_timestamps
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.nodes import is_external_node
+from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -82,11 +82,9 @@ async def keep_system_pods(client: Client) -> AsyncIterator[None]:
             await update()
 
     await update()
-    task = asyncio.create_task(update_periodically())
-    try:
+    async with Nursery() as nursery:
+        nursery.start(update_periodically(), "pods of the control plane", is_daemon=True)
         yield
-    finally:
-        task.cancel()
 
 
 async def update_system_pods(client: Client) -> None:

@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import nullcontext
 from functools import partial
 
 from apiserver.client import (
@@ -30,11 +31,14 @@ from apiserver.client import (
 )
 from apiserver.controllers.catalog import Factory, choose_controllers
 from apiserver.controllers.controller import Controller, ControllerContext, Resumption
-from apiserver.errors import StatusError
+from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
 from kvcluster.support.configuration.argument_types import check_choice, checked
 from kvcluster.support.predicates import check_callback
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.process.user_code import is_own_object, running_user_code
 
 log = logging.getLogger(__name__)
 
@@ -133,10 +137,11 @@ class ControllerManager:
         async with self._informers:
             await self._informers.synced()
             try:
-                async with asyncio.TaskGroup() as group:
+                async with Nursery() as nursery:
+                    nursery.start(self._informers.wait_failed(), "failures of the controllers' informers")
                     while True:
                         name, informers = await self._added.get()
-                        group.create_task(self._work(name, informers), name=name)
+                        nursery.start(self._work(name, informers), name)
             finally:
                 for controller in self.controllers.values():
                     controller.queue.close()
@@ -147,7 +152,10 @@ class ControllerManager:
         for informer in informers:
             await informer.synced()
         controller = self.controllers[name]
-        await controller.queue.run(controller.workers, controller.reconcile, partial(_log_error, name))
+        # A built-in cloud controller may call the provider of a user.
+        is_built_in = is_own_object(controller) and is_own_object(getattr(controller, "cloud", controller))
+        with nullcontext() if is_built_in else running_user_code():
+            await controller.queue.run(controller.workers, controller.reconcile, partial(_log_error, name, is_built_in))
 
     def _recorder(self, component: str, client: Client | None = None) -> EventRecorder:
         recorder = EventRecorder(client or self._client, component=component, clock=self._clock)
@@ -159,10 +167,12 @@ class ControllerManager:
         return all(controller.queue.is_idle() for controller in self.controllers.values())
 
 
-def _log_error(name: str, key: str, error: Exception) -> None:
+def _log_error(name: str, is_built_in: bool, key: str, error: Exception) -> None:
     if isinstance(error, StatusError) and error.reason in ("AlreadyExists", "Conflict", "NotFound"):
         log.debug("%s %s: %s", name, key, error)
     elif isinstance(error, StatusError | ServerUnreachableError):
         log.warning("%s %s: %s", name, key, error)
+    elif is_built_in and not isinstance(error, ORDINARY_ERRORS):
+        report_bug(f"{name} {key}", error)
     else:
         log.error("%s %s", name, key, exc_info=error)

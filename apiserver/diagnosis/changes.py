@@ -21,8 +21,9 @@ from typing import Any, NamedTuple
 
 from apiserver.client import Client, InformerFactory, Object, Objects, key_of
 from apiserver.diagnosis.authors import API_SERVER, ETCD_CLIENT, author_name, find_author
-from apiserver.errors import ServerUnreachableError, StatusError, ignoring
+from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import parse_time
+from kvcluster.support.process.tasks import run_all
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
 
@@ -117,12 +118,13 @@ class Changes:
                 receive = partial(self._receive, kind)
                 informer.add_handler(on_add=partial(receive, None), on_update=receive, on_delete=receive)
             self._buffer.clear()  # drops the initial adds
-            pasts = await asyncio.gather(
-                *(
+            pasts = await run_all(
+                (
                     _read_past(self._client, kind, *target, self.present[kind], revisions[kind])
                     for kind, target in targets.items()
                     if kind != "Event"  # Events carry their own timestamps
-                )
+                ),
+                expected=ORDINARY_ERRORS,
             )
             self.past = await self._add_authors([change for past in pasts for change in past])
         except BaseException:
@@ -198,7 +200,7 @@ async def find_unreadable_kinds(
             return error
         return None
 
-    errors = await asyncio.gather(*(read(*item) for item in resources.items()))
+    errors = await run_all((read(*item) for item in resources.items()), expected=ORDINARY_ERRORS)
     return {kind: error for kind, error in zip(resources, errors, strict=True) if error is not None}
 
 

@@ -15,8 +15,9 @@ from typing import NamedTuple
 from apiserver.client import Client, Object
 from apiserver.diagnosis.crashes import Crash, is_simulated
 from apiserver.diagnosis.verdicts import Problem
-from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
 from apiserver.nodes.simulated.annotations import FROM_NODE
+from kvcluster.support.process.tasks import Tasks, run_all
 from kvcluster.support.terminal import sanitize_line
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.timeouts import response_timeout
@@ -73,7 +74,9 @@ class CrashLogs:
                 pod, crash = logged_crash
                 self._lines[_key_of(pod, crash)] = _LastLine(crash, await _read_last_line(self._client, pod, crash))
 
-        await asyncio.gather(*(read_pending() for _ in range(min(len(missing), MAX_CONCURRENT_READS))))
+        await run_all(
+            (read_pending() for _ in range(min(len(missing), MAX_CONCURRENT_READS))), expected=ORDINARY_ERRORS
+        )
         return bool(missing)
 
     def annotate(self, problems: Iterable[Problem]) -> list[Problem]:
@@ -101,6 +104,7 @@ class BackgroundCrashLogs:
 
     def __init__(self, client: Client) -> None:
         self._logs = CrashLogs(client)
+        self._tasks = Tasks(on_failure=lambda error: None, expected=ORDINARY_ERRORS)  # `has_new_lines` raises it
         self._loading: asyncio.Task[bool] | None = None
 
     @property
@@ -111,12 +115,11 @@ class BackgroundCrashLogs:
     def annotate(self, problems: Sequence[Problem]) -> list[Problem]:
         """Adds the cached lines to the problems, and starts to read the missing ones."""
         if self._loading is None or self._loading.done():
-            self._loading = asyncio.create_task(self._logs.load(problems))
+            self._loading = self._tasks.start(self._logs.load(problems), "logs of crashed containers")
         return self._logs.annotate(problems)
 
     def close(self) -> None:
-        if self._loading is not None:
-            self._loading.cancel()
+        self._tasks.cancel()
 
 
 async def add_log_lines(client: Client, problems: Sequence[Problem]) -> list[Problem]:

@@ -18,9 +18,10 @@ from apiserver.diagnosis.known_objects import RESOURCES, KnownObjects, has_readi
 from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.targets import load_targets
 from apiserver.diagnosis.verdicts import Diagnosis, Problem
-from apiserver.errors import ServerUnreachableError, StatusError, ignoring
+from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError, ignoring
 from apiserver.features import DEFAULT_VERSION, nearest_version
 from apiserver.scheduler import Simulation
+from kvcluster.support.process.tasks import run_all
 from kvcluster.support.timing.timeouts import response_timeout
 
 DEVICE_OBJECTS = ("resourceslices", "deviceclasses", "devicetaintrules", "resourceclaims")
@@ -83,7 +84,7 @@ async def load_other_objects(client: Client, namespace: str | None) -> OtherObje
             if has_status and not is_gone and resource.kind not in POD_SCOPED_KINDS:
                 unlisted.append(f"{resource.name.plural}.{resource.name.group}".rstrip("."))
 
-    await asyncio.gather(*map(read, _select_others(discovery.resources, namespace)))
+    await run_all(map(read, _select_others(discovery.resources, namespace)), expected=ORDINARY_ERRORS)
     if namespace is not None:
         with ignoring("NotFound", "Forbidden"):
             objects.append(await client.get("namespaces", namespace))
@@ -125,7 +126,7 @@ async def _load_explainer(
                 forbidden.append(name.plural)
             return None
 
-    lists = await asyncio.gather(*(read(*item) for item in RESOURCES.items()))
+    lists = await run_all((read(*item) for item in RESOURCES.items()), expected=ORDINARY_ERRORS)
     objects = {kind: items for kind, items in zip(RESOURCES, lists, strict=True) if items is not None}
     targets = await load_targets(client, namespace, [examined] if examined else KnownObjects(objects, others))
     return ReadinessExplainer(objects, others, targets), sorted(forbidden)

@@ -14,7 +14,8 @@ from apiserver.client import Client, Object, ResourceName
 from apiserver.diagnosis.dangling import list_checked_references
 from apiserver.diagnosis.ineffective import ENDPOINT_KINDS, needs_manual_endpoints
 from apiserver.diagnosis.known_objects import RESOURCES, Targets, builtin_kinds
-from apiserver.errors import StatusError
+from apiserver.errors import ORDINARY_ERRORS, StatusError
+from kvcluster.support.process.tasks import run_all
 
 MAX_CONCURRENT_READS = 8
 """The other reads wait. It equals MAX_CONCURRENT_LISTS of loading.py, for the same reason."""
@@ -55,14 +56,15 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
                 target["keys"] = [*(whole.get("data") or ()), *(whole.get("binaryData") or ())]
                 target["type"] = whole.get("type", "")
 
-    await asyncio.gather(*map(read_kind, sorted(kinds - RESOURCES.keys())))
-    await asyncio.gather(
-        *(
+    await run_all(map(read_kind, sorted(kinds - RESOURCES.keys())), expected=ORDINARY_ERRORS)
+    await run_all(
+        (
             read_keys(kind, target)
             for kind, targets in by_kind.items()
             for target in targets
             if (kind, target["metadata"].get("namespace"), target["metadata"]["name"]) in keyed
-        )
+        ),
+        expected=ORDINARY_ERRORS,
     )
     return Targets(by_kind, namespace, references)
 

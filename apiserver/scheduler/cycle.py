@@ -39,7 +39,7 @@ from apiserver.scheduler.plugin_table import CachedPlugin, FilterSources, Plugin
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.profile import SchedulingProfile
 from apiserver.scheduler.uncached_plugins import UncachedFilter, run_pre_filters, run_scores
-from kvcluster.support.process.failed_checks import report_failed_check, sync_callback_errors
+from kvcluster.support.process.failed_checks import report_bug, report_failed_check, sync_callback_errors
 
 log = logging.getLogger(__name__)
 
@@ -211,8 +211,11 @@ class SchedulingCycle:
         except PluginFailure as failure:
             return ScheduleResult(None, {}, str(failure), failed=True)
         except sync_callback_errors() as cause:  # such as a result of a plugin that is not hashable
-            report_failed_check(cause)
-            log.exception("pod %s", pod.name)
+            if self._profile.is_built_in:
+                report_bug(f"scheduling of pod {pod.name}", cause)
+            else:
+                report_failed_check(cause)
+                log.exception("pod %s", pod.name)
             return ScheduleResult(None, {}, f"{type(cause).__name__}: {cause}", failed=True)
 
     def _schedule_pod(self, pod: PodInfo) -> ScheduleResult:

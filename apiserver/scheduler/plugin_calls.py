@@ -14,9 +14,16 @@ from contextvars import Context
 from typing import Any
 
 from apiserver.client import TimerClock
+from apiserver.errors import ORDINARY_ERRORS
 from apiserver.scheduler.framework import MAX_NODE_SCORE, Code, Status, error
-from kvcluster.support.process.failed_checks import callback_errors, report_failed_check, sync_callback_errors
+from kvcluster.support.process.failed_checks import (
+    callback_errors,
+    report_bug,
+    report_failed_check,
+    sync_callback_errors,
+)
 from kvcluster.support.process.tasks import StrayCancellationError, run_in_task
+from kvcluster.support.process.user_code import is_own_object, is_user_error
 
 log = logging.getLogger(__name__)
 
@@ -50,12 +57,22 @@ def describe_exception(name: str, method: Callable[..., Any], cause: Exception) 
     return f"{message} ({file}:{line})"
 
 
+def _is_bug(method: Callable[..., Any], cause: Exception) -> bool:
+    """Returns whether a built-in plugin raised an unexpected error."""
+    if is_user_error(cause) or isinstance(cause, (PluginFailure, *ORDINARY_ERRORS)):
+        return False
+    return is_own_object(getattr(method, "__self__", None))
+
+
 def call_plugin(name: str, method: Callable[..., Any], *args: Any) -> Any:
     """Calls a method of a plugin. Raises PluginFailure."""
     try:
         return method(*args)
     except sync_callback_errors() as cause:
-        report_failed_check(cause)
+        if _is_bug(method, cause):
+            report_bug(f"plugin {name}", cause)
+        else:
+            report_failed_check(cause)
         raise PluginFailure(describe_exception(name, method, cause)) from cause
 
 
@@ -100,8 +117,11 @@ async def _call_within_limit(clock: TimerClock, name: str, method: Callable[...,
             raise
         return error(f"plugin {name}: {method.__name__} took more than {limit_s:g} s")
     except callback_errors() as cause:
-        report_failed_check(cause)
-        log.exception("plugin %s: %s", name, method.__name__)
+        if _is_bug(method, cause):
+            report_bug(f"plugin {name}", cause)
+        else:
+            report_failed_check(cause)
+            log.exception("plugin %s: %s", name, method.__name__)
         return error(describe_exception(name, method, cause))
     finally:
         timer.cancel()

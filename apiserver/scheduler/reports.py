@@ -11,12 +11,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+from collections.abc import Callable
 from typing import NamedTuple
 
 from apiserver.client import Client, EventRecorder, Object, TimerClock, WorkQueue
-from apiserver.errors import ServerUnreachableError, StatusError, ignoring
+from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError, ignoring
 from apiserver.objects.meta import format_time
 from apiserver.scheduler.pod_info import PodInfo, PodKey
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import Tasks
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +43,9 @@ class FailureReport(NamedTuple):
 class Reporter:
     """Writes failure reports and nominations in the background, until `close` is called."""
 
-    def __init__(self, client: Client, recorder: EventRecorder, clock: TimerClock) -> None:
+    def __init__(
+        self, client: Client, recorder: EventRecorder, clock: TimerClock, on_failure: Callable[[Exception], None]
+    ) -> None:
         self._client = client
         self._recorder = recorder
         self._clock = clock
@@ -50,7 +55,7 @@ class Reporter:
         self._events: dict[PodKey, tuple[PodInfo, str]] = {}
         self._in_progress: dict[PodKey, asyncio.Event] = {}
         self._queue: WorkQueue[PodKey] = WorkQueue(clock)
-        self._writing: asyncio.Task[None] | None = None
+        self._tasks = Tasks(on_failure)
 
     def report(self, pod: PodInfo, report: FailureReport) -> None:
         """Queues a report. It never blocks or fails."""
@@ -69,8 +74,8 @@ class Reporter:
         self._patches[key] = self._patches.get(key, {}) | fields
         self._queue.forget(key)
         self._queue.add(key)
-        if self._writing is None:
-            self._writing = asyncio.get_running_loop().create_task(self._queue.run(WRITERS, self._write, _log_failure))
+        if not self._tasks:
+            self._tasks.start(self._queue.run(WRITERS, self._write, _log_failure), "status of unschedulable pods")
 
     async def flush(self, key: PodKey) -> None:
         """Finishes the writes for a pod that is about to be bound. A later write would mark a bound pod as unschedulable."""
@@ -90,9 +95,7 @@ class Reporter:
 
     async def close(self) -> None:
         self._queue.close()
-        if self._writing is not None:
-            self._writing.cancel()
-            await asyncio.wait([self._writing])
+        await self._tasks.stop()
 
     async def _write(self, key: PodKey) -> None:
         fields = self._patches.get(key)
@@ -126,4 +129,7 @@ def build_condition(pod: PodInfo, type: str, status: str, reason: str, message: 
 
 
 def _log_failure(key: PodKey, error: Exception) -> None:
-    log.warning("pod %s/%s: status: %s", key.namespace, key.name, error)
+    if isinstance(error, ORDINARY_ERRORS):
+        log.warning("pod %s/%s: status: %s", key.namespace, key.name, error)
+    else:
+        report_bug(f"status of pod {key.namespace}/{key.name}", error)

@@ -24,6 +24,7 @@ from random import Random
 from typing import Any
 
 from apiserver.client import Client, InformerFactory, LoopClock, TimerClock
+from apiserver.errors import ORDINARY_ERRORS
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, is_enabled, using_features
 from apiserver.features.delays import StateGate
 from apiserver.scheduler.cache import Cache
@@ -44,7 +45,8 @@ from apiserver.scheduler.reports import FailureReport, Reporter, scheduler_recor
 from apiserver.scheduler.watchdog import Watchdog
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
-from kvcluster.support.process.tasks import Tasks, cancel_tasks, run_in_task
+from kvcluster.support.process.tasks import FirstFailure, Nursery, Tasks, finish_all, run_in_task
+from kvcluster.support.process.user_code import running_user_code
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -126,7 +128,8 @@ class Scheduler:
         )
         self._informers = InformerFactory(client, self._clock)
         self._recorder = scheduler_recorder(client, self._clock)
-        self._reporter = Reporter(client, self._recorder, self._clock)
+        self._failure = FirstFailure()  # it ends `run`, because the cache and the queue may then be wrong
+        self._reporter = Reporter(client, self._recorder, self._clock, self._failure.set)
         rng = Random(config.seed)
         self._new_cycle = lambda profile: SchedulingCycle(profile, self.cache, rng.randrange)
         self._cycles = {name: self._new_cycle(profile) for name, profile in self.profiles.items()}
@@ -137,7 +140,7 @@ class Scheduler:
         self._bindings: dict[PodKey, asyncio.Task[None]] = {}
         # The start times of the bindings that count towards `max_bindings`, oldest first.
         self._recent: dict[PodKey, float] = {}
-        self._preemptions = Tasks()
+        self._tasks = Tasks(self._failure.set, expected=ORDINARY_ERRORS)
         self._permits = Permits(self._clock)
         self._handlers = EventHandlers(
             self.cache, self.queue, self._permits, self._reporter, self.profiles, self._wake.set
@@ -183,15 +186,18 @@ class Scheduler:
     async def _run(self) -> None:
         for profile in self.profiles.values():
             for name, use in profile.points["use"]:
-                call_plugin(name, use, self._informers)
+                with running_user_code():
+                    call_plugin(name, use, self._informers)
         self._handlers.register(self._informers)
         try:
-            async with self._informers:
+            async with self._informers, Nursery() as nursery:
+                nursery.start(self._failure.wait(), "failures of the scheduler")
+                nursery.start(self._informers.wait_failed(), "failures of the scheduler's informers")
                 await self._informers.synced()
                 self.is_watching.set()
                 await self._loop()
         finally:
-            await cancel_tasks([*self._bindings.values(), *self._preemptions])
+            await self._tasks.stop()
             await self._reporter.close()
             await self._recorder.close()
             self._watchdog.close()
@@ -282,7 +288,7 @@ class Scheduler:
             if was_nominated:
                 self._handlers.on_nomination_ended(info, is_just_tried=True)
             return
-        task = asyncio.get_running_loop().create_task(self._bind(queued, profile, decision, status, skip_pre_bind))
+        task = self._tasks.start(self._bind(queued, profile, decision, status, skip_pre_bind), "binding of a pod")
         self._bindings[info.key] = task
         task.add_done_callback(partial(self._bound, info.key))
 
@@ -409,7 +415,7 @@ class Scheduler:
     def _handle_unschedulable(self, queued: QueuedPod, profile: SchedulingProfile, decision: ScheduleResult) -> None:
         nomination = decision.nomination
         if nomination.candidates and profile.points["preempt"]:
-            self._preemptions.start(self._run_preempt_plugins(queued, profile, decision))
+            self._tasks.start(self._run_preempt_plugins(queued, profile, decision), "choice of victims")
             return
         reason = "SchedulerError" if decision.failed else "Unschedulable"
         if decision.failed:
@@ -422,7 +428,7 @@ class Scheduler:
 
         if nomination.victims:
             self.queue.start_preemption(info.key)
-            self._preemptions.start(self._preempt(info, nomination))
+            self._tasks.start(self._preempt(info, nomination), "preemption")
         events = decision.queueing_hints or tuple(profile.events_of(decision.rejected_by))
         queueing_hints = (ANY_EVENT,) if decision.failed else events
         self.queue.add_unschedulable(queued, queueing_hints, decision.equivalence_key, decision.rejected_by)
@@ -468,6 +474,6 @@ class Scheduler:
             else:
                 context = self._client, self._recorder, self._clock
                 evictions.append(evict(*context, victim, preemptor, nomination.node_name or ""))
-        are_all_evicted = all(await asyncio.gather(*evictions))
+        are_all_evicted = all(await finish_all(evictions))
         self.queue.end_preemption(preemptor.key, has_failed=not are_all_evicted)
         self._wake.set()

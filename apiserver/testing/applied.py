@@ -7,7 +7,6 @@ their age.
 
 from __future__ import annotations
 
-import asyncio
 from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -20,6 +19,7 @@ from apiserver.server.registry import Registry
 from apiserver.server.storage import encode_value
 from apiserver.testing.webhooks import CRD
 from kvcluster.client import Client as KvClient
+from kvcluster.support.process.tasks import finish_all
 
 MAX_SHARED = 8
 """The values of `apply` that are kept, such as those of a few markers. Beyond it, the oldest is loaded again."""
@@ -78,8 +78,8 @@ async def store_crds(crds: Sequence[StoredCrd], registry: Registry, kv: KvClient
     """Writes CRDs into the empty store of a server that has not started."""
     resource, now = _find_resource(registry), format_time(registry.clock.now_s())
     key_of = registry.store(resource).key
-    await asyncio.gather(
-        *(kv.put(key_of("", crd.name), crd.encode(registry.new_uid(resource, "", crd.name), now)) for crd in crds)
+    await finish_all(
+        kv.put(key_of("", crd.name), crd.encode(registry.new_uid(resource, "", crd.name), now)) for crd in crds
     )
 
 

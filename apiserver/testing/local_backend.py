@@ -82,6 +82,7 @@ from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.faults.rules import FaultRule, FaultRules
 from kvcluster.support.process.fake_files import check_real_files
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, finish, run_stop_steps
+from kvcluster.support.process.tasks import finish_all
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
 
@@ -494,7 +495,7 @@ class LocalBackend:
         ]
 
     async def _close_operators(self) -> None:
-        await asyncio.gather(*(operator.close() for operator in self.operators))
+        await finish_all(operator.close() for operator in self.operators)
 
     async def _stop_dashboard(self) -> None:
         if self._dashboard is not None:

@@ -16,6 +16,7 @@ from apiserver.client.conditions import describe_state
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.testing.served_resources import POLL_S, ServedResources, ignoring_absence, is_unserved
 from apiserver.testing.states import Until, format_wait_target, is_in_state, names_status
+from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
 
@@ -215,12 +216,9 @@ async def outage_timeout(client: Client, subject: str, timeout_s: float) -> Asyn
         limit.reschedule(0.0)
 
     try:
-        async with asyncio.timeout(None) as limit:
-            watchdog = asyncio.create_task(expire_on_outage())
-            try:
-                yield
-            finally:
-                watchdog.cancel()
+        async with asyncio.timeout(None) as limit, Nursery() as nursery:
+            nursery.start(expire_on_outage(), "check for an outage", is_daemon=True)
+            yield
     except TimeoutError:
         if not limit.expired():
             raise

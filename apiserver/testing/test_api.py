@@ -36,7 +36,7 @@ from typing import Any
 from aiohttp import web
 
 from apiserver.cluster.snapshots import ClusterSnapshot
-from apiserver.errors import StatusError
+from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.nodes.simulated import Fleet, NodeHandle, PodRule
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
 from apiserver.protocols.method_calls import ApiMethod, call_method
@@ -51,6 +51,7 @@ from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.rules import FaultRule
 from kvcluster.support.process.callers import DirectCaller
 from kvcluster.support.process.listening import BACKLOG
+from kvcluster.support.process.tasks import Tasks
 
 SHUTDOWN_S = 0.2
 """How long running calls may continue at shutdown. Then they are cancelled, since a `wait` could take minutes."""
@@ -91,6 +92,8 @@ class ApiHandler:
         self._ids = map(str, itertools.count(1))
         self._rules: dict[str, FaultRule[Any] | PodRule] = {}
         self._snapshots: dict[str, ClusterSnapshot] = {}
+        # The request awaits its restore, and responds with the error.
+        self._restores = Tasks(on_failure=lambda error: None, expected=(*STATUSES, *ORDINARY_ERRORS))
         self.address = CapabilityUrl("that `apiserver up --json` prints as test_url")
         kube = AsyncLocalCluster._for_backend(cluster, DirectCaller())
         self._methods = {
@@ -134,7 +137,7 @@ class ApiHandler:
             raise StatusError(405, "MethodNotAllowed", "methods are called with POST", {})
         result = call_method(self._find_method(path, arguments), self._resolve_snapshot(arguments))
         if path in (["reset"], ["restore"]):
-            result = asyncio.shield(self._restore(result))
+            result = asyncio.shield(self._restores.start(self._restore(result), "restore"))
         return self._encode(await result if inspect.isawaitable(result) else result)
 
     async def _restore(self, restoring: Awaitable[None]) -> None:

@@ -21,6 +21,8 @@ from apiserver.diagnosis.known_objects import RESOURCES
 from apiserver.diagnosis.loading import diagnose
 from apiserver.diagnosis.readiness import SCALED, describe_unready_state
 from apiserver.diagnosis.verdicts import Problem, Severity, State
+from apiserver.errors import ORDINARY_ERRORS
+from kvcluster.support.process.tasks import race
 
 SETTLED_S = 3.0
 """How long `wait_workloads` continues while no pod is starting. An unscheduled pod may be waiting for a volume.
@@ -62,13 +64,7 @@ async def wait_workloads(client: Client, applied: Iterable[Object]) -> list[Prob
             except TimeoutError:
                 return
 
-    waiting = [asyncio.ensure_future(coroutine) for coroutine in (until_ready(), until_settled())]
-    done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-    for task in waiting:
-        task.cancel()
-    await asyncio.wait(waiting)
-    for task in done:
-        task.result()  # propagates its exception
+    await race(until_ready(), until_settled(), expected=ORDINARY_ERRORS)
     diagnosis = await diagnose(client, uids=set().union(*uids_by_kind.values()))
     unready = diagnosis.without_progress().select(Severity.PROBLEM)
     # A cloud provider may need minutes for a load balancer, or there may be no provider.

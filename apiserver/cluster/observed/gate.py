@@ -25,7 +25,7 @@ from apiserver.server import ApiServer
 from apiserver.server.fault_injection.matching import RequestMatcher
 from apiserver.server.http import Request, Response, is_builtin_component, parse_bool
 from apiserver.server.storage import Page
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 MAX_DELETED = 100
@@ -43,7 +43,7 @@ class _Waiting(NamedTuple):
 class ObserverGate:
     """The StateGate of one control plane, from construction until `close`. Its timers run in real time."""
 
-    def __init__(self, server: ApiServer, clock: TimerClock) -> None:
+    def __init__(self, server: ApiServer, clock: TimerClock, on_failure: Callable[[Exception], None]) -> None:
         config = server.config
         self._registry = server.registry
         self._timeout_s = config.observer_timeout_s
@@ -61,14 +61,15 @@ class ObserverGate:
         self._has_observer_read = False
         self._other_reader = ""  # the last client that has read pods or Jobs, and is not the observer
         client = Client(server.in_process_transport(shares_objects=True), user_agent="kube-apiserver/kvcluster")
-        self._following = self._loop.create_task(self._follow(InformerFactory(client, clock)))
+        self._tasks = Tasks(on_failure)
+        self._tasks.start(self._follow(InformerFactory(client, clock)), "observed delays")
 
     async def close(self) -> None:
         """Cancels the timers, and stops following the objects. Idempotent."""
         for timeline in list(self._waiting):
             self._stop_waiting(timeline)
         self._workloads.close()
-        await cancel_tasks([self._following])
+        await self._tasks.stop()
 
     def describe(self) -> str:
         """Returns the lines of a failure report that say which states the observer has seen."""
@@ -145,7 +146,7 @@ class ObserverGate:
                 on_change=partial(self._on_change, kind), on_delete=self._on_delete
             )
         async with informers:
-            await asyncio.Event().wait()
+            await informers.wait_failed()
 
     def _on_change(self, kind: str, obj: Object) -> Timeline:
         """Records a version of an object. A component or the observer may get it before our informer does."""

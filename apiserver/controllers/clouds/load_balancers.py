@@ -23,7 +23,7 @@ class LoadBalancerController(Controller):
 
     def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
         super().__init__(context, base_delay_s=5.0, max_delay_s=300.0)
-        self._cloud = cloud
+        self.cloud = cloud
         self._recorder = context.recorder("service-controller")
         self._services = context.informers.informer(SERVICES)
         self._nodes = context.informers.informer(NODES)
@@ -57,7 +57,7 @@ class LoadBalancerController(Controller):
         if key not in self._synced:
             self._recorder.event(service, "Normal", "EnsuringLoadBalancer", "Ensuring load balancer")
         try:
-            ingress = await self._cloud.ensure_load_balancer(service, nodes)
+            ingress = await self.cloud.ensure_load_balancer(service, nodes)
         except Exception as error:
             message = f"Error syncing load balancer: failed to ensure load balancer: {error}"
             self._recorder.event(service, "Warning", "SyncLoadBalancerFailed", message)
@@ -70,7 +70,7 @@ class LoadBalancerController(Controller):
 
     async def _delete(self, key: str, service: Object) -> None:
         self._recorder.event(service, "Normal", "DeletingLoadBalancer", "Deleting load balancer")
-        await self._cloud.delete_load_balancer(service)
+        await self.cloud.delete_load_balancer(service)
         self._synced.pop(key, None)
         if (service["status"].get("loadBalancer") or {}).get("ingress"):
             patch = {"status": {"loadBalancer": {"ingress": None}}}

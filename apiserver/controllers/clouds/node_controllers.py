@@ -27,12 +27,12 @@ class CloudNodeController(ObjectController):
 
     def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
         super().__init__(context)
-        self._cloud = cloud
+        self.cloud = cloud
 
     async def reconcile_object(self, key: str, node: Object) -> None:
         if UNINITIALIZED not in _taint_keys(node):
             return
-        instance = await self._cloud.find_instance(node)
+        instance = await self.cloud.find_instance(node)
         if instance is None:
             self.reconcile_after(key, CHECK_S)
             return
@@ -53,7 +53,7 @@ class CloudNodeLifecycleController(ObjectController):
 
     def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
         super().__init__(context)
-        self._cloud = cloud
+        self.cloud = cloud
         self._recorder = context.recorder("cloud-node-lifecycle-controller")
 
     async def reconcile_object(self, key: str, node: Object) -> None:
@@ -62,7 +62,7 @@ class CloudNodeLifecycleController(ObjectController):
         self.queue.add_after(key, CHECK_S, is_routine=True)
         if UNINITIALIZED in _taint_keys(node):
             return
-        instance = await self._cloud.find_instance(node)
+        instance = await self.cloud.find_instance(node)
         if instance is None:
             message = f"Deleting node {key} because it does not exist in the cloud provider"
             self._recorder.event(node, "Normal", "DeletingNode", message)

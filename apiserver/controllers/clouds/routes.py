@@ -24,7 +24,7 @@ class RouteController(Controller):
 
     def __init__(self, context: ControllerContext, cloud: Cloud) -> None:
         super().__init__(context)
-        self._cloud = cloud
+        self.cloud = cloud
         self._nodes = context.informers.informer(NODES)
         if cloud.has_routes:
             self._nodes.add_handler(on_add=self._enqueue_sync, on_delete=self._enqueue_sync)
@@ -39,11 +39,11 @@ class RouteController(Controller):
         wanted = {
             CloudRoute(node["metadata"]["name"], pods) for node in nodes for pods in node["spec"].get("podCIDRs") or ()
         }
-        existing = set(await self._cloud.list_routes())
+        existing = set(await self.cloud.list_routes())
         for route in sorted(existing - wanted):
-            await self._cloud.delete_route(route)
+            await self.cloud.delete_route(route)
         for route in sorted(wanted - existing):
-            await self._cloud.create_route(route)
+            await self.cloud.create_route(route)
         for name in sorted({route.node for route in wanted}):
             await self._mark_available(name)
 

@@ -52,7 +52,7 @@ class SimulatedCloud(Cloud):
             free = (str(address) for address in ADDRESSES.hosts() if str(address) not in used)
             address = held.get(key) or next(free, "")
             if not address:
-                raise RuntimeError(f"all addresses of {ADDRESSES} are in use")
+                raise OSError(f"all addresses of {ADDRESSES} are in use")
             self._allocated[key] = address
         return [{"ip": self._allocated[key]}]
 

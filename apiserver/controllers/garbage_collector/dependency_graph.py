@@ -138,7 +138,8 @@ class DependencyGraph:
             self._synced.clear()
         try:
             async with asyncio.timeout(SYNC_S):
-                await asyncio.gather(*(monitor.synced() for monitor in fresh))
+                for monitor in fresh:
+                    await monitor.synced()
         except TimeoutError:
             log.warning("some resources cannot be listed, so their objects are not garbage-collected")
         self._synced.set()

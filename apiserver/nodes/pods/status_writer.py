@@ -14,6 +14,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from apiserver.client import Client, Object, ServerUnreachableError, TimerClock, key_of
 from apiserver.errors import StatusError
 from apiserver.nodes.reports.pod_conditions import build_status_patch, is_overwritten, is_reported, order_conditions
+from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing.clock import backoff_s
 
 log = logging.getLogger(__name__)
@@ -58,7 +59,7 @@ class StatusWriter:
 
     @property
     def is_writing(self) -> bool:
-        return self._writing is not None
+        return self._writing is not None and not self._writing.done()
 
     @property
     def is_overwritten(self) -> bool:
@@ -83,14 +84,14 @@ class StatusWriter:
         self.status = status
         if is_first and is_reported(status, self._pod["status"]):
             self._written = self._stored = status
-        elif self._writing is None:
-            self._writing = asyncio.get_running_loop().create_task(self._write())
+        elif not self.is_writing:
+            self._writing = Tasks(self._give_up).keep_running(self._write, "status of a pod", clock=self._clock)
             return self._writing
         return None
 
     async def finish(self) -> None:
         """Waits until the status is written."""
-        while self._writing is not None:
+        while self._writing is not None and not self._writing.done():
             await asyncio.wait([self._writing])
 
     async def remove(self) -> None:
@@ -105,19 +106,21 @@ class StatusWriter:
     async def close(self) -> None:
         """Stops writing."""
         if self._writing is not None:
-            self._writing.cancel()
-            await asyncio.gather(self._writing, return_exceptions=True)
+            await cancel_tasks([self._writing])
+            self._writing = None
+
+    def _give_up(self, error: Exception) -> None:
+        log.warning("%s: the status stays out of date until its next change", key_of(self._pod))
+        self._writing = None
 
     async def _write(self) -> None:
         """Writes until the status is up to date."""
-        try:
-            while self._written is not self.status or self.is_overwritten:
-                response = await self._send(self._patch)
-                if response is None:
-                    return
-                self.version, self.accepted = _version(response), response["status"]
-        finally:
-            self._writing = None
+        while self._written is not self.status or self.is_overwritten:
+            response = await self._send(self._patch)
+            if response is None:
+                break
+            self.version, self.accepted = _version(response), response["status"]
+        self._writing = None
 
     async def _patch(self) -> Object:
         metadata, status = self._pod["metadata"], self.status

@@ -16,6 +16,7 @@ from apiserver.client import Object, TimerClock, key_of
 from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.nodes.simulated.run_log import RunLog, split_lines
 from kvcluster.support.process.failed_checks import InvalidResultError, report_failed_check
+from kvcluster.support.process.tasks import Tasks
 
 logger = logging.getLogger(__name__)
 
@@ -135,7 +136,10 @@ class LogCall:
         log.omit_node_lines()
         log.has_test_lines = True
         log.writers += 1
-        self.task = asyncio.ensure_future(self._run(pod, container))
+        self.task = Tasks(self._fail).start(self._run(pod, container), "on_logs callback")
+
+    def _fail(self, error: Exception) -> None:
+        self._error = error
 
     async def wait(self, *, follow: bool) -> None:
         """Waits until a request may read the log. Raises RejectedError if the callback has failed without a line."""

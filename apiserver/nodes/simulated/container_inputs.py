@@ -21,7 +21,7 @@ from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from apiserver.client import Informer, InformerFactory, Object, ServerUnreachableError, TimerClock, key_of
-from apiserver.errors import StatusError
+from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.nodes.pods import DownwardApiSource, Sources
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated import shell
@@ -37,7 +37,8 @@ from apiserver.nodes.simulated.mounted_files import Volumes, list_file_mounts, p
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
 from apiserver.nodes.simulated.service_hosts import ServiceHosts, ServiceName, parse_service_name
 from apiserver.objects.meta import parse_time
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -105,6 +106,7 @@ class ContainerInputs:
     def __init__(
         self, informers: InformerFactory, pods: Informer, sources: Sources, references: PodReferenceChecker,
         clock: TimerClock, find_allocatable: Callable[[str], Object], on_change: Callable[[Object], object],
+        on_failure: Callable[[Exception], None],
     ) -> None:  # fmt: skip
         self._pods = pods
         self._sources = sources
@@ -118,7 +120,7 @@ class ContainerInputs:
         self._is_refreshing = False
         self._adopting: set[str] = set()
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()  # By the pod's UID.
-        self._tasks = Tasks()
+        self._tasks = Tasks(on_failure)
 
     def find(self, pod: Object) -> Mapping[str, Inputs]:
         """Returns the Inputs of a pod's containers by name."""
@@ -195,7 +197,7 @@ class ContainerInputs:
             self._unwatch(run)
 
     async def close(self) -> None:
-        await cancel_tasks(self._tasks)
+        await self._tasks.stop()
 
     def _unwatch(self, run: _Run) -> None:
         for service in run.services.values():
@@ -271,7 +273,7 @@ class ContainerInputs:
         self._stale[run] = None
         if not self._is_refreshing:
             self._is_refreshing = True
-            self._tasks.start(self._refresh_all())
+            self._tasks.start(self._refresh_all(), "refresh of container inputs")
 
     async def _refresh_all(self) -> None:
         while self._stale:
@@ -279,8 +281,10 @@ class ContainerInputs:
             del self._stale[run]
             try:
                 await self._refresh(run)
-            except Exception:  # one pod must not stop the others
-                log.exception("pod %s", key_of(run.downward.pod))
+            except ORDINARY_ERRORS as error:
+                log.warning("pod %s: %s", key_of(run.downward.pod), error)
+            except Exception as error:  # one pod must not stop the others
+                report_bug(f"inputs of pod {key_of(run.downward.pod)}", error)
             await unpatched.sleep(0)  # Thousands of pods may wait for one Service, and each has its own budget.
         self._is_refreshing = False
 
@@ -325,7 +329,7 @@ class ContainerInputs:
         ]
         if containers:
             self._adopting.add(pod["metadata"]["uid"])
-            self._tasks.start(self._adopt(self._downward_of(pod), containers, starts))
+            self._tasks.start(self._adopt(self._downward_of(pod), containers, starts), "adoption of a pod")
 
     def is_adopting(self, pod: Object) -> bool:
         """Returns whether the pod's simulation must wait, because a loop would end if its Service were unknown."""

@@ -23,7 +23,7 @@ from apiserver.errors import StatusError
 from apiserver.nodes.simulated.devices import Key
 from apiserver.objects.meta import format_time
 from apiserver.objects.placement.resource_claims import claim_devices
-from kvcluster.support.process.tasks import Tasks, cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 
 log = logging.getLogger(__name__)
 
@@ -52,14 +52,19 @@ class DeviceStatus:
     """
 
     def __init__(
-        self, client: Client, informers: InformerFactory, clock: TimerClock, is_healthy: Callable[[Object], bool]
+        self,
+        client: Client,
+        informers: InformerFactory,
+        clock: TimerClock,
+        is_healthy: Callable[[Object], bool],
+        on_failure: Callable[[Exception], None],
     ) -> None:
         self._client = client
         self._informers = informers
         self._clock = clock
         self._is_healthy = is_healthy
         self._is_preparing = False
-        self._tasks = Tasks()
+        self._tasks = Tasks(on_failure)
         self._delayed: dict[tuple[str, ...], TimerHandle] = {}  # Pending retries by ResourceClaim and device.
 
     def prepare_claims(self) -> None:
@@ -81,7 +86,7 @@ class DeviceStatus:
     async def close(self) -> None:
         for timer in self._delayed.values():
             timer.cancel()
-        await cancel_tasks(self._tasks)
+        await self._tasks.stop()
 
     def _prepare(self, claim: Object) -> None:
         for device in claim_devices(claim):
@@ -92,7 +97,9 @@ class DeviceStatus:
                 condition["type"] for condition in entry.get("conditions") or ()
             }:
                 reason = "Prepared" if is_healthy else "Unhealthy"
-                self._tasks.start(self._write(claim, device, dict.fromkeys(wanted, "True"), reason, ""))
+                self._tasks.start(
+                    self._write(claim, device, dict.fromkeys(wanted, "True"), reason, ""), "status of a device"
+                )
 
     async def _write(
         self, claim: Object, device: Object, conditions: Mapping[str, str], reason: str, message: str
@@ -119,7 +126,7 @@ class DeviceStatus:
                     break
 
         def retry() -> None:
-            self._tasks.start(self._write(claim, device, conditions, reason, message))
+            self._tasks.start(self._write(claim, device, conditions, reason, message), "status of a device")
 
         self._delayed[key] = self._clock.call_later(RETRY_S, retry)
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 
 from apiserver.client import Client, Object, controller_of, is_finished, is_mirror, key_of
-from apiserver.errors import StatusError, ignoring
+from apiserver.errors import ORDINARY_ERRORS, StatusError, ignoring
 from apiserver.nodes.registration import NODES
+from kvcluster.support.process.tasks import run_all
 
 PDBS = "policy/v1/poddisruptionbudgets"
 RETRY_S = 5
@@ -37,9 +38,8 @@ async def drain(client: Client, node: str, *, force: bool, timeout_s: float) -> 
         raise ValueError(f"no controller would replace these pods; use force=True to delete them: {names}")
     remaining = {key_of(pod): "it is terminating" for pod in pods}
     try:
-        async with asyncio.timeout(timeout_s), asyncio.TaskGroup() as group:
-            for pod in pods:
-                group.create_task(_evict(client, pod, remaining))
+        async with asyncio.timeout(timeout_s):
+            await run_all((_evict(client, pod, remaining) for pod in pods), expected=ORDINARY_ERRORS)
     except TimeoutError:
         reasons = "; ".join(f"{pod}: {reason}" for pod, reason in remaining.items())
         raise TimeoutError(f"{node} is not drained after {timeout_s:g} s: {reasons}") from None

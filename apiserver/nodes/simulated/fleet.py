@@ -22,7 +22,6 @@ from apiserver.client import (
     InformerFactory,
     LoopClock,
     Object,
-    ServerUnreachableError,
     TimerClock,
     find_condition,
     is_finished,
@@ -30,7 +29,7 @@ from apiserver.client import (
     key_of,
     resource_name,
 )
-from apiserver.errors import StatusError
+from apiserver.errors import ORDINARY_ERRORS
 from apiserver.features import DEFAULT_VERSION, KubernetesVersion, find_features, using_features
 from apiserver.features.delays import DELAY_TABLES, Delays, StateGate
 from apiserver.nodes.pods import ActionFailure, Sources
@@ -57,6 +56,8 @@ from apiserver.nodes.simulated.pod_sizes import PodSizes
 from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
 from kvcluster.support.faults.rules import MAX_NEAREST, FaultRules
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import Nursery
 
 log = logging.getLogger(__name__)
 
@@ -153,7 +154,7 @@ class Fleet:
         references = PodReferenceChecker(client, self._sources, self._attachments)
         self._inputs = ContainerInputs(
             self._informers, self._pods, self._sources, references, self._clock, self._nodes.allocatable_of,
-            self._inputs_changed,
+            self._inputs_changed, self._nodes.failure.set,
         )  # fmt: skip
         self._logs = ContainerLogs(self._clock, self._find_behaviors, self._inputs.find)
         context = RunContext(
@@ -161,7 +162,9 @@ class Fleet:
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
             nodes, self._inputs, self._logs.read_running, self.rules.on_evicted, gate,
         )  # fmt: skip
-        self._runs = PodRuns(context, Random(seed).random, self._find_behaviors, self._pods.owned_by)
+        self._runs = PodRuns(
+            context, Random(seed).random, self._find_behaviors, self._pods.owned_by, self._nodes.failure.set
+        )
         self._pods.store.add_index(
             _NODE_INDEX, lambda pod: () if is_mirror(pod) else (pod["spec"].get("nodeName") or "",)
         )
@@ -212,7 +215,9 @@ class Fleet:
                 on_update=lambda old, pod: self._pod_changed(pod, old),
                 on_delete=self._pod_deleted,
             )
-            async with self._sources, self._informers:
+            async with self._sources, self._informers, Nursery() as nursery:
+                nursery.start(self._nodes.failure.wait(), "failures of the nodes", is_daemon=True)
+                nursery.start(self._informers.wait_failed(), "failures of the nodes' informers", is_daemon=True)
                 await self._nodes.queue.run(HEARTBEAT_WORKERS, self._nodes.heartbeat, _log_error)
         finally:
             self.is_over = True
@@ -418,5 +423,7 @@ def _takes_precedence(other: Object, pod: Object) -> bool:
 
 
 def _log_error(key: str | int, error: Exception) -> None:
-    is_expected = isinstance(error, StatusError | ServerUnreachableError)
-    log.log(logging.DEBUG if is_expected else logging.ERROR, "%s: %s", key, error, exc_info=not is_expected and error)
+    if isinstance(error, ORDINARY_ERRORS):
+        log.debug("%s: %s", key, error)
+    else:
+        report_bug(f"heartbeat {key}", error)

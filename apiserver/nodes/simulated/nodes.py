@@ -33,7 +33,7 @@ from apiserver.client import (
     WorkQueue,
     is_ready,
 )
-from apiserver.errors import StatusError, ignoring
+from apiserver.errors import ORDINARY_ERRORS, StatusError, ignoring
 from apiserver.features import FeatureSet, using_features
 from apiserver.nodes.registration import LEASE_NAMESPACE, NODES, RENEW_INTERVAL_S, NodeRegistration
 from apiserver.nodes.reports.node_conditions import build_node_conditions, is_healthy
@@ -44,6 +44,8 @@ from apiserver.nodes.simulated.devices import DeviceSource, Key
 from apiserver.nodes.simulated.node_objects import build_addresses
 from apiserver.nodes.simulated.node_specs import GROUP_INTERVAL_S, NodeSpec, build_registered_node, draw_renewal_delay_s
 from apiserver.protocols.kubelet_socket import socket_annotations
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import FirstFailure, run_all
 
 log = logging.getLogger(__name__)
 
@@ -144,7 +146,9 @@ class SimulatedNodes:
         self._features = features
         self._overwritten: set[str] = set()  # The nodes that must restore their status.
         self._driver = DeviceDriver(client, informers, self._pool_changed)
-        self.device_status = DeviceStatus(client, informers, clock, self._is_healthy)
+        self.failure = FirstFailure()
+        """The error of a background task, which ends the run of the fleet."""
+        self.device_status = DeviceStatus(client, informers, clock, self._is_healthy, self.failure.set)
         self._random = Random(seed)
         self._nodes: dict[str, SimulatedNode] = {}
         for index in indexes:
@@ -269,9 +273,7 @@ class SimulatedNodes:
                     await self._ensure_lease_namespace()
                 await self._register(node)
 
-        async with asyncio.TaskGroup() as group:
-            for node in self._nodes.values():
-                group.create_task(register(node))
+        await run_all(map(register, self._nodes.values()), expected=ORDINARY_ERRORS)
 
     async def _ensure_lease_namespace(self) -> None:
         """A registration would wait for the server to create it again, which never happens while the clock stands still."""
@@ -372,7 +374,9 @@ class SimulatedNodes:
         ]  # Nodes that have moved to another group have renewed meanwhile.
         try:
             renewed = await self._renew(LEASE_NAMESPACE, [node.name for node in due if self._needs_only_renewal(node)])
-        except Exception as error:  # a store error; each node retries on its own
+        except Exception as error:  # each node retries on its own
+            if not isinstance(error, ORDINARY_ERRORS):
+                report_bug("renewal of node leases", error)
             log.info("the leases of %d nodes were not renewed together: %s", len(due), error)
             renewed = set()
         for node in due:

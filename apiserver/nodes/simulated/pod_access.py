@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from contextlib import aclosing
 from functools import partial
 from typing import Any
@@ -20,7 +20,7 @@ from apiserver.nodes.simulated.pod_rules import PodRules
 from apiserver.nodes.streaming import send_text
 from apiserver.objects.meta import int_value, milli_value
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Nursery
 
 
 class SimulatedPods:
@@ -116,20 +116,20 @@ class SimulatedPods:
         raise RejectedError(400, f"simulated pods have no ports; {REAL_PODS_HINT}")
 
 
-async def _serve_while_node_works(request: KubeletRequest, work: Awaitable[web.StreamResponse]) -> web.StreamResponse:
+async def _serve_while_node_works(
+    request: KubeletRequest, work: Coroutine[Any, Any, web.StreamResponse]
+) -> web.StreamResponse:
     """Serves a request. If the node fails, the connection goes silent, and it breaks when the node recovers.
 
     A host that fails does not close its connections. Once it is back, its new kubelet knows none of them, so TCP resets
     them.
     """
-    serving = asyncio.ensure_future(work)
-    try:
+    async with Nursery(expected=(RejectedError,)) as nursery:
+        serving = nursery.start(work, "request to a kubelet", is_daemon=True)
         ends: list[asyncio.Future[Any]] = [serving, request.node_failure]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         if serving.done():
             return serving.result()
-    finally:
-        await cancel_tasks((serving,))
     await request.node_recovery
     raise RejectedError(0, "the kubelet has restarted")
 

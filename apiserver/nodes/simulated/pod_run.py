@@ -28,7 +28,7 @@ from apiserver.client import (
     TimerClock,
     TimerHandle,
 )
-from apiserver.errors import StatusError
+from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.features import is_enabled
 from apiserver.features.delays import DelayTable, StateGate
 from apiserver.nodes.pods import (
@@ -79,6 +79,7 @@ from apiserver.nodes.simulated.pacing import Pace, Stage, exits_before_ready, pl
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN, should_restart
+from kvcluster.support.process.tasks import Tasks
 
 RUNTIME = "simulated"
 STATUS_FIELDS = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
@@ -167,7 +168,7 @@ class PodRun:
         self._pace = Pace()
         self._stages: dict[str, list[Stage]] = {}  # the current and the remaining stages of containers, by ID
         self._devices: Mapping[str, Objects] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()  # the actions whose requests are in flight
         self._timers: list[TimerHandle] = []
         self._is_closed = False
         self._is_held = False  # whether the next step waits for the StateGate
@@ -294,12 +295,13 @@ class PodRun:
         """
         if is_gone:
             self._status.on_pod_delete()
+            await self._status.finish()
         else:
             for task in self._tasks:
                 task.cancel()
-        await asyncio.gather(
-            self._status.finish() if is_gone else self._status.close(), *self._tasks, return_exceptions=True
-        )
+            await self._status.close()
+        if self._tasks:
+            await asyncio.wait(self._tasks)
 
     def _on_write_done(self, _: asyncio.Task[None]) -> None:
         if self._pace.is_waiting or self._is_held:
@@ -784,7 +786,8 @@ class PodRun:
                 failure = ActionFailure(error.reason, error.message)
             except (StatusError, ServerUnreachableError) as error:
                 failure = ActionFailure("", str(error))
-            self._tasks.discard(task)
+            finally:
+                self._tasks.discard(task)
             if action.verb == "remove_pod":
                 return
             now_s = self._now_s
@@ -794,8 +797,12 @@ class PodRun:
             self.state_machine.finish(action, now_s, failure)
             self.settle()
 
-        task = asyncio.get_running_loop().create_task(run())
+        task = Tasks(self.show_failure, expected=ORDINARY_ERRORS).start(run(), f"{action.verb} of a simulated pod")
         self._tasks.add(task)
+
+    def show_failure(self, error: Exception) -> None:
+        """Records an error of the simulation as an Event of the pod. One pod must not stop the others."""
+        self._context.recorder.event(self.state_machine.pod, "Warning", "FailedSync", f"error syncing pod: {error!r}")
 
     # ------------------------------------------------------------------------------------------------ reporting
 

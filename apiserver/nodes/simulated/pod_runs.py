@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import logging
 from collections.abc import Callable, Container, Mapping
 from math import inf
 
@@ -13,9 +11,8 @@ from apiserver.nodes.reports.pod_conditions import is_overwritten, is_stale
 from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_run import STATUS_FIELDS, PodRun, RunContext
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks
-
-log = logging.getLogger(__name__)
 
 FindBehaviors = Callable[[Object, Container[object]], Mapping[str, Behavior]]
 """A callback that returns the behavior of each container by name.
@@ -45,6 +42,7 @@ class PodRuns:
         random: Callable[[], float],
         find_behaviors: FindBehaviors,
         owned_by: Callable[[str], Objects],
+        on_failure: Callable[[Exception], None],
     ) -> None:
         self._owned_by = owned_by
         self._context = context
@@ -53,7 +51,7 @@ class PodRuns:
         self._new: dict[str, tuple[Object, TimerHandle]] = {}  # The pods that are about to start, by UID.
         self._runs: dict[str, PodRun] = {}
         self._done: dict[str, set[object]] = {}  # the one-time rules that were applied, by pod
-        self._closing = Tasks()
+        self._closing = Tasks(on_failure)
 
     def update(self, pod: Object, node: SimulatedNode, old: Object | None = None) -> None:
         """Handles a change of the pod or the rules. `old` is the previous version of the pod."""
@@ -120,7 +118,7 @@ class PodRuns:
             return
         run.stop()
         if run.is_sending:
-            self._closing.start(run.close(is_gone=is_gone))
+            self._closing.start(run.close(is_gone=is_gone), "last requests of a pod")
 
     def remove(self, pod: Object) -> None:
         """Drops all state of a deleted pod."""
@@ -130,7 +128,7 @@ class PodRuns:
     async def close(self) -> None:
         for pod in [*(pod for pod, _ in self._new.values()), *(run.state_machine.pod for run in self._runs.values())]:
             self.stop(pod)
-        await asyncio.gather(*self._closing, return_exceptions=True)
+        await self._closing.wait()
 
     def _jitter_s(self) -> float:
         return self._random() * min((len(self._new) + len(self._runs)) * JITTER_S, MAX_JITTER_S)
@@ -138,8 +136,9 @@ class PodRuns:
     def _step(self, run: PodRun, pod: Object, act: Callable[[Object], None]) -> None:
         try:
             act(pod)
-        except Exception:  # one pod must not stop the others
-            log.exception("pod %s", key_of(pod))
+        except Exception as error:
+            report_bug(f"simulation of pod {key_of(pod)}", error)
+            run.show_failure(error)
         self._check_idle(run)
 
     def _check_idle(self, run: PodRun) -> None:

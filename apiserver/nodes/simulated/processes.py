@@ -10,8 +10,9 @@ import threading
 from contextlib import suppress
 from typing import Any, Protocol
 
+from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.nodes.simulated.pod_run import KILLED
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Nursery, Tasks, cancel_tasks
 
 MAX_STDIN_BYTES = 16 * 1024 * 1024
 """The unread input that is kept in memory. It allows for `kubectl cp` of small files; with more, the command fails."""
@@ -114,19 +115,18 @@ class SimulatedProcess:
         self.stderr = None if has_terminal else asyncio.StreamReader()
         self._outputs = [output for output in (self.stdout, self.stderr) if output is not None]
         self._backpressures = [_Backpressure(output) for output in self._outputs]
-        self._running = asyncio.ensure_future(self._run(program, container_exit))
+        tasks = Tasks(on_failure=lambda error: None, expected=(RuntimeFailure,))  # `wait` raises the error
+        self._running = tasks.start(self._run(program, container_exit), "command in a container")
 
     async def _run(self, program: Program, container_exit: asyncio.Future[None]) -> int:
         try:
             if container_exit.done():
                 return KILLED
-            running = asyncio.ensure_future(program.run(self))
-            try:
+            async with Nursery(expected=(RuntimeFailure,)) as nursery:
+                running = nursery.start(program.run(self), "program of a command", is_daemon=True)
                 ends: list[asyncio.Future[Any]] = [running, container_exit]
                 await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
                 return running.result() if running.done() else KILLED
-            finally:
-                await cancel_tasks((running,))
         finally:
             for output in self._outputs:
                 output.feed_eof()

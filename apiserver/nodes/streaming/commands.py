@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from aiohttp import web
@@ -26,7 +27,7 @@ from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Stream, run_while_reading
 from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_websocket
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Nursery, race, run_all
 from kvcluster.support.timing import unpatched
 
 CHANNELS = ("stdin", "stdout", "stderr", "error", "resize")
@@ -138,23 +139,16 @@ async def _copy(streams: Mapping[str, Stream], process: AttachedStreams, *, stop
     With `stops_on_disconnect`, it also returns 0 once the client has disconnected and its input is delivered.
     """
     inputs = [("stdin", _write_input), ("resize", _resize)]
-    feeding = asyncio.gather(*(feed(streams[name], process) for name, feed in inputs if name in streams))
 
-    async def wait_for_disconnect() -> None:
+    async def feed_until_disconnect() -> int:
+        with suppress(OSError, RuntimeFailure):  # the process is gone, and its result says why
+            await run_all(feed(streams[name], process) for name, feed in inputs if name in streams)
+        if not stops_on_disconnect:
+            await asyncio.Future()
         await streams["error"].disconnected.wait()
-        await feeding
+        return 0
 
-    reading, disconnecting = (
-        asyncio.ensure_future(_read_outputs(streams, process)),
-        asyncio.ensure_future(wait_for_disconnect()),
-    )
-    try:
-        await asyncio.wait(
-            {reading, disconnecting} if stops_on_disconnect else {reading}, return_when=asyncio.FIRST_COMPLETED
-        )
-        return reading.result() if reading.done() else 0
-    finally:
-        await cancel_tasks((reading, disconnecting, feeding))
+    return await race(_read_outputs(streams, process), feed_until_disconnect(), expected=(RuntimeFailure,))
 
 
 async def _write_input(stream: Stream, process: AttachedStreams) -> None:
@@ -178,10 +172,10 @@ async def _resize(stream: Stream, process: AttachedStreams) -> None:
 
 async def _read_outputs(streams: Mapping[str, Stream], process: AttachedStreams) -> int:
     """Sends all output, and then returns the exit code."""
-    async with asyncio.TaskGroup() as group:
+    async with Nursery() as nursery:
         for name, output in (("stdout", process.stdout), ("stderr", process.stderr)):
             if output is not None:
-                group.create_task(_read_output(output, streams.get(name)))
+                nursery.start(_read_output(output, streams.get(name)), f"{name} of a command")
     return await process.wait()
 
 

@@ -22,6 +22,7 @@ from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Link, SocketLink, Stream, run_while_reading
 from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_and_proxy, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_websocket
+from kvcluster.support.process.tasks import Nursery
 
 TUNNEL = "SPDY/3.1+portforward.k8s.io"
 SOCKET_PROTOCOLS = (TUNNEL, "v4.channel.k8s.io", "v4.base64.channel.k8s.io", "")
@@ -89,22 +90,22 @@ async def _serve_spdy(link: Link, connect: Connect) -> None:
 async def _forward_spdy_streams(session: SpdySession, connect: Connect) -> None:
     """Forwards each pair of streams that the client opens."""
     waiting: dict[str, Stream] = {}
-    async with asyncio.TaskGroup() as group:
+    async with Nursery() as nursery:
         while stream := await session.accept():
             other = waiting.pop(stream.headers.get("requestid", ""), None)
             if other is None:
                 waiting[stream.headers.get("requestid", "")] = stream
                 continue
             data, error = (stream, other) if stream.headers.get("streamtype") == "data" else (other, stream)
-            group.create_task(_forward(data.headers.get("port", ""), data, error, connect))
+            nursery.start(_forward(data.headers.get("port", ""), data, error, connect), "forwarded connection")
 
 
 async def _forward_channels(session: ChannelSession, ports: list[int], connect: Connect) -> None:
-    async with asyncio.TaskGroup() as group:
+    async with Nursery() as nursery:
         for port, data, error in zip(ports, session.streams[::2], session.streams[1::2], strict=False):
             for stream in (data, error):
                 await stream.write(struct.pack("<H", port))
-            group.create_task(_forward(str(port), data, error, connect))
+            nursery.start(_forward(str(port), data, error, connect), "forwarded connection")
 
 
 async def _forward(port: str, data: Stream, error: Stream, connect: Connect) -> None:
@@ -114,14 +115,14 @@ async def _forward(port: str, data: Stream, error: Stream, connect: Connect) -> 
     except (OSError, ValueError) as failure:
         await error.write(f"error forwarding port {port}: {failure}".encode())
     else:
-        sending = asyncio.ensure_future(_send(data, writer))
         try:
-            while chunk := await reader.read(READ_BYTES):
-                await data.write(chunk)
+            async with Nursery() as nursery:
+                nursery.start(_send(data, writer), "input of a forwarded connection", is_daemon=True)
+                while chunk := await reader.read(READ_BYTES):
+                    await data.write(chunk)
         except OSError as failure:
             await error.write(f"error forwarding port {port}: {failure}".encode())
         finally:
-            sending.cancel()
             writer.close()
     await data.close()
     await error.close()

@@ -10,8 +10,11 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Mapping
 from typing import Any, Protocol
 
+from apiserver.errors import ORDINARY_ERRORS
 from apiserver.protocols.spdy import SpdyError
 from apiserver.protocols.web_sockets import WebSocket
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import Nursery, finish_all
 
 log = logging.getLogger(__name__)
 
@@ -120,20 +123,16 @@ async def run_while_reading(session: StreamSession, work: Coroutine[Any, Any, No
     The work is cancelled if the client sends invalid data, but not if it disconnects. After a disconnect, the work gets
     the buffered data and then EOF on each stream, and what it writes is dropped.
     """
-    working, reading = asyncio.ensure_future(work), asyncio.ensure_future(_read(session))
     try:
-        await asyncio.wait({working, reading}, return_when=asyncio.FIRST_COMPLETED)
-        if not reading.done() or reading.exception() is None:
-            await asyncio.wait({working})
-    finally:
-        working.cancel()
-        reading.cancel()
-        results = await asyncio.gather(working, reading, return_exceptions=True)
-    for error in results:
-        if isinstance(error, SpdyError):
-            log.info("a client was disconnected: %s", error)
-        elif isinstance(error, Exception) and not isinstance(error, TimeoutError):
-            log.error("a streaming session with a pod has failed", exc_info=error)
+        async with Nursery(expected=(SpdyError,)) as nursery:
+            nursery.start(work, "streaming session with a pod")
+            nursery.start(_read(session), "input of a streaming session", is_daemon=True)
+    except (SpdyError, TimeoutError) as error:
+        log.info("a client was disconnected: %s", error)
+    except ORDINARY_ERRORS as error:
+        log.warning("a streaming session with a pod failed: %r", error)
+    except Exception as error:
+        report_bug("streaming session with a pod", error)
 
 
 async def _read(session: StreamSession) -> None:
@@ -142,4 +141,4 @@ async def _read(session: StreamSession) -> None:
     except OSError:
         pass  # the client has disconnected
     session.disconnected.set()
-    await asyncio.gather(*(stream.receive(b"", is_last=True) for stream in session.streams))
+    await finish_all(stream.receive(b"", is_last=True) for stream in session.streams)

@@ -17,12 +17,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Callable, Coroutine, Hashable
 from typing import TYPE_CHECKING, Any
 from uuid import uuid4
 
 from apiserver.client import Client, EventRecorder, InformerFactory, LoopClock, Object, TimerClock, key_of
-from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.features import is_enabled
 from apiserver.objects.meta import parse_duration, parse_time
 from apiserver.objects.placement.nodes import selector_matches
@@ -37,7 +37,7 @@ from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
 from apiserver.scheduler.plugin_results import Reads
 from apiserver.scheduler.pod_info import PodInfo
 from apiserver.scheduler.reports import scheduler_recorder
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 
 if TYPE_CHECKING:
     from apiserver.scheduler.device_search import DeviceSearch
@@ -87,6 +87,7 @@ class DynamicResources:
             self._writer = ClaimWriter(client, self._clock)
             self._recorder = scheduler_recorder(client, self._clock)
         self._changed: dict[str, asyncio.Event] = {}  # by claim key
+        self._tasks = Tasks(on_failure=_log_failed_write, expected=ORDINARY_ERRORS)
         self._writes: dict[asyncio.Task[None], str] = {}  # the UID of the claim that each task writes
         self._last: DeviceSearch | None = None
 
@@ -350,21 +351,19 @@ class DynamicResources:
 
     # ---- background writes, which only the next binding of the same claim waits for ----
 
-    def _start(self, write: Callable[..., Awaitable[None]], claim: Object, *details: PodInfo) -> None:
+    def _start(self, write: Callable[..., Coroutine[Any, Any, None]], claim: Object, *details: PodInfo) -> None:
         if self._writer is not None:
-            task = asyncio.get_running_loop().create_task(self._await_and_log(write(self._writer, claim, *details)))
+            task = self._tasks.start(write(self._writer, claim, *details), "write of a ResourceClaim")
             self._writes[task] = claim["metadata"]["uid"]
             task.add_done_callback(self._writes.pop)
 
-    async def _await_and_log(self, request: Awaitable[None]) -> None:
-        """Awaits a request, and logs its failure. The pod's next attempt retries the request."""
-        try:
-            await request
-        except (StatusError, ServerUnreachableError) as failure:
-            if not isinstance(failure, StatusError) or failure.reason != "NotFound":
-                log.warning("claim: %s", failure)
-
     async def close(self) -> None:
-        await cancel_tasks(self._writes)
+        await self._tasks.stop()
         if self._recorder is not None:
             await self._recorder.close()
+
+
+def _log_failed_write(failure: Exception) -> None:
+    """The pod's next attempt retries the write."""
+    if not isinstance(failure, StatusError) or failure.reason != "NotFound":
+        log.warning("claim: %s", failure)

@@ -29,6 +29,7 @@ from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, err
 from apiserver.scheduler.node_info import NodeInfo
 from apiserver.scheduler.node_to_status import Candidate
 from apiserver.scheduler.pod_info import PodInfo, PodKey
+from kvcluster.support.process.user_code import running_user_code
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.security.trust import build_client_context, load_certificate
 
@@ -110,7 +111,8 @@ class Extender:
         if not self._is_interested(pod):
             return SUCCESS
         try:
-            rejections = await self._filter(pod, nodes) if self._config.filter_verb else {}
+            with running_user_code():  # the response may have any shape
+                rejections = await self._filter(pod, nodes) if self._config.filter_verb else {}
         except ServerUnreachableError as failure:
             if self._config.is_ignorable:
                 log.warning("pod %s: %s is ignored: %s", pod.name, self.name, failure)

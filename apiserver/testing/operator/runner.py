@@ -13,6 +13,7 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, closing
 from typing import TYPE_CHECKING
 
+from apiserver.errors import ORDINARY_ERRORS
 from apiserver.testing.objects import WAIT_S
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.durations import BACKOFF_S, MAX_DELAY_S, POLL_S, QUIET_S, SETTLED_S, SLEEP_S
@@ -30,7 +31,7 @@ from apiserver.testing.operator.permissions import MissingRule, list_missing_rul
 from apiserver.testing.operator.redaction import LOG_LINES, read_hidden_values, redact
 from apiserver.testing.operator.supervisor import Command, Supervisor
 from kvcluster.support.process.lifecycle import finish
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.terminal import sanitize
 from kvcluster.support.timing import unpatched
 
@@ -121,8 +122,9 @@ class OperatorRunner:
         observer = self._resources.enter_context(closing(Observer(self._cluster, supervisor)))
         self._history = ClientHistory(self._command.rate)
         self._known_exits = 0
-        self._observing = asyncio.create_task(self._observe(observer), name="operator")
-        self._resources.push_async_callback(cancel_tasks, [self._observing])
+        tasks = Tasks(on_failure=self._interrupt, expected=ORDINARY_ERRORS)  # later waits raise the error too
+        self._observing = tasks.start(self._observe(observer), "observation of the operator")
+        self._resources.push_async_callback(tasks.stop)
         self._notes = []
         if chosen.note:
             self._notes.append(chosen.note)

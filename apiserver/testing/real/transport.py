@@ -34,6 +34,7 @@ from apiserver.testing.real.run import NAMESPACES, RUN_LABEL, Created, Scope
 from apiserver.testing.real.targets import Target, parse_target
 from kvcluster.support.kubeconfig import ContextDocument, KubeconfigError
 from kvcluster.support.process.private_dir import write_private_file
+from kvcluster.support.process.tasks import Tasks
 
 USER_AGENT = "kvcluster-pytest"
 _READS = ("GET", "HEAD", "OPTIONS")
@@ -161,7 +162,7 @@ class ScopedTransport(KubeconfigTransport):
         self._admin = Client(KubeconfigTransport(admin_kubeconfig), user_agent=USER_AGENT)
         self._scope = scope
         self._run = scope.run
-        self._writes: set[asyncio.Task[TransportResponse]] = set()
+        self._writes = Tasks(on_failure=lambda error: None, expected=(Exception,))  # `request` raises the error
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""
@@ -176,9 +177,7 @@ class ScopedTransport(KubeconfigTransport):
 
         # The write runs in a task of its own. If Ctrl-C cancels the caller, the server may still create the object, and
         # the task must record it for the cleanup.
-        write = asyncio.create_task(self._write(_Write(method, target, query, headers, _decode(body))))
-        self._writes.add(write)
-        write.add_done_callback(self._writes.discard)
+        write = self._writes.start(self._write(_Write(method, target, query, headers, _decode(body))), "write")
         return await asyncio.shield(write)
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
@@ -191,7 +190,7 @@ class ScopedTransport(KubeconfigTransport):
 
     async def close(self) -> None:
         """Waits for the responses to writes whose callers were cancelled, and closes the connections."""
-        await asyncio.gather(*self._writes, return_exceptions=True)
+        await self._writes.wait()
         await super().close()
         await self._admin.transport.close()
 

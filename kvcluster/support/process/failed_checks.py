@@ -127,7 +127,11 @@ def report_bug(task_name: str, error: BaseException) -> None:
     log.error("the task %r failed: %r", task_name, error, exc_info=error)
     failure = TaskFailedError(f"the task {task_name!r} failed: {error!r}. {_BUG_NOTE}")
     failure.__cause__ = error
-    for checks in _bug_collectors.get(asyncio.get_running_loop(), ()):
+    try:
+        loop = asyncio.get_running_loop()
+    except RuntimeError:  # for example in a simulation of the scheduler
+        return
+    for checks in _bug_collectors.get(loop, ()):
         checks.record(failure)
 
 

@@ -19,10 +19,11 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from contextvars import Context
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.failed_checks import callback_errors, report_bug, report_failed_check
+from kvcluster.support.process.user_code import is_user_error
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
@@ -132,7 +133,7 @@ class Tasks:
                 if failures == MAX_FAILURES or is_cancelled() or isinstance(error, fatal):
                     raise
                 delay_s = backoff_s(failures, INITIAL_BACKOFF_S, BACKOFF_RESET_S)
-                if isinstance(error, self._expected):
+                if isinstance(error, self._expected) or is_user_error(error):
                     report_failed_check(error)
                     log.error("%s failed, and is started again in %g s", name, delay_s, exc_info=error)
                 else:
@@ -146,11 +147,28 @@ class Tasks:
         try:
             _read_result(task)
         except callback_errors() as error:
-            if isinstance(error, self._expected):
+            if isinstance(error, self._expected) or is_user_error(error):
                 report_failed_check(error)
             else:
                 report_bug(task.get_name(), error)
             self._on_failure(error)
+
+
+class FirstFailure:
+    """Carries the error of a background task to the function that runs its owner: `Tasks(on_failure=failure.set)`."""
+
+    def __init__(self) -> None:
+        self._errors: list[Exception] = []
+        self._is_set = asyncio.Event()
+
+    def set(self, error: Exception) -> None:
+        self._errors.append(error)
+        self._is_set.set()
+
+    async def wait(self) -> NoReturn:
+        """Waits for the first error, and raises it."""
+        await self._is_set.wait()
+        raise self._errors[0]
 
 
 def _read_result(task: asyncio.Task[T]) -> T:
@@ -252,6 +270,20 @@ async def race(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> T:
         tasks = [nursery.start(work, work.__qualname__, is_daemon=True) for work in works]
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     return _read_result(next(task for task in tasks if task in done))
+
+
+async def run_all(works: Iterable[Coroutine[Any, Any, T]], *, expected: ErrorTypes = ()) -> list[T]:
+    """Returns the results of concurrent coroutines. The first error cancels the others, as in a `Nursery`."""
+    async with Nursery(expected=expected) as nursery:
+        tasks = [nursery.start(work, work.__qualname__) for work in works]
+    return [_read_result(task) for task in tasks]
+
+
+async def finish_all(works: Iterable[Awaitable[T]]) -> list[T]:
+    """Like `run_all`, but an error cancels nothing: the first one is raised when all coroutines have ended."""
+    tasks = [asyncio.ensure_future(work) for work in works]
+    await asyncio.gather(*tasks, return_exceptions=True)
+    return [_read_result(task) for task in tasks]
 
 
 async def cancel_tasks(tasks: Iterable[asyncio.Future[Any]]) -> None:

@@ -6,11 +6,13 @@ import asyncio
 import sys
 import traceback
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from types import FrameType
 from typing import Any
 
 _CLUSTER_PACKAGES = ("apiserver", "kvcluster", "aiohttp")
 """The packages that call the user's callbacks, apart from the standard library."""
+_USER_NOTE = "This error comes from a controller or plugin that the cluster runs."
 
 
 def is_user_frame(frame: FrameType) -> bool:
@@ -19,6 +21,32 @@ def is_user_frame(frame: FrameType) -> bool:
     if package == "unittest":  # a callback may be a mock
         return True
     return package not in _CLUSTER_PACKAGES and package not in sys.stdlib_module_names
+
+
+def is_own_object(instance: object) -> bool:
+    """Returns whether a controller or plugin is built in. A user's subclass of a built-in one is not."""
+    return type(instance).__module__.partition(".")[0] in _CLUSTER_PACKAGES
+
+
+def is_raised_by_own_code(error: BaseException) -> bool:
+    """Returns whether a caught error came from another module of ours, and passed through no code of the user."""
+    catcher, *frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
+    modules = [str(frame.f_globals.get("__name__")) for frame in frames if frame.f_globals is not catcher.f_globals]
+    return any(name.startswith(_CLUSTER_PACKAGES) for name in modules) and not any(map(is_user_frame, frames))
+
+
+@contextmanager
+def running_user_code() -> Iterator[None]:
+    """Marks an error of the block as the user's, so that the owner of the task does not report it as our bug."""
+    try:
+        yield
+    except Exception as error:
+        error.add_note(_USER_NOTE)
+        raise
+
+
+def is_user_error(error: BaseException) -> bool:
+    return _USER_NOTE in getattr(error, "__notes__", ())
 
 
 def find_user_level() -> int:

@@ -7,12 +7,13 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster
-from apiserver.cluster.components import Components, keep_running
+from apiserver.cluster.components import Components
 from apiserver.controllers import Controller
 from apiserver.scheduler import SUCCESS, SchedulerConfig
 from tests.waiting import WAIT_S
@@ -280,22 +281,24 @@ async def test_a_paused_component_can_send_requests_in_its_cleanup(clock, settle
     await asyncio.wait_for(components.stop(), WAIT_S)
 
 
-async def test_a_failure_just_before_the_cancellation_is_logged(clock, caplog):
+async def test_a_failure_just_before_the_cancellation_is_logged(clock, settle, caplog):
     async def fail() -> None:
-        asyncio.get_running_loop().call_soon(running.cancel)
+        asyncio.get_running_loop().call_soon(components.kill_one, "scheduler")
         raise OSError("the last failure")
 
-    running = asyncio.create_task(keep_running("scheduler", fail, clock))
-    await asyncio.wait([running])
-    assert running.cancelled()
+    components = Components(clock, on_fail=print)
+    components.start({"scheduler": lambda: SimpleNamespace(run=fail)})
+    await settle()
+    await components.stop()
     assert "the last failure" in caplog.text
 
 
 @pytest.mark.parametrize("run", [fail_in_cleanup, fail_in_task_group])
 async def test_a_component_that_fails_while_it_is_stopped_is_not_restarted(clock, settle, caplog, run: Callback):
-    running = asyncio.create_task(keep_running("scheduler", run, clock))
+    failures: list[Exception] = []
+    components = Components(clock, failures.append)
+    components.start({"scheduler": lambda: SimpleNamespace(run=run)})
     await settle()
-    running.cancel()
-    await settle()
-    assert running.cancelled()
+    await asyncio.wait_for(components.stop(), WAIT_S)  # a restart would wait for the clock
+    assert not failures
     assert "the cleanup has failed" in caplog.text

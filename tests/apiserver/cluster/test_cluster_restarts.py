@@ -18,6 +18,7 @@ from apiserver.cluster.processes import SupervisedCluster
 from apiserver.controllers import Controller
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.support.process.inspection import is_paused
+from kvcluster.support.process.tasks import MAX_FAILURES
 from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.apiserver.changes import changed
 from tests.clocks import ManualTimerClock
@@ -48,16 +49,16 @@ class FailingComponent:
         self.starts_s.append(self._clock.monotonic_s())
         if self._works_s:
             await self._clock.sleep(self._works_s)
-        raise RuntimeError("a bug")
+        raise OSError("no socket")
 
 
 async def test_the_backoff_doubles_and_the_fifth_failure_is_final(clock, eventually, caplog):
     component = FailingComponent(clock)
-    running = asyncio.ensure_future(components.keep_running("scheduler", component.run, clock))
-    await eventually(running.done, step_s=1.0)
+    failures: list[Exception] = []
+    components.Components(clock, failures.append).start({"scheduler": lambda: component})
+    await eventually(lambda: failures, step_s=1.0)
     assert component.starts_s == [0.0, 1.0, 3.0, 7.0, 15.0]
-    with pytest.raises(RuntimeError, match="a bug"):
-        running.result()
+    assert list(map(str, failures)) == ["no socket"]
     errors = [record.message for record in caplog.records if record.levelno == logging.ERROR]
     assert errors[0] == "scheduler failed, and is started again in 1 s"
     assert errors[-1] == "scheduler failed 5 times in a row, and is not started again"
@@ -65,12 +66,13 @@ async def test_the_backoff_doubles_and_the_fifth_failure_is_final(clock, eventua
 
 async def test_a_component_that_worked_for_a_minute_is_always_restarted(clock, eventually):
     component = FailingComponent(clock, works_s=60.0)
-    running = asyncio.ensure_future(components.keep_running("scheduler", component.run, clock))
+    supervisor = components.Components(clock, on_fail=print)
+    supervisor.start({"scheduler": lambda: component})
     await eventually(lambda: len(component.starts_s) == 8, step_s=1.0)
     assert {later - earlier for earlier, later in zip(component.starts_s, component.starts_s[1:], strict=False)} == {
         61.0
     }
-    running.cancel()
+    await supervisor.stop()
 
 
 async def run_pod(client: Client, name: str) -> None:
@@ -115,9 +117,8 @@ def test_the_error_of_a_component_that_always_fails_is_in_cluster_failed():
             assert cluster.failed is not None
             await cluster.failed
 
-    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner, pytest.raises(ExceptionGroup) as failed:
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner, pytest.raises(RuntimeError, match="a bug"):
         runner.run(wait_failed())
-    assert failed.group_contains(RuntimeError, match="a bug")
 
 
 async def test_a_component_can_be_killed_and_started():
@@ -132,12 +133,12 @@ async def test_a_component_can_be_killed_and_started():
 
 
 def test_a_permanently_failed_component_can_be_started():
-    clock, controller = VirtualClock("auto"), crashing(components.MAX_FAILURES)
+    clock, controller = VirtualClock("auto"), crashing(MAX_FAILURES)
 
     async def start_it_again() -> None:
         async with LocalBackend(nodes=0, scheduler=None, controllers=["*", controller], time=clock) as cluster:
             assert cluster.failed is not None
-            with pytest.raises(ExceptionGroup):
+            with pytest.raises(RuntimeError, match="a bug"):
                 await cluster.failed
             with pytest.raises(ValueError, match="controllers is not running"):
                 cluster.components.kill_one("controllers")

@@ -12,17 +12,20 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import logging
 import os
 import re
 import socket
 import tempfile
-from collections.abc import Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from apiserver.client import Object
+from apiserver.errors import ORDINARY_ERRORS
 from apiserver.nodes.pods import DownwardApiSource, File, build_environment
 from apiserver.nodes.pods.atomic_writer import write_files
 from apiserver.nodes.pods.hosts import ClusterDns, hostname_of, hosts_file
@@ -53,8 +56,10 @@ from kvcluster.support.process.dialing import dial_socket, dial_streams
 from kvcluster.support.process.listening import set_connection_options
 from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.socket_probe import Address, SocketProbe, open_diagnostics
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
+
+log = logging.getLogger(__name__)
 
 if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend
@@ -127,8 +132,7 @@ class OperatorPod:
         self._diagnostics: socket.socket | None = None
         self._volumes: PodVolumes | None = None
         self._changes_at_start = 0
-        self._tasks: list[asyncio.Task[None]] = []  # those of the present process
-        self._cancelled: list[asyncio.Task[None]] = []
+        self._tasks = Tasks(self._on_failure, expected=ORDINARY_ERRORS)
 
     @property
     def limitations(self) -> str:
@@ -178,7 +182,7 @@ class OperatorPod:
             container_env=variables, namespaces=self._namespaces,
         )  # fmt: skip
         self.webhook_problem = "its webhooks have not been called yet" if self.has_webhooks else ""
-        self._spawn(self._await_webhooks(services))
+        self._tasks.keep_running(partial(self._await_webhooks, services), "wait for the operator's webhooks")
         return self.process
 
     async def serves_webhooks(self) -> bool:
@@ -191,16 +195,20 @@ class OperatorPod:
             self.process.kill()
         if self._namespaces is not None:
             self._namespaces.close()
-        for task in self._tasks:
-            task.cancel()
-        self._cancelled = [task for task in (*self._cancelled, *self._tasks) if not task.done()]
-        self.process, self._namespaces, self._tasks = None, None, []
+        self._tasks.cancel()
+        self.process, self._namespaces = None, None
+
+    def _on_failure(self, error: Exception) -> None:
+        """Kills the process, whose supervisor then reports the exit."""
+        log.warning("the operator is killed, because its pod failed: %r", error)
+        if self.process is not None:
+            self.process.kill()
 
     async def close(self) -> None:
         """Kills the process, and removes the pod's files."""
         async with self._cleanup:
             self.kill()
-            await cancel_tasks(self._cancelled)
+            await self._tasks.wait()
 
     async def _open(self) -> PodServices:
         pod = None
@@ -216,7 +224,12 @@ class OperatorPod:
             host_address = (pod.get("status") or {}).get("hostIP") or LOCALHOST
             self._downward = DownwardApiSource(pod, self._address, host_address, allocatable)
             self._volumes = PodVolumes(
-                self._client, self._cluster.timers, self._downward, choose_container(pod), self._directory / "volumes"
+                self._client,
+                self._cluster.timers,
+                self._downward,
+                choose_container(pod),
+                self._directory / "volumes",
+                self._on_failure,
             )
             self._cleanup.push_async_callback(self._volumes.close)
         self._services = PodServices(self._cluster, pod, self._address, self.dial)
@@ -305,7 +318,10 @@ class OperatorPod:
         addresses = sorted({self._address, api_address} - {LOCALHOST})
         spec = HostPodSpec(hostname_of(pod), addresses, list(routes), mounts, writable)
         self._namespaces = HostPod(
-            spec, lambda index, listener: self._spawn(self._serve(listener, targets[index], api))
+            spec,
+            lambda index, listener: self._tasks.start(
+                self._serve(listener, targets[index], api), "port in the operator's pod"
+            ),
         )
         return {
             "HOSTNAME": spec.hostname,
@@ -323,9 +339,6 @@ class OperatorPod:
         return Mount(str(directory), TEMPORARY_DIR, False)
 
     # ---- connections ----
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        self._tasks.append(asyncio.create_task(work, name="the operator's pod"))
 
     async def _serve(self, listener: socket.socket, target: Address, api: Address) -> None:
         """Leads the connections of a socket in the pod to an address of the host, until it is cancelled."""

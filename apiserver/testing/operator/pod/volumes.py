@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from apiserver.client import Client, Object, TimerClock
-from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.errors import ORDINARY_ERRORS, ServerUnreachableError, StatusError
 from apiserver.nodes.pods import (
     CONFIG_ERROR,
     FILE_KINDS,
@@ -29,7 +29,7 @@ from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.sandbox.safe_open import resolve_beneath
 from apiserver.server.auth import EXTENDED_SECONDS
 from apiserver.testing.operator.pod.token_secrets import TokenSecrets
-from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.process.tasks import Tasks
 
 
 class Mount(NamedTuple):
@@ -48,7 +48,13 @@ class PodVolumes:
     """
 
     def __init__(
-        self, client: Client, clock: TimerClock, downward: DownwardApiSource, container: Object, directory: Path
+        self,
+        client: Client,
+        clock: TimerClock,
+        downward: DownwardApiSource,
+        container: Object,
+        directory: Path,
+        on_failure: Callable[[Exception], None],
     ) -> None:
         self.changes = 0
         self._client = client
@@ -63,20 +69,22 @@ class PodVolumes:
         self._tokens: dict[str, str] = {}  # by audience
         self._is_stale = asyncio.Event()
         self._writing = asyncio.Lock()
-        self._following: list[asyncio.Task[None]] = []
+        self._tasks = Tasks(on_failure, expected=ORDINARY_ERRORS)
+        self._is_following = False
 
     async def close(self) -> None:
         """Stops following the objects."""
-        await cancel_tasks(self._following)
+        await self._tasks.stop()
         await self._sources.__aexit__()
 
     async def mount(self, token: str, token_secrets: TokenSecrets, variables: Mapping[str, str]) -> list[Mount]:
         """Writes the files for a new process with these tokens and variables. Raises RuntimeFailure."""
         self._tokens[""] = token
         self._token_secrets = token_secrets
-        if not self._following:
+        if not self._is_following:
             await self._sources.__aenter__()
-            self._following.append(asyncio.create_task(self._follow(), name="volumes of the operator"))
+            self._is_following = True
+            self._tasks.keep_running(self._follow, "volumes of the operator")
         for volume in self._volumes.values():
             try:
                 await self._write(volume)

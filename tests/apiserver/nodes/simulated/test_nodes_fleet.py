@@ -306,9 +306,8 @@ async def test_registration_is_retried_unless_the_server_rejects_it(client, api,
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
     api.fail("POST /api/v1/nodes", unauthorized())
-    with pytest.raises(ExceptionGroup) as rejected:
+    with pytest.raises(StatusError, match="Unauthorized"):
         await Fleet(client, 1, clock=clock).run()
-    assert rejected.group_contains(StatusError, match="Unauthorized")
 
 
 def test_too_many_nodes_are_rejected(client):

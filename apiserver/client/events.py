@@ -190,7 +190,7 @@ class EventRecorder:
 
     async def _write(self) -> None:
         while self._queue:
-            await finish_all(self._try_write(*queued) for queued in self._next_events())
+            await finish_all(*(self._try_write(*queued) for queued in self._next_events()))
 
     def _next_events(self) -> list[tuple[Key, _Queued]]:
         """Takes a batch of events about distinct objects, so that the events of one object are stored in order."""

@@ -481,8 +481,8 @@ class SupervisedCluster:
         # Real nodes first remove their pods and the files of those, which takes seconds. The other processes stop after them.
         graces_s = {} if self._runtime == "simulated" else {"nodes": STOP_TIMEOUT_S - 2 * GRACE_S}
         clients = [child for child in children if child.name != "apiserver"]
-        await finish_all(child.stop(graces_s.get(child.name, GRACE_S)) for child in clients)
-        await finish_all(child.stop(GRACE_S) for child in children)
+        await finish_all(*(child.stop(graces_s.get(child.name, GRACE_S)) for child in clients))
+        await finish_all(*(child.stop(GRACE_S) for child in children))
         await self._control.aclose()
         if self._store is not None:
             await self._store.stop()

@@ -119,7 +119,7 @@ class Changes:
                 informer.add_handler(on_add=partial(receive, None), on_update=receive, on_delete=receive)
             self._buffer.clear()  # drops the initial adds
             pasts = await run_all(
-                (
+                *(
                     _read_past(self._client, kind, *target, self.present[kind], revisions[kind])
                     for kind, target in targets.items()
                     if kind != "Event"  # Events carry their own timestamps
@@ -200,7 +200,7 @@ async def find_unreadable_kinds(
             return error
         return None
 
-    errors = await run_all((read(*item) for item in resources.items()), expected=ORDINARY_ERRORS)
+    errors = await run_all(*(read(*item) for item in resources.items()), expected=ORDINARY_ERRORS)
     return {kind: error for kind, error in zip(resources, errors, strict=True) if error is not None}
 
 

@@ -75,7 +75,7 @@ class CrashLogs:
                 self._lines[_key_of(pod, crash)] = _LastLine(crash, await _read_last_line(self._client, pod, crash))
 
         await run_all(
-            (read_pending() for _ in range(min(len(missing), MAX_CONCURRENT_READS))), expected=ORDINARY_ERRORS
+            *(read_pending() for _ in range(min(len(missing), MAX_CONCURRENT_READS))), expected=ORDINARY_ERRORS
         )
         return bool(missing)
 

@@ -84,7 +84,7 @@ async def load_other_objects(client: Client, namespace: str | None) -> OtherObje
             if has_status and not is_gone and resource.kind not in POD_SCOPED_KINDS:
                 unlisted.append(f"{resource.name.plural}.{resource.name.group}".rstrip("."))
 
-    await run_all(map(read, _select_others(discovery.resources, namespace)), expected=ORDINARY_ERRORS)
+    await run_all(*map(read, _select_others(discovery.resources, namespace)), expected=ORDINARY_ERRORS)
     if namespace is not None:
         with ignoring("NotFound", "Forbidden"):
             objects.append(await client.get("namespaces", namespace))
@@ -126,7 +126,7 @@ async def _load_explainer(
                 forbidden.append(name.plural)
             return None
 
-    lists = await run_all((read(*item) for item in RESOURCES.items()), expected=ORDINARY_ERRORS)
+    lists = await run_all(*(read(*item) for item in RESOURCES.items()), expected=ORDINARY_ERRORS)
     objects = {kind: items for kind, items in zip(RESOURCES, lists, strict=True) if items is not None}
     targets = await load_targets(client, namespace, [examined] if examined else KnownObjects(objects, others))
     return ReadinessExplainer(objects, others, targets), sorted(forbidden)

@@ -56,9 +56,9 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
                 target["keys"] = [*(whole.get("data") or ()), *(whole.get("binaryData") or ())]
                 target["type"] = whole.get("type", "")
 
-    await run_all(map(read_kind, sorted(kinds - RESOURCES.keys())), expected=ORDINARY_ERRORS)
+    await run_all(*map(read_kind, sorted(kinds - RESOURCES.keys())), expected=ORDINARY_ERRORS)
     await run_all(
-        (
+        *(
             read_keys(kind, target)
             for kind, targets in by_kind.items()
             for target in targets

@@ -79,7 +79,7 @@ async def store_crds(crds: Sequence[StoredCrd], registry: Registry, kv: KvClient
     resource, now = _find_resource(registry), format_time(registry.clock.now_s())
     key_of = registry.store(resource).key
     await finish_all(
-        kv.put(key_of("", crd.name), crd.encode(registry.new_uid(resource, "", crd.name), now)) for crd in crds
+        *(kv.put(key_of("", crd.name), crd.encode(registry.new_uid(resource, "", crd.name), now)) for crd in crds)
     )
 
 

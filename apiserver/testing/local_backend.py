@@ -495,7 +495,7 @@ class LocalBackend:
         ]
 
     async def _close_operators(self) -> None:
-        await finish_all(operator.close() for operator in self.operators)
+        await finish_all(*(operator.close() for operator in self.operators))
 
     async def _stop_dashboard(self) -> None:
         if self._dashboard is not None:

@@ -195,7 +195,7 @@ class JobController(PodOwnerController):
             # Remove the finalizer first, so that pods that the Job itself stops are not counted as failed. A pod that
             # has changed meanwhile may have finished and must be counted, so it is skipped until the next reconcile.
             pods = pod_plan.delete[:BURST]
-            freed = await finish_all(self._remove_finalizer(pod, unchanged=True) for pod in pods)
+            freed = await finish_all(*(self._remove_finalizer(pod, unchanged=True) for pod in pods))
             to_delete = [pod for pod, is_free in zip(pods, freed, strict=True) if is_free]
             await self._control.change(key, job, delete=to_delete)
             state.count_as_terminating(to_delete)
@@ -224,7 +224,7 @@ class JobController(PodOwnerController):
         if state.finished:
             job = await self._write(job, before)
             self._backoffs[job["metadata"]["uid"]] = state.backoff
-            await finish_all(self._remove_finalizer(pod) for pod in state.finished)
+            await finish_all(*(self._remove_finalizer(pod) for pod in state.finished))
             before = copy.deepcopy(job["status"])
             status = job["status"]
             for name in ("succeeded", "failed"):

@@ -39,7 +39,7 @@ async def drain(client: Client, node: str, *, force: bool, timeout_s: float) -> 
     remaining = {key_of(pod): "it is terminating" for pod in pods}
     try:
         async with asyncio.timeout(timeout_s):
-            await run_all((_evict(client, pod, remaining) for pod in pods), expected=ORDINARY_ERRORS)
+            await run_all(*(_evict(client, pod, remaining) for pod in pods), expected=ORDINARY_ERRORS)
     except TimeoutError:
         reasons = "; ".join(f"{pod}: {reason}" for pod, reason in remaining.items())
         raise TimeoutError(f"{node} is not drained after {timeout_s:g} s: {reasons}") from None

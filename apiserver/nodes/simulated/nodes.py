@@ -273,7 +273,7 @@ class SimulatedNodes:
                     await self._ensure_lease_namespace()
                 await self._register(node)
 
-        await run_all(map(register, self._nodes.values()), expected=ORDINARY_ERRORS)
+        await run_all(*map(register, self._nodes.values()), expected=ORDINARY_ERRORS)
 
     async def _ensure_lease_namespace(self) -> None:
         """A registration would wait for the server to create it again, which never happens while the clock stands still."""

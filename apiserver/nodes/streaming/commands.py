@@ -142,7 +142,7 @@ async def _copy(streams: Mapping[str, Stream], process: AttachedStreams, *, stop
 
     async def feed_until_disconnect() -> int:
         with suppress(OSError, RuntimeFailure):  # the process is gone, and its result says why
-            await run_all(feed(streams[name], process) for name, feed in inputs if name in streams)
+            await run_all(*(feed(streams[name], process) for name, feed in inputs if name in streams))
         if not stops_on_disconnect:
             await asyncio.Future()
         await streams["error"].disconnected.wait()

@@ -141,4 +141,4 @@ async def _read(session: StreamSession) -> None:
     except OSError:
         pass  # the client has disconnected
     session.disconnected.set()
-    await finish_all(stream.receive(b"", is_last=True) for stream in session.streams)
+    await finish_all(*(stream.receive(b"", is_last=True) for stream in session.streams))

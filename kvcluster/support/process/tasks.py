@@ -272,14 +272,7 @@ async def race(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> T:
     return _read_result(next(task for task in tasks if task in done))
 
 
-async def run_all(works: Iterable[Coroutine[Any, Any, T]], *, expected: ErrorTypes = ()) -> list[T]:
-    """Returns the results of concurrent coroutines. The first error cancels the others, as in a `Nursery`."""
-    async with Nursery(expected=expected) as nursery:
-        tasks = [nursery.start(work, work.__qualname__) for work in works]
-    return [_read_result(task) for task in tasks]
-
-
-async def finish_all(works: Iterable[Awaitable[T]]) -> list[T]:
+async def finish_all(*works: Awaitable[T]) -> list[T]:
     """Like `run_all`, but an error cancels nothing: the first one is raised when all coroutines have ended."""
     tasks = [asyncio.ensure_future(work) for work in works]
     await asyncio.gather(*tasks, return_exceptions=True)

@@ -9,7 +9,7 @@ from kvcluster.bench.connections import LoadError
 from kvcluster.bench.ownership import connect_client, is_marked, read_pages
 from kvcluster.bench.plan import Plan
 from kvcluster.client import Compare, DeleteOp, DeleteResult, RemoteClient, prefix_end
-from kvcluster.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 
 MAX_ATTEMPTS = 5
 """How often the prefix is read and deleted. If another test keeps writing the same keys, no attempt can succeed."""
@@ -40,7 +40,7 @@ async def delete_keys(plan: Plan) -> int:
                 total += deleted
                 if is_complete:
                     return total
-    except (KvClusterError, OSError) as error:
+    except STORE_ERRORS as error:
         raise LoadError(f"{problem}: {error}") from error
     raise LoadError(f"{problem}: another client keeps writing among them")
 

@@ -20,7 +20,7 @@ from kvcluster.bench.measurements import Host
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.server_metrics import ReadMetrics, etcd_sources
 from kvcluster.client import STATUS_MARKER
-from kvcluster.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 
 VERSION_TIMEOUT_S = 5.0
 """As the timeout for connecting. The version is only for the report, so it must not hold up the run."""
@@ -43,7 +43,7 @@ async def find_server_version(plan: Plan) -> str:
             if plan.workload == "kube-watch":
                 return await _kubernetes_version(plan)
             return await _store_version(plan)
-    except (KvClusterError, OSError):  # TimeoutError is an OSError
+    except STORE_ERRORS:
         return ""
 
 

@@ -14,7 +14,8 @@ from collections.abc import AsyncIterator, Callable
 from kvcluster.bench.connections import LoadError
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.client import RangeResult, RemoteClient, connect
-from kvcluster.errors import KvClusterError, PermissionDeniedError
+from kvcluster.errors import PermissionDeniedError
+from kvcluster.support.errors import STORE_ERRORS
 
 MARK = b"\xffkvbench"
 """The end of every value. No UTF-8 text has the first byte, and 8 bytes fit the default value of etcd's `benchmark`."""
@@ -109,6 +110,6 @@ async def _find_unmarked_key(plan: Plan, start: bytes, end: bytes, is_affected: 
                         return kv.key.decode(errors="backslashreplace")
     except PermissionDeniedError:
         raise
-    except (KvClusterError, OSError) as error:
+    except STORE_ERRORS as error:
         raise LoadError(f"the keys of the store could not be listed: {error}") from error
     return None

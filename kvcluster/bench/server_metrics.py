@@ -20,7 +20,7 @@ from kvcluster.bench.measurements import ServerMetrics, ServerSample
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.workload import make_tasks
 from kvcluster.client import Endpoint, parse_endpoints
-from kvcluster.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.dialing import new_tcp_socket
 from kvcluster.support.process.tasks import run_all
 from kvcluster.support.security.tls import build_grpc_client_context
@@ -112,7 +112,7 @@ class MetricsScraper:
                 values = parse_metrics(await self._sources[endpoint]())
         except TimeoutError:
             self._errors[endpoint] = f"no response within {TIMEOUT_S:g} s"
-        except (KvClusterError, OSError, ValueError) as error:
+        except (ValueError, *STORE_ERRORS) as error:
             self._errors[endpoint] = str(error)
         else:
             now_s = time.monotonic()

@@ -37,7 +37,7 @@ from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workload import clock_of, make_tasks
 from kvcluster.bench.workloads import count_processes
-from kvcluster.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.event_loop import new_fastest_loop
 from kvcluster.support.process.gc_tuning import GcTuner
@@ -359,6 +359,6 @@ async def _report(plan: Plan, index: int, connection: Connection) -> None:
     channel = _ParentChannel(connection)
     try:
         channel.send("result", await run_worker(plan, index, channel))
-    except (KvClusterError, OSError) as error:
+    except STORE_ERRORS as error:
         channel.send("failed", str(error))
     await asyncio.Event().wait()  # the coordinator kills this process after it has read its CPU time

@@ -38,6 +38,7 @@ from kvcluster.client.keepalive import KeepAlive, keep_alive
 from kvcluster.client.leader import confirm_leader
 from kvcluster.errors import CompactedError, KvClusterError, LeaseNotFoundError, PermissionDeniedError
 from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing import unpatched
@@ -136,7 +137,7 @@ class Session:
             if self._owns_lease:
                 for task in self._cleanups:  # their keys end with the lease
                     task.cancel()
-                with suppress(KvClusterError, OSError):  # it then expires by itself
+                with suppress(*STORE_ERRORS):  # it then expires by itself
                     async with asyncio.timeout(timeout_s):
                         await confirm_leader(self.client)
                         await self.client.revoke(self.lease)
@@ -271,14 +272,14 @@ async def _abandon_queue(session: Session, key: bytes) -> None:
     async def retry() -> None:
         while True:
             await unpatched.sleep(CLEANUP_RETRY_S)
-            with suppress(KvClusterError, OSError):
+            with suppress(*STORE_ERRORS):
                 await _leave_queue(session, key)
                 return
 
     async def clean_up() -> None:
         try:
             await _leave_queue(session, key)
-        except (KvClusterError, OSError) as error:  # only logged, so that it does not replace that exception
+        except STORE_ERRORS as error:  # only logged, so that it does not replace that exception
             log.warning("the key %r may remain until its session ends: %r", key, error)
             if session._is_open:
                 retrying = session._tasks.start(retry(), "retry of a lock's cleanup")

@@ -27,7 +27,8 @@ from typing import Protocol, runtime_checkable
 
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import Client, LeaseInfo
-from kvcluster.errors import EtcdError, KvClusterError, LeaseNotFoundError, StoppedError
+from kvcluster.errors import KvClusterError, LeaseNotFoundError, StoppedError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import Tasks
 
 
@@ -152,7 +153,7 @@ class KeepAlive:
             except ClientClosedError as cause:
                 self._set_lost(LeaseLost(f"lease {self.id:x} cannot be kept alive: {cause}"))
                 return
-            except (OSError, EtcdError) as cause:  # TimeoutError and ConnectionLostError are OSErrors
+            except STORE_ERRORS as cause:
                 if loop.time() - renewed_s >= self._ttl_s:
                     reason = str(cause) or "no response"
                     self._set_lost(LeaseLost(f"lease {self.id:x} could not be renewed for {self._ttl_s:g} s: {reason}"))

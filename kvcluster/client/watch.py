@@ -49,7 +49,8 @@ from kvcluster.client.interface import Event, WatchBatch, Watcher
 from kvcluster.client.pool import ChannelPool
 from kvcluster.client.queue import WatchQueue
 from kvcluster.client.retry import Backoff, is_rejected_by_learner
-from kvcluster.errors import KvClusterError, WatchCanceledError, WrongLoopError
+from kvcluster.errors import WatchCanceledError, WrongLoopError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.wire import ClientStream
 
@@ -320,7 +321,7 @@ class WatchSession:
                     await self.log_in()
                 channel = await self._pool.acquire()
                 error = await self._serve(_Stream(self, channel))
-            except (KvClusterError, TimeoutError) as cause:
+            except STORE_ERRORS as cause:
                 error = cause
             if self._can_resume(error):
                 self._last_error = error

@@ -11,19 +11,19 @@ from __future__ import annotations
 from kvcluster.client import MemberInfo, UnaryCalls
 from kvcluster.cluster.status.members import AUTH_ERRORS
 from kvcluster.errors import (
-    KvClusterError,
     MemberNotFoundError,
     MemberNotLearnerError,
     PeerUrlExistsError,
     TooManyLearnersError,
 )
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing import unpatched
 
 BACKOFF_S = 0.03
 """Less than a default tick (100 ms), so that the next step follows as soon as the cluster allows it."""
 
 
-async def _back_off(error: KvClusterError | TimeoutError) -> None:
+async def _back_off(error: Exception) -> None:
     """Waits before the next attempt. Raises the error if it is a lack of permission, which a retry cannot fix."""
     if isinstance(error, AUTH_ERRORS):
         raise error
@@ -35,7 +35,7 @@ async def find_member(client: UnaryCalls, peer_url: str) -> MemberInfo | None:
     while True:
         try:
             return next((member for member in await client.members() if peer_url in member.peer_urls), None)
-        except (KvClusterError, TimeoutError) as error:
+        except STORE_ERRORS as error:
             await _back_off(error)
 
 
@@ -46,7 +46,7 @@ async def remove_member_at(client: UnaryCalls, peer_url: str) -> None:
             await client.member_remove(member.id)
         except MemberNotFoundError:
             return
-        except (KvClusterError, TimeoutError) as error:
+        except STORE_ERRORS as error:
             await _back_off(error)
 
 
@@ -60,7 +60,7 @@ async def add_learner(client: UnaryCalls, peer_url: str) -> int:
                 return member.id
         except TooManyLearnersError:
             raise
-        except (KvClusterError, TimeoutError) as error:
+        except STORE_ERRORS as error:
             await _back_off(error)
 
 
@@ -72,5 +72,5 @@ async def promote(client: UnaryCalls, id: int) -> None:
             return
         except MemberNotLearnerError:
             return
-        except (KvClusterError, TimeoutError) as error:
+        except STORE_ERRORS as error:
             await _back_off(error)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 import kvcluster
-from kvcluster.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.testing.reports import add_section
 from kvcluster.testing.unused_faults import check_faults_of
 
@@ -46,7 +46,7 @@ def open_etcd(request: pytest.FixtureRequest, defaults: dict[str, Any]) -> Itera
 def _describe(etcd: Cluster, context: str) -> str:
     try:
         lines = ["Keys: " + (", ".join(etcd.keys()[:MAX_KEYS]) or "none")]
-    except (TimeoutError, KvClusterError) as error:  # it has no leader, for example
+    except STORE_ERRORS as error:  # it has no leader, for example
         lines = [f"The keys cannot be read: {error}"]
     with suppress(RuntimeError):  # intercept_requests=False
         if len(etcd.requests):

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from kvcluster.client import RemoteClient, connect
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess
 from kvcluster.cluster.status.members import AUTH_ERRORS, client_tls, query_members
-from kvcluster.errors import AuthFailedError, ConfigError, KvClusterError
+from kvcluster.errors import AuthFailedError, ConfigError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.daemon import POLL_S, is_running
 from kvcluster.support.process.inspection import is_paused
 from kvcluster.support.timing import unpatched
@@ -45,7 +46,7 @@ async def connect_as_admin(members: Sequence[MemberProcess], credentials: tuple[
                     login = credentials
                 except (AuthFailedError, ClusterError, ConfigError):
                     raise
-                except (KvClusterError, TimeoutError):  # during an election, for example
+                except STORE_ERRORS:  # during an election, for example
                     await unpatched.sleep(POLL_S)
     except TimeoutError:
         problem = "no quorum confirmed the login" if login[0] else "no member responded"
@@ -63,7 +64,7 @@ async def find_learners(members: Sequence[MemberProcess]) -> set[str]:
             learners = [info for info in await client.members() if info.is_learner]
     except AUTH_ERRORS:
         return {row.name for row in await query_members(members) if row.state == "learner"}
-    except (OSError, KvClusterError):
+    except STORE_ERRORS:
         return set()
     return {names.get(info.peer_urls[0], info.name or f"{info.id:x}") for info in learners}
 

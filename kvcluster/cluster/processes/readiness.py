@@ -11,7 +11,8 @@ from kvcluster.client import connect
 from kvcluster.cluster.processes.state import PROXY, ClusterError, MemberProcess
 from kvcluster.cluster.status.members import AUTH_ERRORS, QUERY_TIMEOUT_S, client_tls, query_members
 from kvcluster.config import find_socket_path
-from kvcluster.errors import KvClusterError, NoLeaderError
+from kvcluster.errors import NoLeaderError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.child import read_log
 from kvcluster.support.process.daemon import POLL_S, is_running
 from kvcluster.support.process.dialing import dial_streams
@@ -95,7 +96,7 @@ async def _until_ready(member: MemberProcess, last_errors: dict[str, str]) -> No
         try:
             await _check_ready(member)
             return
-        except (OSError, KvClusterError) as error:
+        except STORE_ERRORS as error:
             last_errors[member.name] = str(error) or type(error).__name__
             await unpatched.sleep(PROBE_INTERVAL_S)
 

@@ -27,7 +27,7 @@ from kvcluster.cluster.status.members import (
     query_published,
     query_status,
 )
-from kvcluster.errors import KvClusterError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import Nursery
 from kvcluster.support.timing.timeouts import response_timeout
 
@@ -81,7 +81,7 @@ class _Survey:
                 self._has_quorum = True
         except AUTH_ERRORS as error:
             self._endpoints[index] = self._endpoints[index]._replace(state="unknown", error=str(error))
-        except (OSError, KvClusterError) as error:
+        except STORE_ERRORS as error:
             self._endpoints[index] = _describe_failure(self._endpoints[index], error)
 
     def _query_members(self, members: Sequence[MemberInfo]) -> None:
@@ -103,7 +103,7 @@ class _Survey:
                 self._members[index] = base._replace(state="unknown"), 0
                 self._members[index] = await query_published(url, self._tls, base)
                 return
-            except (OSError, KvClusterError) as error:
+            except STORE_ERRORS as error:
                 self._members[index] = _describe_failure(base, error), 0
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from kvcluster.client import TlsConfig, UnaryCalls
 from kvcluster.errors import KvClusterError, NoLeaderError, PermissionDeniedError, UserEmptyError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.child import read_log
 
 if TYPE_CHECKING:
@@ -152,7 +153,7 @@ async def _query_url(url: str, tls: TlsConfig, base: MemberStatus) -> tuple[Memb
             return await query_status(client, base)
     except AUTH_ERRORS:
         return await query_published(url, tls, base)
-    except (OSError, KvClusterError) as error:
+    except STORE_ERRORS as error:
         return base._replace(error=str(error) or "no response"), 0
 
 

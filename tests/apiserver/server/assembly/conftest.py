@@ -82,7 +82,7 @@ async def serving(
     handle: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]], context: ssl.SSLContext | None = None
 ) -> AsyncIterator[str]:
     """Runs a web server. Yields its URL."""
-    server = web.Server(handle)
+    server = web.Server(handle, handler_cancellation=True)
     listener = await asyncio.get_running_loop().create_server(server, "127.0.0.1", 0, ssl=context)
     try:
         yield f"http{'s' if context else ''}://127.0.0.1:{listener.sockets[0].getsockname()[1]}"

@@ -136,6 +136,7 @@ def test_a_rotation_deletes_files_beyond_the_maximum_age(tmp_path: Path):
     assert not old.exists() and len(list(tmp_path.iterdir())) == 2
 
 
+@pytest.mark.logs_errors("audit log: dropping events")
 def test_a_full_disk_is_logged_once_and_raises_nothing(caplog: pytest.LogCaptureFixture):
     log = LogFile(AuditConfig("/dev/full"))
     with caplog.at_level(logging.ERROR):

@@ -376,6 +376,7 @@ async def test_a_read_that_lists_the_objects_of_a_removed_resource_fails_and_is_
     assert error.value.code == 503
 
 
+@pytest.mark.logs_errors("an object cannot be rendered in a watch")
 async def test_an_object_that_one_watch_cannot_render_terminates_only_that_watch(store, cache, caplog):
     class Failing:
         key = "failing"

@@ -65,7 +65,6 @@ from apiserver.real_nodes.runtimes.host import read_resolver
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks
 
-
 _WITHOUT_CHANGE = ("hook", "probe", "resize")
 """The actions that do not change any sandbox or container in the runtime."""
 

@@ -249,7 +249,7 @@ class AsyncCluster(ClusterMethods[int]):
         await self._caller.start(self._lifecycle, self._start)
 
     async def _start(self) -> None:
-        self._checks.failed_checks.collect_bugs()
+        self._checks.collect_bugs()
         if self._gc_tuner is not None:
             self._gc_tuner.start()
         drivers = [self._members.start(member) for member in self._members]

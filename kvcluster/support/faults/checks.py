@@ -47,6 +47,14 @@ class Checks:
         """Without a thread, it has only our own bugs: failed checks go to the exception handler of the caller's loop."""
         return self._own_failed_checks if self.thread is None else self.thread.failed_checks
 
+    def collect_bugs(self) -> None:
+        """Lets a bug in one of our tasks in the running loop fail the test. The cluster calls it when it starts.
+
+        In an application's own loop, the task may not be the cluster's. Its owner has recovered or failed, which is enough there.
+        """
+        if self.thread is not None or "PYTEST_CURRENT_TEST" in os.environ:
+            self.failed_checks.collect_bugs()
+
     def check_faults(self) -> None:
         """Raises UnusedFaultError if a fault has had no effect so far."""
         self._run_in_loop(self._check_rules)

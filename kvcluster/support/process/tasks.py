@@ -257,7 +257,7 @@ class Nursery:
 async def run_all(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> list[T]:
     """Like `asyncio.gather`, but the first error cancels the other coroutines. `expected` is as for a `Nursery`."""
     async with Nursery(expected=expected) as nursery:
-        tasks = [nursery.start(work, work.__qualname__) for work in works]
+        tasks = [nursery.start(work, getattr(work, "__qualname__", "race")) for work in works]
     return [_read_result(task) for task in tasks]
 
 

@@ -4,7 +4,7 @@ The in-memory transport (peer/memory.py) uses `Links` directly; the peer proxy (
 
 A partition closes no connection, so TCP delivers its data when the partition ends. Both networks do that for what members
 have forwarded for their clients: a write that has timed out can be applied after `heal`. They drop Raft's own messages,
-which Raft sends again. Member processes abort a connection after 5 s of silence, as etcd does, and its data is then lost.
+which Raft sends again. Between member processes, that data is lost if the partition lasts for more than a minute.
 
 Upstream: etcd's pkg/proxy.
 """

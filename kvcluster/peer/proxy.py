@@ -8,8 +8,8 @@ DIR/links.wanted.json has the settings (links.py). After changing it, send SIGHU
 the settings apply. If it cannot apply them, it logs the reason and removes the file.
 The proxy identifies the dialer from the handshake (protocol.py), so members must use a secret and no TLS.
 
-A cut link is silent, as when a cable is pulled: it passes no messages, and new connections wait. The members give up a
-connection after 5 s of silence. links.py says which messages arrive after a shorter partition.
+A cut link is silent, as when a cable is pulled: it passes no messages, and new connections wait. links.py says
+which messages arrive after the partition.
 
 Upstream: pkg/proxy.
 """
@@ -86,8 +86,8 @@ class Proxy:
             sender = 0
             if hello != encode_join():
                 sender, self._names[decode_hello(hello).to] = decode_hello(hello).sender, target
-            async with asyncio.timeout(2 * HANDSHAKE_S), self._links_changed:  # the dialer gives up first
-                await self._links_changed.wait_for(lambda: not self._links.is_cut(self._names.get(sender, ""), target))
+            async with asyncio.timeout(2 * HANDSHAKE_S):  # the dialer gives up first
+                await self._wait_healed(sender, target)
             target_reader, target_writer = await dial_streams(*parse_url("routes", self._links.routes[target][1]))
             writers.append(target_writer)
             target_writer.write(hello)
@@ -98,6 +98,10 @@ class Proxy:
             for open_writer in writers:
                 open_writer.close()
 
+    async def _wait_healed(self, sender: int, target: str) -> None:
+        async with self._links_changed:
+            await self._links_changed.wait_for(lambda: not self._links.is_cut(self._names.get(sender, ""), target))
+
     async def _forward_messages(
         self, sender: int, target: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
@@ -106,8 +110,14 @@ class Proxy:
         delayed: deque[bytes] = deque()
         writer.write(await reader.readexactly(NONCE_BYTES + PROOF_BYTES))
         while True:
-            header = await reader.readexactly(LENGTH.size)
-            message = header + await reader.readexactly(LENGTH.unpack(header)[0])
+            try:
+                header = await reader.readexactly(LENGTH.size)
+                message = header + await reader.readexactly(LENGTH.unpack(header)[0])
+            except (OSError, asyncio.IncompleteReadError):
+                await self._wait_healed(
+                    sender, target
+                )  # the end of the connection arrives only after the held messages
+                return
             links, name = self._links, self._names.get(sender, "")
             kind = message[LENGTH.size] if len(message) > LENGTH.size else None
             # A slow or lossy link is still alive. And no member sends its URLs again, because TCP loses nothing.

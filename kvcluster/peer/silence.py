@@ -10,9 +10,14 @@ Upstream: the link heartbeats and ConnReadTimeout in server/etcdserver/api/rafth
 from __future__ import annotations
 
 SILENT_PERIODS = 5
-"""After this many periods in a row without a byte, a connection is dead. etcd's peers have three periods.
+"""After this many periods in a row without a byte, the dialer gives a connection up. etcd's peers have three periods.
 
 Ours are shorter, because the timers of the two sides can together delay a RECEIPT by two periods.
+"""
+ACCEPTOR_SILENT_PERIODS = 60
+"""The same for the acceptor, for which a dead connection only costs a socket.
+
+So a forwarded write still arrives after a freeze or a partition that outlasted its timeout, as in the recordings of etcd.
 """
 
 
@@ -26,15 +31,16 @@ class SilenceCounter:
         has_received: Whether bytes arrived in the current period. The connection sets it.
     """
 
-    __slots__ = ("has_received", "_silent_periods")
+    __slots__ = ("has_received", "_silent_periods", "_max_periods")
 
-    def __init__(self) -> None:
+    def __init__(self, max_periods: int) -> None:
+        self._max_periods = max_periods
         self.has_received = False
         self._silent_periods = 0
 
     @property
     def is_dead(self) -> bool:
-        return self._silent_periods >= SILENT_PERIODS
+        return self._silent_periods >= self._max_periods
 
     def end_period(self) -> None:
         if self.has_received:

@@ -63,7 +63,7 @@ from kvcluster.peer.protocol import (
     encode_response,
 )
 from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, PeerSecret
-from kvcluster.peer.silence import SILENT_PERIODS, SilenceCounter
+from kvcluster.peer.silence import ACCEPTOR_SILENT_PERIODS, SILENT_PERIODS, SilenceCounter
 from kvcluster.peer.snapshots import BEGIN, CHUNK, SnapshotAcceptor, SnapshotSender
 from kvcluster.raft import Message
 from kvcluster.support.process.listening import SocketServer, close_servers, start_server
@@ -89,8 +89,6 @@ MAX_UNAUTHENTICATED = 64
 All of MAX_LINKS members can connect at once.
 """
 
-CLOSED_DIALS = 3
-"""After this many failed dials in a row, a closed connection is worth a warning. A member that stops closes one or two."""
 MAX_LOGGED_STRANGERS = 64
 """Limit on the distinct rejections of incoming connections that are logged, so that a scanner cannot fill the log."""
 
@@ -116,7 +114,7 @@ class PeerLimits(NamedTuple):
     # The connection is closed if a member consumes no chunk of a snapshot for this time, because the snapshot keeps old
     # records in memory. By then the receiver has given up too (MAX_STALLED_TICKS in member/snapshot_receiver.py).
     snapshot_stall_s: float = 30.0
-    # A connection on which nothing arrives for this time is aborted, as in etcd (DefaultConnReadTimeout). A link whose dials
+    # A link on which nothing comes back for this time is aborted, as in etcd (DefaultConnReadTimeout). A link whose dials
     # fail for this time is logged; a restart of the peer is usually over by then.
     silence_s: float = 5.0
 
@@ -342,11 +340,8 @@ class _NotAcceptedError(Exception):
     """The gatekeeper has not accepted the peer."""
 
 
-def _describe_failed_dial(error: Exception, failures: int) -> str:
-    """Returns what an administrator must correct after a failed dial, or "" if the peer may just be down.
-
-    `failures` is the number of dials that have failed before it in a row.
-    """
+def _describe_failed_dial(error: Exception) -> str:
+    """Returns what an administrator must correct after a failed dial, or "" if the peer may just be down."""
     if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError):
         return (
             f"the TLS handshake has failed: {error}. A member with an https peer URL must listen with https, and needs a "
@@ -358,14 +353,6 @@ def _describe_failed_dial(error: Exception, failures: int) -> str:
         )
     if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
         return "this member's disk is full, so it cannot store the peer's log ID. Free some space"
-    if (
-        isinstance(error, asyncio.IncompleteReadError | ConnectionResetError | ssl.SSLEOFError)
-        and failures >= CLOSED_DIALS
-    ):
-        return (
-            "it closes each connection during the handshake. If it is running, check that its peer URL has the right "
-            "scheme (http or https), that it trusts this member's certificate, and that it has the same release"
-        )
     return ""
 
 
@@ -373,8 +360,12 @@ def _describe_cause(error: Exception) -> str:
     """Returns why a dial brought no response, such as "Connection refused"."""
     if isinstance(error, TimeoutError):
         return "the connection or the handshake timed out"
-    if isinstance(error, asyncio.IncompleteReadError):
-        return "the connection was closed during the handshake"
+    if isinstance(error, asyncio.IncompleteReadError | ConnectionResetError | ssl.SSLEOFError):
+        return (
+            "it closes each connection during the handshake, as a proxy does for a stopped member. If it is running, check "
+            "that its peer URL has the right scheme (http or https), that it trusts this member's certificate, and that it "
+            "has the same release"
+        )
     if isinstance(error, ConnectionError) and error.errno:
         return os.strerror(error.errno)  # asyncio's own message says only "Connect call failed"
     return str(error) or type(error).__name__
@@ -401,9 +392,15 @@ class _Link:
         """Why the link last went down."""
         self._writer: asyncio.StreamWriter | None = None
         self._task: asyncio.Task[None] | None = None
-        self._is_dialing = False
+        self._is_buffering = False
         self._held: list[bytes] = []
         self._held_bytes = 0
+        self._hold_until = 0.0
+        """Until this event loop time, buffered messages outlast failed dials.
+
+        That is so after a silent connection, which would have delivered them at the end of a partition. As in etcd, a former
+        leader then passes a forwarded write on to its successor, whichever of their connections works first.
+        """
         self._redial = asyncio.Event()
         """Event that is set if the peer has connected to this member, or has moved, since the last dial began."""
         self.snapshots: SnapshotSender | None = None
@@ -415,7 +412,7 @@ class _Link:
         """Event that is set once the peer has connected to this member."""
 
     def start(self) -> None:
-        self._is_dialing = True
+        self._is_buffering = True
         self._task = self._owner.tasks.keep_running(self._run, f"peer link to {self._peer:x}")
 
     def write(self, chunks: list[bytes]) -> bool:
@@ -437,7 +434,7 @@ class _Link:
 
     def _buffer_while_dialing(self, chunks: list[bytes]) -> bool:
         held_bytes = self._held_bytes + sum(map(len, chunks))
-        if not self._is_dialing or held_bytes > self._owner.limits.max_held_bytes:
+        if not self._is_buffering or held_bytes > self._owner.limits.max_held_bytes:
             return False
         self._held += chunks
         self._held_bytes = held_bytes
@@ -468,7 +465,7 @@ class _Link:
         limits = self._owner.limits
         failures = 0
         while True:
-            self._is_dialing = True
+            self._is_buffering = True
             self._redial.clear()
             url = self._urls[self._attempt % len(self._urls)]
             self._attempt += 1
@@ -477,7 +474,7 @@ class _Link:
             except _NotAcceptedError:
                 pass  # the gatekeeper has logged the reason
             except (OSError, asyncio.IncompleteReadError, ValueError) as error:
-                self._report_failed_dial(url, error, failures)
+                self._report_failed_dial(url, error)
             else:
                 failures = 0
                 self._go_up(writer)
@@ -485,6 +482,7 @@ class _Link:
                     # The member is not told yet. In etcd, a lease renewal that was forwarded to a silent leader waits for
                     # its own timeout, and is not sent to the next leader.
                     self.failure = f"the connection was silent for {limits.silence_s:g} s"
+                    self._hold_until = asyncio.get_running_loop().time() + ACCEPTOR_SILENT_PERIODS * limits.period_s
                     continue
                 self.failure = "the connection is closed"
             finally:
@@ -509,10 +507,14 @@ class _Link:
                 raise
         return reader, writer
 
-    def _report_failed_dial(self, url: str, error: Exception, failures: int) -> None:
+    def _report_failed_dial(self, url: str, error: Exception) -> None:
         log.debug("peer %x at %s: %r", self._peer, url, error)
         gatekeeper = self._owner.gatekeeper
-        problem = _describe_failed_dial(error, failures)
+        if isinstance(
+            error, ConnectionRefusedError
+        ):  # the peer's process is gone, and TCP would have lost the messages
+            self._hold_until = 0.0
+        problem = _describe_failed_dial(error)
         gatekeeper.on_unreachable(self._peer, problem)
         now_s = asyncio.get_running_loop().time()
         if self._failing_since is None:
@@ -523,6 +525,7 @@ class _Link:
     def _go_up(self, writer: asyncio.StreamWriter) -> None:
         self._writer = writer
         self._attempt, self._failing_since = 0, None
+        self._hold_until = 0.0
         self.snapshots = SnapshotSender(self.write, partial(_abort, writer), self._owner.limits.snapshot_stall_s)
         self.announce()
         if held := self._pop_buffered():
@@ -532,8 +535,8 @@ class _Link:
         self._owner.reachable(self._peer)
 
     def _go_down(self) -> None:
-        self._is_dialing = False
-        if self._pop_buffered():
+        self._is_buffering = asyncio.get_running_loop().time() < self._hold_until
+        if not self._is_buffering and self._pop_buffered():
             self._owner.dropped_sends[self._peer] += 1
         self._owner.lost_links[self._peer] += self.is_up.is_set()
         self.is_up.clear()
@@ -548,7 +551,7 @@ class _Link:
         """Probes the peer and reads its responses, until the connection is closed or silent. Returns True for silence."""
         owner, now_s = self._owner, asyncio.get_running_loop().time
         round_trips = owner.round_trips.setdefault(self._peer, Histogram(NETWORK_BUCKETS_S))
-        silence = SilenceCounter()
+        silence = SilenceCounter(SILENT_PERIODS)
         pinged_s: float | None = None
         periods = 0
         while not silence.is_dead:
@@ -602,7 +605,7 @@ class _Incoming(asyncio.Protocol):
         self._snapshots: SnapshotAcceptor | None = None
         self._hello = self._challenge = self._nonce = b""
         self._is_accepted = False
-        self._silence = SilenceCounter()
+        self._silence = SilenceCounter(ACCEPTOR_SILENT_PERIODS)
         self.sender = 0
         self._timer: asyncio.TimerHandle | None = None
 

@@ -74,6 +74,8 @@ async def net(tmp_path: Path) -> AsyncIterator[Net]:
     net = Net(tmp_path)
     await net.start()
     yield net
+    net.links.heal()
+    await net.apply()
     for transport in net.transports.values():
         await transport.stop()
 
@@ -99,6 +101,19 @@ async def test_a_forwarded_write_arrives_after_the_partition(net: Net):
     net.links.heal()
     await net.apply()
     net.send(1, 2, 3)
+    assert (await net.inboxes[2].get()).type is MessageType.PROP
+
+
+async def test_a_forwarded_write_outlasts_its_connection(net: Net):
+    net.links.groups = find_partition_sides(net.links.routes, [["m1"]])
+    await net.apply()
+    net.transports[1].send([Message(MessageType.PROP, 2, 1, entries=[Entry(0, 0, EntryType.NORMAL, b"write")])])
+    for step in range(4):  # each gives the proxy some turns of the event loop
+        net.send(3, 2, step)
+        assert await net.receive(2) == (3, step)
+        await net.transports[1].stop()
+    net.links.heal()
+    await net.apply()
     assert (await net.inboxes[2].get()).type is MessageType.PROP
 
 

@@ -35,7 +35,7 @@ from kvcluster.peer.protocol import (
     encode_response,
 )
 from kvcluster.peer.secret import PeerSecret, read_secret
-from kvcluster.peer.silence import SILENT_PERIODS
+from kvcluster.peer.silence import ACCEPTOR_SILENT_PERIODS, SILENT_PERIODS
 from kvcluster.peer.tcp import PeerLimits, TcpPeerTransport
 from kvcluster.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot, chunks_of
 from kvcluster.support.timing.histogram import Histogram
@@ -409,7 +409,7 @@ async def test_unknown_members_cannot_grow_the_identity_without_limit(net: Net):
 @pytest.mark.parametrize(
     "data",
     [
-        b"GET / HTTP/1.1\r\nHost: example.\r\nAccept: */*\r\nUser-Agent: a browser\r\n\r\n",
+        b"GET / HTTP/1.1\r\nHost: example.\r\nAccept: */*\r\nUser-Agent: longer than a HELLO\r\n\r\n",
         hello(2, 1) + LENGTH.pack(2**32 - 1) + b"x",
         hello(2, 1) + LENGTH.pack(5) + b"\x00noise",
         hello(2, 1) + LENGTH.pack(1) + b"\x07",
@@ -610,7 +610,13 @@ async def test_a_link_lives_while_receipts_arrive_and_is_redialed_when_they_end(
         await skip_time(1)
     assert "was silent" in one.transport.describe_failure(2)
     second = await connections.get()
-    for opened in (first, second, server):
+
+    # What is sent meanwhile outlasts a failed dial.
+    one.transport.send([append(1, 2)])
+    second.close()
+    third = await connections.get()
+    assert not one.transport.dropped_sends
+    for opened in (first, third, server):
         opened.close()
 
 
@@ -622,9 +628,23 @@ async def test_a_part_of_a_message_gets_a_receipt_and_a_silent_dialer_is_dropped
     for _ in range(3 * SILENT_PERIODS):
         writer.write(b"x")
         await skip_time(1)
-    for _ in range(SILENT_PERIODS + 1):
+    for _ in range(ACCEPTOR_SILENT_PERIODS + 1):
         await skip_time(1)
     assert (await reader.read()).count(RECEIPT) > SILENT_PERIODS
+    writer.close()
+
+
+async def test_a_message_still_arrives_after_its_dialer_has_given_up(net: Net, skip_time: SkipTime):
+    """So a forwarded write that timed out during a partition is applied after it, as in etcd."""
+    one = await net.start(1)
+    reader, writer = await net.dial(1)
+    writer.write(hello(2, 1))
+    await reader.readexactly(WELCOME_BYTES)
+    for _ in range(3 * SILENT_PERIODS):
+        await skip_time(1)
+    message = encode_peer_message(append(2, 1))
+    writer.write(LENGTH.pack(len(message)) + message)
+    assert await one.inbox.get() == append(2, 1)
     writer.close()
 
 

@@ -74,12 +74,11 @@ def find_errors_without_version(resource: Resource, obj: Object) -> list[Cause]:
 
 def find_update_errors(write: Write, old: Object, is_checked: bool, obj: Object) -> list[Cause]:
     """Returns the field errors of an updated object. `is_checked` is as in Stored."""
-    resource = write.resource.rules
     causes = _validate_update(write, old, is_checked, obj)
-    if causes and not resource.is_custom:
+    if causes and not write.resource.rules.is_custom:
         # Another Kubernetes version may have stored the object without some defaults. Adding them is not a change.
         known = deep_copy(old)
-        resource.defaults(known)
+        write.resource.rules.defaults(known)
         if known != old:
             causes = _validate_update(write, known, is_checked, obj)
     metadata, old_metadata = obj["metadata"], old["metadata"]

@@ -117,8 +117,9 @@ class GroupCompressor(Generic[AnyRecord]):
         if not self._plain_bytes:
             self._collect(record)
             return
-        self._plain.append((ref(record), record.size_bytes))
-        self._size_bytes += record.size_bytes
+        added_bytes = record.size_bytes
+        self._plain.append((ref(record), added_bytes))
+        self._size_bytes += added_bytes
         while self._size_bytes > self._plain_bytes:
             reference, size_bytes = self._plain.popleft()
             self._size_bytes -= size_bytes
@@ -128,11 +129,12 @@ class GroupCompressor(Generic[AnyRecord]):
 
     def _collect(self, record: AnyRecord) -> None:
         """Adds a record to the pending group, and compresses the group when it is full."""
+        size_bytes = record.size_bytes
         if self._skip:
             self._skip -= 1
-        elif MIN_BYTES <= record.size_bytes <= MAX_BYTES and not record.is_packed:
+        elif MIN_BYTES <= size_bytes <= MAX_BYTES and not record.is_packed:
             self._old.append(record)
-            self._old_bytes += record.size_bytes
+            self._old_bytes += size_bytes
             if len(self._old) == GROUP or self._old_bytes >= GROUP_BYTES:
                 self._pack()
 

@@ -142,6 +142,8 @@ class Tasks:
 
     def _on_done(self, task: asyncio.Task[Any]) -> None:
         del self._running[task]
+        if not task.cancelled() and task.exception() is None:
+            return
         if task.cancelled() and task.cancelling():
             return
         try:

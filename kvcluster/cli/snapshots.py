@@ -27,9 +27,9 @@ from kvcluster.cli.click_flags import (
 )
 from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.running import fail, run_command
-from kvcluster.client import connect
+from kvcluster.client import Client, connect
 from kvcluster.config import ServerConfig
-from kvcluster.errors import ConfigError, EtcdError, KvClusterError, PermissionDeniedError
+from kvcluster.errors import ClusterError, ConfigError, EtcdError, KvClusterError, PermissionDeniedError
 from kvcluster.support.process.private_dir import open_private_file
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.terminal import echo
@@ -50,6 +50,17 @@ def _run(command: Callable[[], Awaitable[None]]) -> Never:
     sys.exit(run_command(run, KvClusterError, OSError))
 
 
+async def check_serving(client: Client) -> None:
+    """Raises ClusterError if the member holds its calls. A download has no deadline, so it would wait silently."""
+    try:
+        await client.get(b"health", serializable=True)
+    except TimeoutError:
+        raise ClusterError(
+            "the member does not respond. After its start, it serves no snapshot until it has had a leader. Start a quorum; "
+            "if the quorum is gone for good, stop the member and copy its data directory"
+        ) from None
+
+
 @snapshots.command()
 @file_argument
 @with_flags("connection", ConnectionFlags)
@@ -64,6 +75,7 @@ def save(file: Path, connection: ConnectionFlags) -> None:
         from kvcluster.server import extract_database
 
         async with await connect(connection.endpoints, user=user, password=password, tls=tls) as client:
+            await check_serving(client)
             with open_private_file(file) as output:
                 async for chunk in client.snapshot():
                     output.write(chunk)

@@ -12,7 +12,9 @@ import aiohttp
 import grpc
 import pytest
 
-from kvcluster import pb
+from kvcluster import connect, pb
+from kvcluster.cli.snapshots import check_serving
+from kvcluster.errors import ClusterError
 from kvcluster.server import MemberServer, transitions
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
@@ -53,6 +55,13 @@ async def test_the_gateway_holds_calls_but_probes_and_metrics_respond(session: a
         for path, status in {"/livez": 200, "/readyz": 503, "/health": 503, "/metrics": 200}.items():
             async with session.get(first.client_url + path) as response:
                 assert response.status == status
+
+
+async def test_snapshot_save_does_not_wait_silently_for_the_first_leader():
+    async with start_one_of_two() as (first, _), await connect(first.client_url) as client:
+        client.timeout_s = 0.05
+        with pytest.raises(ClusterError, match="until it has had a leader"):
+            await check_serving(client)
 
 
 async def test_a_member_with_a_full_disk_holds_no_calls():

@@ -125,6 +125,8 @@ class StatusWriter:
     async def _patch(self) -> Object:
         metadata, status = self._pod["metadata"], self.status
         before = None if self.is_overwritten else self._stored
+        if before is not None:
+            before = self.accepted | before  # The server keeps the fields that the last patch omitted.
         changes = build_status_patch(status, before) | order_conditions(status, self._pod)
         patch = {"metadata": {"uid": metadata["uid"]}, "status": changes}
         self._stored = None

@@ -193,11 +193,13 @@ def build_status_patch(status: Object, before: Object | None) -> Object:
     apply, and fields that a condition no longer has, such as its reason.
     """
     wanted = status.get("conditions") or []
+    for name in _ADDRESS_LISTS:
+        # A merge would keep the address of an earlier sandbox, or one that another client wrote.
+        if name in status and (before is None or before.get(name) not in (None, status[name])):
+            status = status | {name: [{"$patch": "replace"}, *status[name]]}
     if before is None:
         types = [*(condition["type"] for condition in wanted), *RESIZE_CONDITIONS]
         before = {"conditions": [{"type": type, "reason": "", "message": ""} for type in types]}
-        # A merge would keep the addresses that other clients have written.
-        status = status | {name: [{"$patch": "replace"}, *status[name]] for name in _ADDRESS_LISTS if name in status}
     known = {condition["type"]: condition for condition in before.get("conditions") or ()}
     conditions = [{**dict.fromkeys(known.pop(condition["type"], ())), **condition} for condition in wanted]
     removals = [{"$patch": "delete", "type": type} for type in RESIZE_CONDITIONS if type in known]

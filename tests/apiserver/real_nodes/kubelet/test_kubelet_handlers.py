@@ -81,7 +81,10 @@ async def test_the_message_of_a_failed_probe(handler: Object, message: str):
 
 
 async def test_tcp_and_command_probes_succeed():
-    async with serving(respond_with("", [])) as port:
+    async def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.close()
+
+    async with serving(hang_up) as port:
         assert await run_handler(target(p80=port), {"tcpSocket": {"port": 80}}, 60) is None
     assert await run_handler(target(), {"exec": {"command": ["ok"]}}, 60) is None
 

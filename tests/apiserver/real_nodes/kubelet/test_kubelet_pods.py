@@ -416,6 +416,7 @@ async def test_conditions_lose_their_reasons_although_responses_are_lost(
     assert not ready_condition(api).keys() & {"reason", "message"}
 
 
+@pytest.mark.logs_errors("default/shop: the webhook is not ready")
 async def test_a_status_that_was_forbidden_for_a_moment_is_written_later(api, client, start_kubelet, eventually):
     api.fail("/pods/shop/status", StatusError(403, "Forbidden", "the webhook is not ready"), times=20)
     await start_kubelet()

@@ -122,7 +122,7 @@ class FailingRuntime(FakeRuntime):
         try:
             await asyncio.Event().wait()
         finally:
-            raise KeyError("last")
+            raise OSError("last")
 
 
 def nodes_with(client: Client, clock: TimerClock, runtimes: dict[str, FailingRuntime]) -> RealNodes:

@@ -127,10 +127,13 @@ async def test_a_watcher_is_disconnected_only_if_it_reads_nothing(
     http, start, open_paused, monkeypatch, headers: str, counts_acknowledged: bool
 ):
     monkeypatch.setattr(exchanges, "STALLED_CHECKS", 1)  # so each check must see the progress
+    # So much must stay unread that the kernel cannot take the rest, after which the watcher would not be stalled.
+    for module in (exchanges, messages):
+        monkeypatch.setattr(module, "WATCH_BUFFER_BYTES", 3 * BUFFER_BYTES)
     if not counts_acknowledged:
         monkeypatch.setattr(http1, "acknowledged_bytes", lambda transport: 0)
     slow = await open_paused(f"resourceVersion={start}", headers)
-    await change(http, 15)
+    await change(http, 25)
     for _ in range(2):
         let_a_minute_pass(http)
         assert not slow.transport.is_closing()

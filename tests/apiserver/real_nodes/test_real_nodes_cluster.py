@@ -145,6 +145,7 @@ def nodes_with(client: Client, clock: TimerClock, runtimes: dict[str, FailingRun
     )
 
 
+@pytest.mark.logs_errors("OSError: last")
 async def test_nodes_can_be_paused_killed_and_started(client, clock, eventually):
     runtime = FailingRuntime(clock, 0)
     nodes = nodes_with(client, clock, {"node-0": runtime})

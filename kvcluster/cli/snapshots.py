@@ -29,7 +29,8 @@ from kvcluster.cli.connection import ConnectionFlags
 from kvcluster.cli.running import fail, run_command
 from kvcluster.client import Client, connect
 from kvcluster.config import ServerConfig
-from kvcluster.errors import ClusterError, ConfigError, EtcdError, KvClusterError, PermissionDeniedError
+from kvcluster.errors import ConfigError, EtcdError, KvClusterError, PermissionDeniedError
+from kvcluster.support.errors import ClusterError
 from kvcluster.support.process.private_dir import open_private_file
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.terminal import echo

@@ -14,8 +14,8 @@ import pytest
 
 from kvcluster import connect, pb
 from kvcluster.cli.snapshots import check_serving
-from kvcluster.errors import ClusterError
 from kvcluster.server import MemberServer, transitions
+from kvcluster.support.errors import ClusterError
 from tests.ports import free_ports
 from tests.waiting import WAIT_S
 

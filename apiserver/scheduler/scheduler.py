@@ -474,6 +474,6 @@ class Scheduler:
             else:
                 context = self._client, self._recorder, self._clock
                 evictions.append(evict(*context, victim, preemptor, nomination.node_name or ""))
-        are_all_evicted = all(await finish_all(*evictions))
+        are_all_evicted = all(await finish_all(*evictions, expected=ORDINARY_ERRORS))
         self.queue.end_preemption(preemptor.key, has_failed=not are_all_evicted)
         self._wake.set()

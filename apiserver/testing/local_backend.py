@@ -56,7 +56,7 @@ from apiserver.config import (
     features_of,
 )
 from apiserver.controllers import Controller, choose_controllers
-from apiserver.errors import not_found
+from apiserver.errors import ORDINARY_ERRORS, not_found
 from apiserver.features import KubernetesVersion
 from apiserver.features.delays import OBSERVER_TIMEOUT_S, Delays
 from apiserver.nodes.reports.assumptions import Assumptions
@@ -495,7 +495,7 @@ class LocalBackend:
         ]
 
     async def _close_operators(self) -> None:
-        await finish_all(*(operator.close() for operator in self.operators))
+        await finish_all(*(operator.close() for operator in self.operators), expected=ORDINARY_ERRORS)
 
     async def _stop_dashboard(self) -> None:
         if self._dashboard is not None:

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from kvcluster import AsyncCluster
-from kvcluster.support.process.tasks import MAX_FAILURES, Nursery, StrayCancellationError, Tasks, race
+from kvcluster.support.process.tasks import MAX_FAILURES, Nursery, StrayCancellationError, Tasks, finish_all, race
 
 pytestmark = pytest.mark.logs_errors("planted")
 
@@ -107,3 +107,20 @@ async def test_a_race_ends_with_its_first_result_or_error():
     assert await race(wait_forever(), asyncio.sleep(0, "first"), asyncio.sleep(0, "second")) == "first"
     with pytest.raises(KeyError):
         await race(wait_forever(), fail())
+
+
+async def test_finish_all_raises_an_error_after_the_other_work_has_ended():
+    has_failed, has_ended = asyncio.Event(), asyncio.Event()
+
+    async def refuse() -> None:
+        asyncio.current_task().add_done_callback(lambda _: has_failed.set())
+        raise ConnectionRefusedError
+
+    async def outlast() -> None:
+        await has_failed.wait()
+        await asyncio.sleep(0)
+        has_ended.set()
+
+    with pytest.raises(ConnectionRefusedError):
+        await finish_all(refuse(), outlast())
+    assert has_ended.is_set()

@@ -35,7 +35,7 @@ from apiserver.controllers.workload.ownership import claim, owner_of
 from apiserver.controllers.workload.pod_control import BURST, PODS, is_namespace_terminating
 from apiserver.controllers.workload.pod_owner import PodOwnerController
 from apiserver.controllers.workload.pods import batch_period_s, restarts, without_zeros
-from apiserver.errors import StatusError, ignoring
+from apiserver.errors import ORDINARY_ERRORS, StatusError, ignoring
 from apiserver.objects.meta import format_time
 from kvcluster.support.process.tasks import finish_all
 
@@ -195,7 +195,9 @@ class JobController(PodOwnerController):
             # Remove the finalizer first, so that pods that the Job itself stops are not counted as failed. A pod that
             # has changed meanwhile may have finished and must be counted, so it is skipped until the next reconcile.
             pods = pod_plan.delete[:BURST]
-            freed = await finish_all(*(self._remove_finalizer(pod, unchanged=True) for pod in pods))
+            freed = await finish_all(
+                *(self._remove_finalizer(pod, unchanged=True) for pod in pods), expected=ORDINARY_ERRORS
+            )
             to_delete = [pod for pod, is_free in zip(pods, freed, strict=True) if is_free]
             await self._control.change(key, job, delete=to_delete)
             state.count_as_terminating(to_delete)
@@ -224,7 +226,7 @@ class JobController(PodOwnerController):
         if state.finished:
             job = await self._write(job, before)
             self._backoffs[job["metadata"]["uid"]] = state.backoff
-            await finish_all(*(self._remove_finalizer(pod) for pod in state.finished))
+            await finish_all(*(self._remove_finalizer(pod) for pod in state.finished), expected=ORDINARY_ERRORS)
             before = copy.deepcopy(job["status"])
             status = job["status"]
             for name in ("succeeded", "failed"):

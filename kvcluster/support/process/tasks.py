@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import suppress
 from contextvars import Context
 from types import TracebackType
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn, TypeVar, cast
 
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.failed_checks import callback_errors, report_bug, report_failed_check
@@ -274,11 +274,14 @@ async def race(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> T:
     return _read_result(next(task for task in tasks if task in done))
 
 
-async def finish_all(*works: Awaitable[T]) -> list[T]:
+async def finish_all(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> list[T]:
     """Like `run_all`, but an error cancels nothing: the first one is raised when all coroutines have ended."""
-    tasks = [asyncio.ensure_future(work) for work in works]
-    await asyncio.gather(*tasks, return_exceptions=True)
-    return [_read_result(task) for task in tasks]
+    errors: list[Exception] = []
+    owner = Tasks(errors.append, expected=(OSError, EOFError, KvClusterError, *expected))
+    results = await asyncio.gather(*(owner.start(work, work.__qualname__) for work in works), return_exceptions=True)
+    if errors:
+        raise errors[0]
+    return cast(list[T], results)
 
 
 async def cancel_tasks(tasks: Iterable[asyncio.Future[Any]]) -> None:

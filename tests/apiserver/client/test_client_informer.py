@@ -113,6 +113,7 @@ async def test_a_bookmark_advances_the_resource_version(client, api, informer, s
     assert api.requests.count("GET /api/v1/configmaps") == 1
 
 
+@pytest.mark.logs_errors("a handler of v1/configmaps raised")
 async def test_a_handler_that_raises_does_not_affect_others(client, informer, settle, caplog):
     informer.add_handler(on_add=lambda obj: 1 / 0)
     log = Log(informer)

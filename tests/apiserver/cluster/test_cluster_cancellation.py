@@ -115,6 +115,7 @@ def build_options(place: str, callback: Callback) -> dict[str, Any]:
 
 @pytest.mark.parametrize("wait", [suppress_cancellation, fail_in_cleanup, fail_in_task_group])
 @pytest.mark.parametrize("place", PLACES)
+@pytest.mark.logs_errors("the cleanup has failed")
 async def test_a_cluster_stops_while_a_callback_waits(place: str, wait: Callback):
     is_waiting, calls = asyncio.Event(), 0
 
@@ -134,6 +135,7 @@ async def test_a_cluster_stops_while_a_callback_waits(place: str, wait: Callback
 
 @pytest.mark.parametrize("fail", [await_a_cancelled_task, run_a_failing_child, unwrap_a_failing_child])
 @pytest.mark.parametrize("place", PLACES)
+@pytest.mark.logs_errors("StrayCancellationError", "the child has failed")
 async def test_a_failure_that_looks_like_a_cancellation_is_retried(place: str, fail: Callback):
     failures, is_retried = [fail], asyncio.Event()
 
@@ -175,6 +177,7 @@ async def test_a_pod_is_unschedulable_if_a_preempt_plugin_awaits_a_cancelled_tas
 
 @pytest.mark.parametrize("error_type", [SystemExit, asyncio.CancelledError, pytest.skip.Exception])
 @pytest.mark.parametrize("place", ["reconcile", "pre_bind", "handler", "timer", "filter"])
+@pytest.mark.logs_errors("the first call fails")
 def test_the_cluster_outlives_an_error_that_is_no_exception(place: str, error_type: type[BaseException], caplog):
     errors = [error_type("the first call fails")]
 
@@ -212,6 +215,7 @@ async def wait_forever() -> None:
 
 @pytest.mark.parametrize("clean_up", [fail_at_once, wait_forever])
 @pytest.mark.parametrize("place", ["reconcile", "pre_bind"])
+@pytest.mark.logs_errors("the check of the test")
 def test_stop_raises_a_failed_check_that_a_finally_block_has_replaced(place: str, clean_up: Callback):
     has_failed = threading.Event()
 
@@ -281,6 +285,7 @@ async def test_a_paused_component_can_send_requests_in_its_cleanup(clock, settle
     await asyncio.wait_for(components.stop(), WAIT_S)
 
 
+@pytest.mark.logs_errors("the last failure")
 async def test_a_failure_just_before_the_cancellation_is_logged(clock, settle, caplog):
     async def fail() -> None:
         asyncio.get_running_loop().call_soon(components.kill_one, "scheduler")
@@ -294,6 +299,7 @@ async def test_a_failure_just_before_the_cancellation_is_logged(clock, settle, c
 
 
 @pytest.mark.parametrize("run", [fail_in_cleanup, fail_in_task_group])
+@pytest.mark.logs_errors("the cleanup has failed")
 async def test_a_component_that_fails_while_it_is_stopped_is_not_restarted(clock, settle, caplog, run: Callback):
     failures: list[Exception] = []
     components = Components(clock, failures.append)

@@ -211,6 +211,7 @@ async def reach_the_gate(cluster: AsyncLocalCluster, gate: Gate) -> None:
 @pytest.mark.parametrize(
     "wait", [Gate.wait_in_a_thread, Gate.suppress_cancellations, Gate.wait_in_the_cleanup, Gate.block_the_loop]
 )
+@pytest.mark.logs_errors("_accept_connection")  # the unblocked loop finds its listeners shut down
 async def test_the_deadline_names_the_callback_and_releases_ports_and_files(
     gate: Gate, wait: Any, is_blocking: bool, monkeypatch: pytest.MonkeyPatch
 ):

@@ -52,6 +52,7 @@ class FailingComponent:
         raise OSError("no socket")
 
 
+@pytest.mark.logs_errors("scheduler failed")
 async def test_the_backoff_doubles_and_the_fifth_failure_is_final(clock, eventually, caplog):
     component = FailingComponent(clock)
     failures: list[Exception] = []
@@ -64,6 +65,7 @@ async def test_the_backoff_doubles_and_the_fifth_failure_is_final(clock, eventua
     assert errors[-1] == "scheduler failed 5 times in a row, and is not started again"
 
 
+@pytest.mark.logs_errors("scheduler failed")
 async def test_a_component_that_worked_for_a_minute_is_always_restarted(clock, eventually):
     component = FailingComponent(clock, works_s=60.0)
     supervisor = components.Components(clock, on_fail=print)
@@ -100,6 +102,7 @@ def crashing(times: int) -> type[Controller]:
     return Crashing
 
 
+@pytest.mark.logs_errors("controllers failed")
 def test_controllers_that_crash_are_restarted():
     controller = crashing(2)
     with LocalCluster(controllers=["*", controller], time="auto") as kube:
@@ -108,6 +111,7 @@ def test_controllers_that_crash_are_restarted():
     assert controller.starts == 3  # type: ignore[attr-defined]
 
 
+@pytest.mark.logs_errors("controllers failed")
 def test_the_error_of_a_component_that_always_fails_is_in_cluster_failed():
     clock = VirtualClock("auto")
 
@@ -132,6 +136,7 @@ async def test_a_component_can_be_killed_and_started():
         await run_pod(cluster.client(), "p")
 
 
+@pytest.mark.logs_errors("controllers failed")
 def test_a_permanently_failed_component_can_be_started():
     clock, controller = VirtualClock("auto"), crashing(MAX_FAILURES)
 
@@ -151,6 +156,7 @@ def test_a_permanently_failed_component_can_be_started():
 
 
 @pytest.mark.integration
+@pytest.mark.logs_errors("(scheduler|controllers|nodes) failed, and is started again")
 async def test_killed_processes_are_restarted(tmp_path: Path):
     async with SupervisedCluster(nodes=1, members=1, port=0, socket_dir=tmp_path) as cluster:
         await run_pod(cluster.client(), "before")

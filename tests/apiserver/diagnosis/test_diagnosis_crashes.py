@@ -51,6 +51,7 @@ def test_the_reason_ends_with_the_last_log_line(kube: LocalCluster, log: str, en
     assert "message" not in failed["status"]["containerStatuses"][0]["state"]["terminated"]
 
 
+@pytest.mark.logs_errors("the disk is broken")
 def test_a_log_that_cannot_be_read_is_omitted(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     released = threading.Event()
 

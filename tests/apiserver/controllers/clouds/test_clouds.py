@@ -108,6 +108,7 @@ async def test_each_node_has_a_route_and_others_are_deleted(world, cloud):
     assert [each["reason"] for each in conditions if each["type"] == "NetworkUnavailable"] == ["RouteCreated"]
 
 
+@pytest.mark.logs_errors("no address is left")
 async def test_a_service_of_type_load_balancer_has_a_load_balancer(world, cloud):
     cloud.trouble = "no address is left"
     spec = {"type": "LoadBalancer", "ports": [{"port": 80}], "selector": {"app": "web"}}

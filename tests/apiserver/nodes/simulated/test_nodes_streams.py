@@ -214,6 +214,7 @@ async def read_asynchronously() -> str:
 @pytest.mark.parametrize(
     ("supply", "message"), [(lambda: 1 / 0, "ZeroDivisionError"), (read_asynchronously, "must not be asynchronous")]
 )
+@pytest.mark.logs_errors("the on_logs callback failed", "must not be asynchronous")
 def test_a_callback_that_fails_is_not_called_again(kube, supply, message):
     start_pod(kube, "echo own; sleep 3000")
     calls = []
@@ -379,6 +380,7 @@ def test_an_endless_generator_is_closed_with_its_container(kube):
 
 
 @pytest.mark.parametrize("code", [256, -1, True, False])
+@pytest.mark.logs_errors("must be a number between 0 and 255")
 def test_an_exit_code_that_no_process_has_fails_the_command(kube, code: int):
     def shell(pod, container, command, stdin):
         yield ""
@@ -393,6 +395,7 @@ def test_an_exit_code_that_no_process_has_fails_the_command(kube, code: int):
 
 
 @pytest.mark.parametrize("handler", ["on_exec", "on_logs"])
+@pytest.mark.logs_errors("InvalidResultError")
 def test_a_malformed_result_fails_the_test_and_not_only_the_request(handler: str):
     with (
         pytest.raises(AssertionError, match="it must return|must consist of strings"),
@@ -409,6 +412,7 @@ def test_a_malformed_result_fails_the_test_and_not_only_the_request(handler: str
                 kube.logs("p")
 
 
+@pytest.mark.logs_errors("must be a generator function itself")
 def test_a_function_that_returns_a_generator_is_told_how_to_hold_a_dialogue(kube):
     kube.pods().on_exec(lambda pod, container, command, stdin: (line for line in stdin))
     start_pod(kube)
@@ -418,6 +422,7 @@ def test_a_function_that_returns_a_generator_is_told_how_to_hold_a_dialogue(kube
     expect_failed_test(kube, "a generator function itself")
 
 
+@pytest.mark.logs_errors("must yield a string")
 def test_a_generator_that_yields_another_type_fails_the_command(kube):
     def shell(pod, container, command, stdin):
         yield b"bytes"

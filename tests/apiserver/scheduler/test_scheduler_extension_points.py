@@ -90,6 +90,7 @@ async def parse_nothing_later(*_: object) -> Any:
 
 
 @pytest.mark.parametrize(("point", "method"), [("filter", parse_nothing), ("pre_bind", parse_nothing_later)])
+@pytest.mark.logs_errors("plugin Mine: parse_nothing_later")
 async def test_an_exception_names_the_line_in_the_plugin(api, client, run, eventually, point: str, method: Any):
     await add_node(client, "a")
     run(config=config_with(**{point: method}))

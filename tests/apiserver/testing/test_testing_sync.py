@@ -194,6 +194,7 @@ def test_a_restored_node_has_the_labels_of_the_snapshot():
         assert labels.items() <= kube.get("node/node-0")["metadata"]["labels"].items()
 
 
+@pytest.mark.logs_errors("nodes failed")
 def test_restore_fails_if_the_snapshot_rejects_the_nodes():
     leases = {"apiGroups": ["coordination.k8s.io"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["leases"]}
     api, policy = "admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicy"

@@ -90,6 +90,7 @@ def test_the_callback_can_use_the_cluster(kube, kubectl):
     assert kubectl("logs", "db").stdout == "node-0\n"
 
 
+@pytest.mark.logs_errors("the on_(logs|exec) callback failed", "InvalidResultError")
 def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
     kube.pods(name="db").on_logs(lambda pod, container: pod["nothing"])
     assert "the on_logs callback raised KeyError('nothing')" in kubectl("logs", "db").stderr
@@ -106,6 +107,7 @@ def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
 @pytest.mark.parametrize(
     "error", [StopIteration(), SystemExit(0), asyncio.CancelledError(), CancelledError()], ids=repr
 )
+@pytest.mark.logs_errors("the on_(logs|exec) callback failed")
 def test_an_error_that_asyncio_treats_specially_is_shown_to_the_client(kube, kubectl, error: BaseException):
     def fail(*_: object) -> str:
         raise error
@@ -153,6 +155,7 @@ def test_a_simple_command_needs_no_callback(kube):
         assert "assume that `./migrate` succeeds; pods really run with `--runtime process`" in session.read_channel(3)
 
 
+@pytest.mark.logs_errors("must return a string")
 def test_a_command_without_a_callback_is_rejected(kube, kubectl):
     error = kubectl("exec", "db", "--", "ls").stderr
     assert "without a callback (PodSelection.on_exec)" in error and "--runtime process" in error

@@ -156,7 +156,7 @@ async def _write_input(stream: Stream, process: AttachedStreams) -> None:
         async for data in stream:
             await process.write(data)
         process.close_stdin()
-    except BrokenPipeError:
+    except ConnectionError:
         async for _ in stream:  # The process has closed its stdin.
             pass
 

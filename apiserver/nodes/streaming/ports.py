@@ -131,11 +131,12 @@ async def _forward(port: str, data: Stream, error: Stream, connect: Connect) -> 
 async def _send(data: Stream, writer: asyncio.StreamWriter) -> None:
     try:
         async for chunk in data:
-            writer.write(chunk)
-            await writer.drain()
+            if not writer.is_closing():  # after a reset, uvloop would raise RuntimeError
+                writer.write(chunk)
+                await writer.drain()
         if data.disconnected.is_set():
             writer.close()  # The client is gone. The pod still gets the buffered data.
-        else:
+        elif not writer.is_closing():
             writer.write_eof()
     except OSError:
         async for _ in data:  # The pod has stopped reading.

@@ -41,6 +41,8 @@ class Process:
         self.is_closed = threading.Event()
 
     async def write(self, data: bytes) -> None:
+        if self._stdin.is_closing():  # uvloop would raise RuntimeError
+            raise BrokenPipeError
         self._stdin.write(data)
         await self._stdin.drain()
 

@@ -84,10 +84,7 @@ def _build_node_authorizer(registry: Registry) -> tuple[Authorizer, CachedNodeGr
     def decide(access: AuthorizationRequest) -> Decision:
         if kubelet_node_name(access.user) is None:
             return Decision(False)
-        decision = authorizer.decide(access)
-        # Also after a heartbeat, which needs no graph. Otherwise a rare request would be decided on objects that are hours old.
-        graph.relist_lost_caches()
-        return decision
+        return authorizer.decide(access)
 
     unknown = ResolvedRules([], "node authorizer does not support user rule resolution", is_incomplete=True)
 

@@ -12,16 +12,14 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Iterator
-from contextlib import suppress
+from functools import partial
 from weakref import WeakKeyDictionary
 
-from apiserver.errors import StatusError
 from apiserver.objects.placement.references import ObjectKey
 from apiserver.server import auth  # loads the Node authorizer on first use
 from apiserver.server.http import field_indexer
 from apiserver.server.registry import Registry
 from apiserver.server.storage import Indexer, Stored, Term, WatchCache
-from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import Tasks
 
 RESOURCES = [
@@ -45,7 +43,7 @@ class CachedNodeGraph:
         # A kubelet asks about each Secret of each of its pods, and finding the references of one pod takes about 0.3 ms.
         self._vertices: WeakKeyDictionary[Stored, auth.Vertex] = WeakKeyDictionary()
         self._tasks = Tasks(on_failure=registry.mark_failed)
-        self._preparing: dict[WatchCache, asyncio.Task[None]] = {}
+        self._indexing: dict[WatchCache, asyncio.Task[None]] = {}
 
     async def start(self) -> None:
         """Starts the watch caches of the served resources. Propagates store errors."""
@@ -54,18 +52,12 @@ class CachedNodeGraph:
             if resource is None:
                 continue
             cache = self._caches[plural] = await self._registry.cache(resource)
-            cache.keeps_last_objects = True
+            cache.keep_listed(self._registry.mark_failed)
             if plural == "pods":
                 self._by_node = field_indexer(resource, "spec.nodeName")
 
     async def stop(self) -> None:
         await self._tasks.stop()
-
-    def relist_lost_caches(self) -> None:
-        """Relists the caches that have lost their watch on the store, in the background."""
-        for cache in self._caches.values():
-            if not cache.is_listed:
-                self._prepare_soon(cache)
 
     def find(self, key: ObjectKey) -> auth.Vertex | None:
         plural, namespace, name = key
@@ -92,7 +84,7 @@ class CachedNodeGraph:
             return
         candidates = cache.find_candidates(term)
         if candidates is None:
-            self._prepare_soon(cache, term)
+            self._index_soon(cache, term)
             _, _, name = needed_by
             quoted_name = json.dumps(name, ensure_ascii=False).encode(errors="replace")
             candidates = [stored for stored in cache.last_objects.values() if quoted_name in stored.value]
@@ -108,14 +100,9 @@ class CachedNodeGraph:
             vertex = self._vertices[stored] = auth.read_vertex(plural, stored.obj)
         return vertex
 
-    def _prepare_soon(self, cache: WatchCache, *terms: Term) -> None:
-        """Lists a cache and builds its indexes in the background, unless that is under way."""
-
-        async def prepare() -> None:
-            with suppress(StatusError, *STORE_ERRORS):  # the next decision tries again
-                await cache.start()
-                await cache.build_indexes(terms)
-
-        task = self._preparing.get(cache)
-        if task is None or task.done():
-            self._preparing[cache] = self._tasks.keep_running(prepare, "indexing the objects of nodes")
+    def _index_soon(self, cache: WatchCache, term: Term) -> None:
+        """Builds an index of a listed cache in the background, unless that is under way."""
+        task = self._indexing.get(cache)
+        if cache.is_listed and (task is None or task.done()):
+            build = partial(cache.build_indexes, [term])
+            self._indexing[cache] = self._tasks.keep_running(build, "indexing the objects of nodes")

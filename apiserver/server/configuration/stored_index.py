@@ -1,7 +1,7 @@
 """An index of stored objects, such as roles, that is synced from their watch caches.
 
 Before each decision, `refresh` applies the changes that the caches have received since the previous call. If a cache has
-lost its watch on the store, it relists, and the index keeps its last state until then. With a `Lag`, each change reaches the
+lost its watch on the store, it relists, and the index has its last objects until then. With a `Lag`, each change reaches the
 index that much later.
 
 Upstream uses informers for this.
@@ -15,13 +15,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
 from apiserver.server.configuration.watches import ConfigurationWatch
 from apiserver.server.registry import Registry
 from apiserver.server.storage import WatchCache
-from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.timers import TimerClock
 
 
@@ -65,14 +62,15 @@ class StoredIndex:
         self._registry = registry
         self._resources = resources
         self._caches: list[_IndexedCache] = []
-        self._listing = Tasks(on_failure=registry.mark_failed)
 
     async def start(self) -> None:
         """Starts the watch caches of the served resources, and fills the index. Propagates store errors."""
         for group, plural in self._resources:
             resource = self._registry.catalog.find(group, "v1", plural)
             if resource is not None:
-                self._caches.append(_IndexedCache(plural, await self._registry.cache(resource)))
+                cache = await self._registry.cache(resource)
+                cache.keep_listed(self._registry.mark_failed)
+                self._caches.append(_IndexedCache(plural, cache))
                 if self._lag is not None:  # the lag must begin at the change, not at the next decision
                     self._watches.append(ConfigurationWatch(self._registry, resource, lambda _: self.refresh()))
         self.refresh()
@@ -82,14 +80,11 @@ class StoredIndex:
     async def stop(self) -> None:
         for watch in self._watches:
             await watch.stop()
-        await self._listing.stop()
 
     def refresh(self) -> None:
         for indexed in self._caches:
             cache = indexed.cache
-            if not cache.is_listed:
-                self._relist()
-            elif cache.changed_revision != indexed.revision or cache.listings != indexed.listing:
+            if cache.changed_revision != indexed.revision or cache.listings != indexed.listing:
                 self._update_index(indexed)
         if self._pending:
             self._apply_due()  # in a busy event loop, a request can overtake the timer
@@ -98,7 +93,7 @@ class StoredIndex:
         plural, cache = indexed.plural, indexed.cache
         changes = cache.changes_after(indexed.revision) if cache.listings == indexed.listing else None
         if changes is None:
-            objects = (stored.obj for stored in cache.page().items)
+            objects = (stored.obj for _, stored in sorted(cache.last_objects.items()))
             if indexed.listing:
                 self._submit(partial(self._index.replace, plural, list(objects)))
             else:  # the objects that exist at the start take effect at once
@@ -125,14 +120,3 @@ class StoredIndex:
         while self._pending and self._pending[0][0] <= now_s:
             _, update = self._pending.popleft()
             update()
-
-    def _relist(self) -> None:
-        if not self._listing:
-            self._listing.keep_running(self._list, "listing objects of an index")
-
-    async def _list(self) -> None:
-        try:
-            for indexed in self._caches:
-                await indexed.cache.start()
-        except (StatusError, *STORE_ERRORS):
-            pass  # the next decision relists

@@ -360,7 +360,7 @@ class ServedResources:
     def expire_watches(self) -> None:
         """Terminates all watches with 410."""
         for cache in self._caches.values():
-            cache.reset()
+            cache.expire()
 
     def observe_changes(self, observer: Callable[[Sequence[Event]], None], on_lost: Callable[[], None]) -> None:
         """Sets the function that gets the changes of all keys, without a watch cache for their resources.

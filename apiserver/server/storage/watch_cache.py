@@ -2,7 +2,7 @@
 
     unlisted ──start──▶ listing ──▶ listed: each change goes into the objects, into the ring of recent changes and to the watches
         ▲                                │
-        └── the store watch was lost ◀───┘   every watch terminates with 410; the next read relists
+        └── the store watch was lost ◀───┘   every watch terminates with 410; the next read or `keep_listed` relists
 
 The cache has exactly the objects that the store had at `revision`, because the store watch (store_watch.py) delivers every
 change, in order. Each version of an object is decoded only once, whether it comes from the store watch, from a list (`known`) or
@@ -27,8 +27,9 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+import logging
 from collections import deque
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from itertools import filterfalse, islice
 from operator import attrgetter
 from typing import NamedTuple
@@ -42,7 +43,7 @@ from apiserver.server.storage.changes import Accepts, CacheEvent
 from apiserver.server.storage.indexes import BY_NAMESPACE, Indexes, Term
 from apiserver.server.storage.object_store import ObjectStore
 from apiserver.server.storage.pagination import ListPosition, Page, SharedChunks, encode_continue
-from apiserver.server.storage.store_watch import StoreWatch
+from apiserver.server.storage.store_watch import RETRY_S, StoreWatch
 from apiserver.server.storage.stored import Stored
 from apiserver.server.storage.watches import (
     NullRenderer,
@@ -57,6 +58,8 @@ from kvcluster.errors import CompactedError
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
 from kvcluster.support.timing import unpatched
+
+log = logging.getLogger(__name__)
 
 WAIT_S = 3.0
 """The timeout of a read for a revision that the store has not reached.
@@ -140,8 +143,8 @@ class WatchCache:
         # A SortedDict would take five times as many objects, and most caches stay empty.
         self._objects: dict[bytes, Stored] = {}
         self.last_objects: Mapping[bytes, Stored] = self._objects
-        """The objects by key. With `keeps_last_objects`, they stay between the loss of the store watch and the next list."""
-        self.keeps_last_objects = False
+        """The objects by key. With `keep_listed`, they stay between the loss of the store watch and the next list."""
+        self._relists: Tasks | None = None  # exists after `keep_listed`
         self._keys: SortedList[bytes] = SortedList()
         self._ring: deque[CacheEvent] = deque()
         self._ring_bytes = 0
@@ -176,8 +179,27 @@ class WatchCache:
         if self._listing is task:
             self._listing = None
 
+    def keep_listed(self, on_failure: Callable[[Exception], None]) -> None:
+        """Makes a listed cache relist as soon as a lost store watch reopens, and keep its `last_objects` until then.
+
+        It is for readers that cannot wait for `start`, such as authorizers. `on_failure` is as in `Tasks`.
+        """
+        if self._relists is None:
+            self._relists = Tasks(on_failure=on_failure)
+
+    async def _relist(self) -> None:
+        while not self.is_listed and not self.store_watch.has_failed:
+            try:
+                await self.start()
+            except (StatusError, *STORE_ERRORS) as error:
+                log.info("relisting %s: %s", self.store.prefix, error)
+                await unpatched.sleep(RETRY_S)
+
     async def stop(self) -> None:
         """Closes every watch."""
+        relists, self._relists = self._relists, None
+        if relists is not None:
+            await relists.stop()
         self.store_watch.remove(self._prefix, self)
         if self._listing is not None:
             await cancel_tasks([self._listing])
@@ -223,10 +245,17 @@ class WatchCache:
 
     def reset(self) -> None:
         """Discards the objects and terminates all watches, because changes were missed."""
+        was_listed = self.is_listed
+        self.expire()
+        if was_listed and self._relists is not None:
+            self._relists.keep_running(self._relist, f"relisting {self.store.prefix}")
+
+    def expire(self) -> None:
+        """Discards the objects, and terminates all watches with 410. Unlike `reset`, it starts no relist."""
         if self.is_listed:
             self.is_listed = False
             self.watches.terminate_all(expired("The resourceVersion for the provided watch is too old."))
-            if self.keeps_last_objects:
+            if self._relists is not None:
                 self.last_objects = self._objects.copy()
             self._clear()
 

@@ -17,6 +17,7 @@ from apiserver.server.auth import AuthorizationRequest, User
 from apiserver.server.configuration import build_authorizer
 from apiserver.server.storage import Stored, WatchCache, encode_value
 from kvcluster import AsyncCluster
+from kvcluster.errors import NoLeaderError
 from tests.apiserver.server.http.conftest import until
 
 NAMES = ("a", "b", "ab")
@@ -42,7 +43,7 @@ class World:
         self.objects: dict[ObjectKey, Object] = {}
 
     async def cache(self, plural: str) -> WatchCache:
-        resource = self.registry.catalog.find(GROUPS[plural], "v1", plural)
+        resource = self.registry.catalog.find(GROUPS.get(plural, "rbac.authorization.k8s.io"), "v1", plural)
         assert resource is not None
         return await self.registry.cache(resource)
 
@@ -160,28 +161,47 @@ async def test_a_decision_decodes_only_the_pods_of_its_node(world: World, monkey
     assert decoded == [b"p1"]
 
 
-async def test_a_decision_makes_a_lost_cache_relist_and_build_its_index(world: World):
+async def test_a_lost_cache_relists_without_a_decision_even_after_an_error(
+    world: World, monkeypatch: pytest.MonkeyPatch
+):
     account = ("serviceaccounts", "a", "robot")
     await world.write(("pods", "a", "web"), {"nodeName": "n1", "serviceAccountName": "robot"})
     cache = await world.cache("pods")
+
+    async def miss_a_deletion_and_fail(step: int) -> None:
+        monkeypatch.undo()
+        await world.kv.delete(cache.store.key_prefix("a") + b"web")
+        raise NoLeaderError
+
+    monkeypatch.setattr(cache.store, "list_all", miss_a_deletion_and_fail)
     cache.reset()
-    await world.kv.delete(cache.store.key_prefix("a") + b"web")
-
-    assert world.allows("n1", account)
-    await until(lambda: len(cache.indexes) == 1)
-    assert not world.allows("n1", account)
-
-
-async def test_any_request_of_a_kubelet_makes_a_lost_cache_relist(world: World):
-    attachment = ("volumeattachments", "", "disk")
-    await world.write(attachment, {"nodeName": "n1"})
-    cache = await world.cache("volumeattachments")
-    cache.reset()
-    await world.kv.delete(cache.store.key_prefix("") + b"disk")
-
-    assert world.allows("n1", ("nodes", "", "n1"))
     await until(lambda: cache.is_listed)
-    assert not world.allows("n1", attachment)
+    assert not world.allows("n1", account)
+    await until(lambda: len(cache.indexes) == 1)
+
+
+async def test_rbac_decides_on_the_last_objects_of_a_lost_cache_which_relists_by_itself(world: World):
+    authorizer, (index,) = build_authorizer(["RBAC"], world.registry, rbac_lag=None)
+    await index.start()
+    access = AuthorizationRequest(User("bob"), "get", "", "secrets", "a", "token")
+    cache = await world.cache("clusterrolebindings")
+    roles = await world.cache("clusterroles")
+    role = {"metadata": {"name": "r"}, "rules": [{"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"]}]}
+    binding = {
+        "metadata": {"name": "b"},
+        "roleRef": {"kind": "ClusterRole", "name": "r"},
+        "subjects": [{"kind": "User", "name": "bob"}],
+    }
+    await world.kv.put(roles.store.key("", "r"), encode_value(role))
+    await world.kv.put(cache.store.key("", "b"), encode_value(binding))
+    cache.reset()
+    await until(lambda: cache.is_listed)
+    await world.registry.catch_up()
+    assert authorizer.allows(access)
+
+    await world.write(("clusterrolebindings", "", "b"), None)
+    cache.reset()
+    assert not authorizer.allows(access)
 
 
 async def test_a_client_that_modifies_a_shared_volume_does_not_change_a_decision(world: World):

@@ -224,6 +224,11 @@ def unsupported_media_type(accepted: list[str]) -> StatusError:
     return StatusError(415, "UnsupportedMediaType", message)
 
 
+def expired_watch() -> StatusError:
+    """Returns the 410 of a watch whose next changes the store has compacted."""
+    return expired("The resourceVersion for the provided watch is too old.")
+
+
 def too_large_resource_version(requested: int, current: int) -> StatusError:
     """Returns 504 Timeout for a revision that the server has not reached yet."""
     causes = [{"reason": "ResourceVersionTooLarge", "message": "Too large resource version"}]

@@ -180,11 +180,14 @@ class Reflector:
     async def run(self) -> None:
         """Lists and watches until cancelled."""
         is_listed = await self._wait_while_empty()
+        empty_version = self.resource_version
         while True:
+            must_list, is_listed = not is_listed, False
             try:
-                must_list, is_listed = not is_listed, False
                 await self._watch_forever(await self._list() if must_list else None)
             except StatusError as error:
+                if error.code == 410 and not must_list and self.resource_version == empty_version:
+                    continue  # no backoff: the version expired only because the watch was deferred
                 if error.code in (404, 410):
                     # 404: the resource does not exist (yet), for example because its CustomResourceDefinition was deleted.
                     log.info("%s: %s: listing again", self._resource, error.message)

@@ -517,9 +517,11 @@ class LocalCluster(KubeCluster):
         resourceVersion, as an ERROR event. Without a resourceVersion, a get is current, and a list is current after
         those 3 s. Events have no watch cache, so they never lag.
 
+        If the server no longer has the newer events, as after a change of the CRD, a watch gets 410 when the rule ends.
+
         Args:
             resource_version: The resourceVersion of the older state. Any object's resourceVersion names a state of the
-                whole cluster. If it has been compacted, stale reads fail with 410.
+                whole cluster.
             **watches: The `WatchMatch` fields, which select the reads and watches.
 
         Returns:
@@ -527,7 +529,7 @@ class LocalCluster(KubeCluster):
             or call its `end`.
 
         Raises:
-            ValueError: An argument is invalid.
+            ValueError: An argument is invalid, or the store has compacted that version or has not reached it.
         """
         fault = self._caller.call(self.aio.lag, resource_version, **watches)
         return Fault(self._caller, fault)

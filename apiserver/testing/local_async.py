@@ -363,7 +363,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
     async def lag(self, resource_version: int | str, **watches: Unpack[WatchMatch]) -> AsyncFault:
         """Serves stale state to clients, like an API server whose watch cache lags behind. See `LocalCluster.lag`."""
         faults = await self._prepare_faults(watches)
-        rule = faults.lag(resource_version, **watches)
+        rule = await faults.lag(resource_version, **watches)
         return AsyncFault(self._caller, rule)
 
     @in_cluster_loop

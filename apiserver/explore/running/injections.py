@@ -113,6 +113,7 @@ class _Kill(_WithRule):
 class _StaleRestart(_AtPoint):
     _version = 0
     _lag: FaultRule[Any] | None = None
+    _is_compacted = False
 
     def _on_point(self, request: FaultMatch) -> None:
         super()._on_point(request)
@@ -125,14 +126,21 @@ class _StaleRestart(_AtPoint):
 
     async def begin(self) -> None:
         await self._operator.kill()
-        self._lag = self._faults.watches.lag(self._version, only_initial_lists=True, process=self._operator.processes)
+        try:
+            caches = await self._faults.watches.read_past(self._version)
+        except ValueError:
+            self._is_compacted = True
+        else:
+            self._lag = self._faults.watches.lag(caches, only_initial_lists=True, process=self._operator.processes)
         await self._operator.start()
 
     async def end(self) -> None:
-        assert self._lag is not None
-        self._lag.end()
+        if self._lag is not None:
+            self._lag.end()
 
     def find_miss(self) -> str:
+        if self._is_compacted:
+            return "the store compacted the older state"
         if self._lag is not None and not self._lag.hits:
             return "the operator made no read that can be stale"
         return ""

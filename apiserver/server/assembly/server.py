@@ -396,7 +396,7 @@ class ApiServer:
 
     def forget_caches(self) -> None:
         """Loses what a restart of kube-apiserver loses: the history of watches, and the caches of custom resources."""
-        self.pipeline.dropped_caches.forget_history()
+        self.registry.forget_history()
         self._cold_caches.restart()
 
     async def expire(self) -> None:

@@ -25,6 +25,7 @@ from apiserver.server.fault_injection.replay import FaultCalls, recorded
 from apiserver.server.fault_injection.streams import cut_response, lost_response
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
+from apiserver.server.storage import PastCaches
 from kvcluster.support.faults.request_log import LogEntry
 from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
 from kvcluster.support.timing.timers import TimerClock
@@ -291,12 +292,16 @@ class ApiFaults:
             raise
         return held
 
-    @recorded
-    def lag(self, resource_version: int | str, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
+    async def lag(self, resource_version: int | str, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
         """Serves stale state to clients, like an API server whose watch cache lags behind. See `LocalCluster.lag`."""
         if not str(resource_version).isdecimal() or not int(resource_version):
             raise ValueError(f"resource_version {resource_version!r}: it must be a whole number, at least 1")
-        return self.watches.lag(int(resource_version), **watches)
+        return self._lag_at(await self.watches.read_past(int(resource_version)), **watches)
+
+    @recorded
+    def _lag_at(self, caches: PastCaches, **watches: Unpack[WatchMatch]) -> FaultRule[RequestMatcher]:
+        """Is recorded instead of `lag`, because the store of the next server may have compacted that state."""
+        return self.watches.lag(caches, **watches)
 
     def clear(self) -> None:
         """Ends all fault rules. Delayed and hanging requests are then served. See `LocalCluster.end_faults`."""

@@ -15,13 +15,13 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, NamedTuple, Unpack
 
-from apiserver.errors import expired
+from apiserver.errors import expired, expired_watch
 from apiserver.features import using_features
 from apiserver.server.fault_injection.matching import RequestMatcher
 from apiserver.server.fault_injection.streams import CutBody, DelayingSink, LaggingSink, OpenStream
 from apiserver.server.http import Request, Response, StreamSink, has_cache, resumed_revision
 from apiserver.server.registry import Registry
-from apiserver.server.storage import CacheLag
+from apiserver.server.storage import CacheLag, PastCaches
 from kvcluster.support.faults.rules import FaultOptions, FaultRule, FaultRules
 from kvcluster.support.timing.timers import TimerClock
 
@@ -54,7 +54,7 @@ class WatchMatch(FaultOptions, total=False):
 class _Lag(NamedTuple):
     """The state of a `lag` rule. See `WatchFaults.lag` and `CacheLag`."""
 
-    revision: int
+    caches: PastCaches
     only_initial_lists: bool
     caught_up: asyncio.Event
 
@@ -109,12 +109,15 @@ class WatchFaults:
 
     def _remove(self, rule: WatchRule) -> None:
         held = [watch for watch in self._running if self._find_hold(watch) is rule]
-        if rule in self._lagging:
-            self._lagging[rule].caught_up.set()
+        lag = self._lagging.get(rule)
+        if lag is not None:
+            lag.caught_up.set()
         for rules in (self._holding, self._expired, self._lagging):
             rules.pop(rule, None)
         for watch in held:
             self._hold(watch)
+        if lag is not None:
+            lag.caches.expire_watches()  # last, because a LaggingSink would drop the error
         for end_silence in self._silences.pop(rule, ()):
             end_silence()
 
@@ -143,7 +146,7 @@ class WatchFaults:
         self._expired[rule] = oldest
         with using_features(self._registry.features):
             for watch in self._matching(rule):
-                watch.fail(expired("The resourceVersion for the provided watch is too old."))
+                watch.fail(expired_watch())
         return rule
 
     def _matching(self, rule: WatchRule) -> list[OpenStream]:
@@ -195,21 +198,25 @@ class WatchFaults:
 
     # ---- a lagging server ----
 
-    def lag(self, revision: int, *, only_initial_lists: bool = False, **match: Unpack[WatchMatch]) -> WatchRule:
-        """Serves reads from a watch cache that has stopped at `revision` (storage/lag.py).
+    async def read_past(self, revision: int) -> PastCaches:
+        """Reads the state for a `lag`. Raises ValueError if the store does not have the revision."""
+        return await self._registry.read_past(revision)
+
+    def lag(self, caches: PastCaches, *, only_initial_lists: bool = False, **match: Unpack[WatchMatch]) -> WatchRule:
+        """Serves reads from watch caches that have stopped (storage/lag.py).
 
         With `only_initial_lists`, the lagging server is one of several. It gets only the lists with resourceVersion=0 and
         the watches that follow them, so no request has to wait in real time.
         """
         rule = self.add("lag", "matched no read from the watch cache", match, verb="*")
-        self._lagging[rule] = _Lag(revision, only_initial_lists, asyncio.Event())
+        self._lagging[rule] = _Lag(caches, only_initial_lists, asyncio.Event())
         return self.hold(rule)
 
     def find_lag(self, request: Request) -> CacheLag | None:
         """Returns the lag of the oldest rule that applies to a read, or None."""
         for rule, lag in self._lagging.items():
             if self._lags(rule, request):
-                return CacheLag(lag.revision, lag.caught_up, partial(_record_hit, rule, request))
+                return CacheLag(lag.caches, lag.caught_up, partial(_record_hit, rule, request))
         return None
 
     def _lags(self, rule: WatchRule, request: Request) -> bool:
@@ -223,7 +230,7 @@ class WatchFaults:
         if not lag.only_initial_lists:
             return True
         if info.verb == "watch":
-            return resumed_revision(request.query) == lag.revision
+            return resumed_revision(request.query) == lag.caches.revision
         return info.verb == "list" and request.query.get("resourceVersion") == "0"
 
 

@@ -4,7 +4,7 @@
       ▲                                                            │
       └── the quorum is back: 410 for a watch from an earlier revision
 
-Our caches keep their contents, because they also stand for upstream's informers, from which authentication and admission
+Our caches keep their objects, because they also stand for upstream's informers, from which authentication and admission
 read during the outage. The cluster's own clients in this process keep their watches too. They would otherwise back off on the
 cluster's clock, which a test may have stopped.
 
@@ -16,15 +16,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from contextlib import suppress
 from weakref import WeakKeyDictionary
 
-from apiserver.errors import StatusError, expired, internal_error
+from apiserver.errors import StatusError, internal_error
 from apiserver.objects.kinds.resource import Resource
 from apiserver.server.http.cold_caches import cache_not_ready, has_cache, needs_cache
 from apiserver.server.http.converted_watch import ConvertedWatch
 from apiserver.server.http.media import watch_content_type
 from apiserver.server.http.objects import Handler
-from apiserver.server.http.query import resumed_revision
 from apiserver.server.http.requests import Request, RequestTarget, is_from_client
 from apiserver.server.http.responses import Responder, Response
 from apiserver.server.http.watch_events import encode_error
@@ -50,7 +50,6 @@ class DroppedCaches:
         self._registry = registry
         self.dropped_at_s: float | None = None
         """The time of the event loop at which the caches were dropped; None while they are ready."""
-        self._oldest = 0  # no watch resumes before this revision
         self._watches: WeakKeyDictionary[_Watch, Resource] = WeakKeyDictionary()
 
     async def run(self, kv: Client) -> None:
@@ -64,16 +63,11 @@ class DroppedCaches:
 
             await wait_for_quorum(kv)
             # In Kubernetes, Leases are renewed before the caches have listed again. So even the newest revision expires.
-            try:
-                self._oldest = await self._registry.bump_revision()
-            except STORE_ERRORS:  # a store that is full must still serve reads
-                self.forget_history()
+            with suppress(*STORE_ERRORS):  # a store that is full must still serve reads
+                await self._registry.bump_revision()
+            self._registry.forget_history()
             self.dropped_at_s = None
             log.info("the store has a quorum again")
-
-    def forget_history(self) -> None:
-        """Lets no watch of a client resume from before now, as with caches that have just listed."""
-        self._oldest = self._registry.cached_revision
 
     async def serve(self, handler: Handler, request: Request, target: RequestTarget) -> Response:
         """Serves a watch, or any request while the caches are dropped. Raises TooManyRequests, and the handler's errors."""
@@ -91,17 +85,8 @@ class DroppedCaches:
                 await self._registry.catch_up()
 
         response = await handler(self._registry, request, target)
-        if not isinstance(response.stream, _Watch):
-            return response
-        if self._oldest and has_cache(resource):
-            revision = resumed_revision(request.query)
-            # A lagging cache lists at its own revision, so it must accept the watch that follows such a list.
-            oldest = self._oldest if request.lag is None else min(self._oldest, request.lag.revision)
-            if 0 < revision < oldest:
-                response.close()
-                error = expired(f"too old resource version: {revision} ({oldest})")
-                return self._fail_watch(request, resource, error)
-        self._watches[response.stream] = resource
+        if isinstance(response.stream, _Watch):
+            self._watches[response.stream] = resource
         return response
 
     def _fail_watch(self, request: Request, resource: Resource, error: StatusError) -> Response:

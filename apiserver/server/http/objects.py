@@ -90,12 +90,14 @@ async def get(registry: Registry, request: Request, target: RequestTarget) -> Re
 
 
 async def _get_with_lag(registry: Registry, target: RequestTarget, revision: int, lag: CacheLag) -> Stored:
-    """Reads an object by a list, because only a list can read a past revision. Raises NotFound, 410 or 504."""
+    """Reads an object by a list, because only a list can read a past revision. Raises NotFound or 504."""
     resource = target.resource
     store = registry.store(resource)
     key = store.key(target.namespace, target.name)
     page_request = await lag.resolve(PageRequest(revision), store)
-    page = await registry.list(resource, target.namespace, page_request, accepts=lambda stored: stored.key == key)
+    page = await registry.list(
+        resource, target.namespace, page_request, accepts=lambda stored: stored.key == key, lag=lag
+    )
     if not page.items:
         raise not_found(resource.group, resource.plural, target.name)
     return page.items[0]
@@ -107,12 +109,13 @@ async def list_objects(registry: Registry, request: Request, target: RequestTarg
     responder = Responder(registry, request, target.resource)
     selection = parse_selection(target.resource, target.namespace, "", query)
     page_request = _page_request(target, selection, query)
-    await registry.check_expiry(target.resource, page_request)
+    if request.lag is None or not request.lag.serves(page_request):
+        await registry.check_expiry(target.resource, page_request)
     if request.lag is not None:
         page_request = await request.lag.resolve(page_request, registry.store(target.resource), may_use_store=True)
     page = await registry.list(
         target.resource, target.namespace, page_request,
-        accepts=selection.namespace_filter, accepts_view=selection.accepts_view, terms=selection.terms,
+        accepts=selection.namespace_filter, accepts_view=selection.accepts_view, terms=selection.terms, lag=request.lag,
     )  # fmt: skip
     request.served = page
     return await responder.page(page)

@@ -347,10 +347,13 @@ async def open_watch(
     page = None
     if wants_initial or (revision == 0 and "sendInitialEvents" not in query):
         page_request = PageRequest(revision if query.get("resourceVersion") else None)
+        source = cache
         try:
             if request.lag is not None:
                 page_request = await request.lag.resolve(page_request, cache.store)
-            page = await cache.read_page(selection.key[0], selection.accepts, page_request, selection.terms)
+                if request.lag.serves(page_request):
+                    source = request.lag.caches.get(resource, cache.store)
+            page = await source.read_page(selection.key[0], selection.accepts, page_request, selection.terms)
         except StatusError as error:
             if error.code != HTTPStatus.GATEWAY_TIMEOUT:
                 raise
@@ -361,6 +364,8 @@ async def open_watch(
     elif revision == 0:
         revision = cache.revision if request.lag is None else request.lag.revision
 
+    if request.lag is not None:
+        cache = request.lag.choose_watched(resource, cache, revision)
     try:
         subscriber = await cache.subscribe(
             revision,

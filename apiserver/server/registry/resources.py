@@ -21,10 +21,12 @@ from apiserver.server.registry.stored_protobuf import convert_stored
 from apiserver.server.registry.writers import Writers
 from apiserver.server.storage import (
     NEWEST,
+    CacheLag,
     InitialLists,
     ObjectStore,
     Page,
     PageRequest,
+    PastCaches,
     RevisionExpiry,
     Stored,
     StoreWatch,
@@ -178,6 +180,16 @@ class ServedResources:
         for cache in self._caches.values():
             cache.evict_changes(revision)
 
+    def forget_history(self) -> None:
+        """Lets no watch resume from before now, as when kube-apiserver fills its watch caches again."""
+        for prefix, resource in self._stored.items():
+            if resource.lifetime_s:
+                # Upstream watches Events in the store, so they keep their history, from the initial list on.
+                self._find_cache(resource)
+            elif prefix in self._caches:
+                self._caches[prefix].forget_history()
+        self._initial_lists.advance()
+
     # ---- reading ----
 
     async def get(
@@ -229,13 +241,17 @@ class ServedResources:
         accepts: Callable[[Stored], bool] | None = None,
         accepts_view: Callable[[Stored], bool] | None = None,
         terms: Sequence[Term] = (),
+        lag: CacheLag | None = None,
     ) -> Page:
         """Returns a page of objects. Raises 410 or 504.
 
         The predicate `accepts` receives objects in the storage version. `accepts_view` receives them in the requested
         version. Each object that `accepts` selects must satisfy all `terms`, by which the watch cache finds the candidates.
+        With a `lag`, the request must be a result of its `resolve`.
         """
         cache = await self.cache(resource)
+        if lag is not None and lag.serves(request):
+            cache = lag.caches.get(resource, cache.store)
         if resource.lifetime_s and request.revision == 0 and request.limit:
             request = request._replace(revision=None)  # Kubernetes does not cache Events, so it keeps to the limit
         page = await cache.read_page(namespace, accepts, request, terms)
@@ -373,10 +389,9 @@ class ServedResources:
         """Returns the resource to which a key of the store belongs."""
         return self._stored.get(find_prefix(key, self._stored) or "")
 
-    @property
-    def cached_revision(self) -> int:
-        """The revision up to which the watch caches have received every change."""
-        return self._store_watch.revision
+    async def read_past(self, revision: int) -> PastCaches:
+        """Returns watch caches that have stopped at a revision. Raises the errors of `PastCaches.read`."""
+        return await PastCaches.read(self._kv, revision)
 
     async def catch_up(self) -> None:
         """Waits until the watch caches have received every change that the store has now."""

@@ -76,6 +76,11 @@ class InitialLists:
                 return revision
             start = result.kvs[-1].key + b"\x00"
 
+    def advance(self) -> None:
+        """Moves complete lists to the revision of the store watch. They are still valid, because a change takes its list."""
+        if self.revision:
+            self.revision = max(self.revision, self._store_watch.revision)
+
     def has(self, prefix: str) -> bool:
         """Returns whether the list of a prefix can be taken."""
         if self._generation != self._store_watch.generation or not self._store_watch.is_open:

@@ -9,6 +9,9 @@ This is what kube-apiserver 1.34.3 does while a proxy holds back its watches of 
 
 A continue token counts as its resourceVersion. No watch gets a newer change until the cache catches up.
 
+The old state is read when the lag begins, so it outlasts a compaction. A watch from that state is always accepted. If the
+server no longer has the changes since then, the watch gets 410 when the lag ends.
+
 Upstream: waitUntilFreshAndBlock in apiserver/pkg/storage/cacher.
 """
 
@@ -17,25 +20,94 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
-from apiserver.errors import too_large_resource_version
-from apiserver.server.storage.object_store import ObjectStore
-from apiserver.server.storage.watch_cache import WAIT_S, PageRequest
+from apiserver.errors import expired_watch, too_large_resource_version
+from apiserver.objects.kinds.resource import Resource
+from apiserver.server.storage.object_store import ObjectStore, read_with_retries
+from apiserver.server.storage.store_watch import PREFIX, StoreWatch
+from apiserver.server.storage.watch_cache import LIST_KEYS, WAIT_S, PageRequest, WatchCache
+from kvcluster.client import Client, KeyValue, prefix_end
+from kvcluster.errors import CompactedError, FutureRevisionError
+
+
+class PastCaches:
+    """Watch caches that have the objects of one revision, and receive no changes. Each is built on first use."""
+
+    def __init__(self, revision: int, kvs: list[KeyValue]) -> None:
+        self.revision = revision
+        self._kvs = kvs
+        self._caches: dict[Resource, WatchCache] = {}  # not by prefix, because a changed CRD needs new indexes
+
+    @classmethod
+    async def read(cls, kv: Client, revision: int) -> PastCaches:
+        """Reads all objects at a revision. Raises ValueError if the store does not have it, and store errors."""
+        try:
+            # The past is the same on each member that has it, so the first attempt needs no quorum.
+            with suppress(FutureRevisionError):
+                return cls(revision, await _read_all(kv, revision, serializable=True))
+            return cls(revision, await _read_all(kv, revision, serializable=False))
+        except CompactedError:
+            raise ValueError(f"resource_version {revision}: the store has compacted it") from None
+        except FutureRevisionError:
+            raise ValueError(f"resource_version {revision}: the store has not reached it") from None
+
+    def get(self, resource: Resource, store: ObjectStore) -> WatchCache:
+        """Returns the cache of a resource, whose objects are in `store`."""
+        cache = self._caches.get(resource.stored)
+        if cache is None or cache.store is not store:  # a fault of a baseline outlives its server
+            prefix = store.key_prefix()
+            objects = (store.read(kv) for kv in self._kvs if kv.key.startswith(prefix))
+            never_started = StoreWatch(store.kv)
+            cache = self._caches[resource.stored] = WatchCache(store, never_started)
+            cache.fill([stored for stored in objects if stored is not None], self.revision)
+        return cache
+
+    def expire_watches(self) -> None:
+        """Terminates the watches of these caches with 410. Reads that are under way can still finish."""
+        for cache in self._caches.values():
+            cache.watches.terminate_all(expired_watch())
+
+
+async def _read_all(kv: Client, revision: int, *, serializable: bool) -> list[KeyValue]:
+    kvs: list[KeyValue] = []
+    start, end = PREFIX, prefix_end(PREFIX)
+    while True:
+        read = partial(kv.range, start, end, revision=revision, limit=LIST_KEYS, serializable=serializable)
+        result = await read_with_retries(read)
+        kvs += result.kvs
+        if not result.more:
+            return kvs
+        start = kvs[-1].key + b"\x00"
 
 
 class CacheLag(NamedTuple):
     """The lag of the cache that serves a request.
 
     Attributes:
-        revision: The revision at which the cache has stopped.
+        caches: The state at which the caches have stopped.
         caught_up: Is set when the lag ends.
         on_effect: Is called for a read that is stale or has to wait.
     """
 
-    revision: int
+    caches: PastCaches
     caught_up: asyncio.Event
     on_effect: Callable[[], None]
+
+    @property
+    def revision(self) -> int:
+        return self.caches.revision
+
+    def serves(self, request: PageRequest) -> bool:
+        """Returns whether a read is for the state of `caches`."""
+        return request.exact_revision == self.revision
+
+    def choose_watched(self, resource: Resource, current: WatchCache, after: int) -> WatchCache:
+        """Returns the cache for a watch that starts after a revision. Only `current` can send the missed changes later."""
+        if current.has_history(after) or self.caught_up.is_set():
+            return current
+        return self.caches.get(resource, current.store)
 
     async def resolve(self, request: PageRequest, store: ObjectStore, *, may_use_store: bool = False) -> PageRequest:
         """Returns the read that gives the result of `request` on the lagging cache.

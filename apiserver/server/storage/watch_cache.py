@@ -36,7 +36,7 @@ from typing import NamedTuple
 
 from sortedcontainers import SortedList
 
-from apiserver.errors import StatusError, expired, service_unavailable, too_large_resource_version
+from apiserver.errors import StatusError, expired, expired_watch, service_unavailable, too_large_resource_version
 from apiserver.objects.meta import Object
 from apiserver.server.storage import indexes
 from apiserver.server.storage.changes import Accepts, CacheEvent
@@ -254,7 +254,7 @@ class WatchCache:
         """Discards the objects, and terminates all watches with 410. Unlike `reset`, it starts no relist."""
         if self.is_listed:
             self.is_listed = False
-            self.watches.terminate_all(expired("The resourceVersion for the provided watch is too old."))
+            self.watches.terminate_all(expired_watch())
             if self._relists is not None:
                 self.last_objects = self._objects.copy()
             self._clear()
@@ -266,10 +266,14 @@ class WatchCache:
         """
         self.watches.terminate_all()
         self.indexes.clear()  # the selectable fields and their defaults may have changed
-        self.evict_changes(self.revision)
-        self._oldest = self.revision
+        self.forget_history()
         for stored in self._objects.values():
             stored.drop_views()
+
+    def forget_history(self) -> None:
+        """Lets no watch start before now, like a cache that has just listed. Open watches continue."""
+        self.evict_changes(self.revision)
+        self._oldest = self.revision
 
     def _clear(self) -> None:
         for stored in self._objects.values():
@@ -345,7 +349,7 @@ class WatchCache:
             # revision has expired, because any of its clients may have compacted it.
             if accepts is not None and terms:
                 is_compacted = await self.store.is_compacted(at)
-                if not is_compacted and self.is_listed and at >= self._oldest:
+                if not is_compacted and self.has_history(at):
                     page = await self._select(namespace, accepts, terms, at, limit, position)
                     self._count_labels(*self.indexes.find_changes((), at))
                     return page
@@ -483,7 +487,7 @@ class WatchCache:
 
     def changes_after(self, revision: int) -> list[CacheEvent] | None:
         """Returns the changes after a revision, the oldest first; None if the ring no longer has all of them."""
-        if revision < self._oldest or not self.is_listed:
+        if not self.has_history(revision):
             return None
         return self.indexes.find_changes((), revision)
 
@@ -586,6 +590,10 @@ class WatchCache:
         subscriber = Subscriber(self.limits, group, self.revision, is_first=False)
         group.members[subscriber] = None
         return subscriber
+
+    def has_history(self, after: int) -> bool:
+        """Returns whether a watch can start after a revision."""
+        return self.is_listed and after >= self._oldest
 
     def _check_history(self, after: int) -> None:
         """Raises 410 unless the ring has all changes after a revision."""

@@ -181,7 +181,9 @@ CALLS: dict[str, Call] = {
     "LocalCluster.expire_watches": lambda kube: kube.expire_watches(**OPERATOR),
     "LocalCluster.delay_watches": lambda kube: kube.delay_watches(60, **OPERATOR),
     "LocalCluster.hold_events": lambda kube: kube.hold_events(user_agent="kube-scheduler", optional=True),
-    "LocalCluster.lag": lambda kube: kube.lag(2, **OPERATOR),
+    "LocalCluster.lag": lambda kube: kube.lag(
+        kube.apply(config_map("lag"))[0]["metadata"]["resourceVersion"], **OPERATOR
+    ),
     "LocalCluster.pods": lambda kube: kube.pods("app=web"),
     "Pods.crash_loop": lambda kube: kube.pods().crash_loop(optional=True),
     "Pods.fail": lambda kube: kube.pods().fail(optional=True),

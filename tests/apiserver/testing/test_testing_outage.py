@@ -283,3 +283,13 @@ def test_refused_connections_and_then_403(realistic: LocalCluster, is_faulty: bo
     expectation = pytest.raises(client.ApiException, match="Forbidden") if is_faulty else nullcontext()
     with realistic.outage() as outage, realistic.env(service_account="default/operator"), expectation:
         assert list_secrets(retried_statuses, back_off)
+
+
+def test_a_controller_notices_the_first_object_of_a_kind_after_an_outage_without_a_backoff():
+    with LocalCluster(time="manual") as kube:
+        kube.apply(builders.deployment("idle", replicas=0))
+        kube.settle()
+        kube.outage().end()
+        kube.apply(builders.deployment("web", replicas=1))
+        kube.settle()
+        assert kube.get("deployment/web")["status"]["replicas"] == 1

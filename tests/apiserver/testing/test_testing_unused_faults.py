@@ -26,6 +26,12 @@ def running() -> Iterator[LocalCluster]:
         yield cluster
 
 
+def write_version(kube: LocalCluster) -> str:
+    """Returns a resourceVersion that is newer than the compaction of a reset."""
+    (written,) = kube.apply({**SETTINGS, "metadata": {"name": "newer"}})
+    return written["metadata"]["resourceVersion"]
+
+
 def patch(kube: LocalCluster) -> None:
     headers = {"Content-Type": "application/merge-patch+json", "User-Agent": "operator/1.0"}
     with suppress(HTTPError):
@@ -96,7 +102,7 @@ FAULTS: dict[str, Callable[..., Fault]] = {
     "delay_watches": lambda kube, **options: kube.delay_watches(1, **options),
     "hold_events": lambda kube, **options: kube.hold_events(**options),
     "hold_events after": lambda kube, **options: kube.hold_events(after={"verb": "create"}, **options),
-    "lag": lambda kube, **options: kube.lag(1, **options),
+    "lag": lambda kube, **options: kube.lag(write_version(kube), **options),
 }
 
 

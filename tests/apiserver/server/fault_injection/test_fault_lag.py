@@ -13,6 +13,7 @@ import pytest
 
 from apiserver import AsyncLocalCluster
 from apiserver.client import Client, Object
+from apiserver.errors import StatusError
 from tests.apiserver.server.stores import virtual_time
 
 WATCH = "?watch=true&timeoutSeconds=2"
@@ -119,3 +120,60 @@ async def test_after_an_outage_a_watch_can_still_follow_a_stale_list():
         assert await reader.read("?resourceVersion=0") == ("a old", 0)
         assert await reader.read(WATCH + "&resourceVersion={old}") == ("", 2)
         assert await reader.read(WATCH + "&resourceVersion={a}") == ("ERROR 410", 0)
+
+
+@virtual_time
+async def test_the_old_state_outlasts_a_compaction():
+    async with lagging() as reader:
+        await reader.kube.store.compact()
+        assert await reader.read("?resourceVersion=0") == ("a old", 0)
+        assert await reader.read("/old?resourceVersion=0") == ("old", 0)
+        assert await reader.read(WATCH + "&resourceVersion=0") == ("ADDED a, ADDED old", 2)
+        assert await reader.read("?resourceVersion={old}&limit=1") == ("a", 0)
+
+
+@virtual_time
+async def test_a_version_without_a_state_is_rejected():
+    async with lagging() as reader:
+        await reader.kube.store.compact()
+        reasons = {
+            reader.versions["old"]: "compacted",
+            10**9: "not reached",
+            "yesterday": "whole number",
+            0: "at least 1",
+        }
+        for version, reason in reasons.items():
+            with pytest.raises(ValueError, match=reason):
+                await reader.kube.lag(version)
+
+
+def things_crd(field: str) -> Object:
+    schema = {"type": "object", "properties": {field: {"type": "string"}}}
+    return {
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": "things.example.com"},
+        "spec": {
+            "group": "example.com",
+            "scope": "Cluster",
+            "names": {"plural": "things", "kind": "Thing"},
+            "versions": [{"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": schema}}],
+        },
+    }
+
+
+@virtual_time
+async def test_a_watch_from_before_a_change_of_the_crd_expires_only_when_the_lag_ends():
+    async with AsyncLocalCluster(nodes=0) as kube:
+        await kube.apply(things_crd("a"))
+        (thing,) = await kube.apply({"apiVersion": "example.com/v1", "kind": "Thing", "metadata": {"name": "t"}})
+        await kube.apply(things_crd("b"))
+        await asyncio.sleep(1)
+        lag = await kube.lag(thing["metadata"]["resourceVersion"])
+        async with await kube.client(user_agent="operator").watch(
+            "example.com/v1/things", resource_version="0"
+        ) as watch:
+            assert (await anext(aiter(watch))).type == "ADDED"
+            await lag.end()
+            with pytest.raises(StatusError, match="too old"):
+                await anext(aiter(watch))

@@ -142,3 +142,21 @@ async def test_all_watchers_receive_all_events_in_order(http):
     expected = [("ADDED", f"m{number}") for number in range(10)]
     for watch in watches:
         assert await watch.names(10) == expected
+
+
+async def test_a_new_list_can_be_watched_after_dropped_caches_and_a_restore_of_the_store(http):
+    registry = http.server.registry
+    cache = await registry.cache(registry.catalog.builtin("", "v1", "configmaps"))
+    cache.store_watch.revision += 1000  # as if the store had been there before its restore
+    http.server.forget_caches()
+    watch = await http.watch(f"resourceVersion={await list_version(http)}")
+    await http.create("a")
+    assert await watch.names(1) == [("ADDED", "a")]
+
+
+async def test_dropped_caches_include_those_that_nobody_has_used(http):
+    version = await list_version(http)
+    await http.server.registry.bump_revision()
+    http.server.forget_caches()
+    watch = await http.watch(f"resourceVersion={version}", "/api/v1/podtemplates")
+    assert (await watch.next())["object"]["code"] == 410

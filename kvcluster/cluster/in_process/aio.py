@@ -156,9 +156,9 @@ class AsyncCluster(ClusterMethods[int]):
         self._port = port
         self._server = server
         self._fast_elections = fast_elections
-        self._removals = Tasks(on_failure=lambda error: None)  # the next tick of a member that still runs tries again
+        self._exits = Tasks(on_failure=lambda error: None)  # the next tick of a member that still runs tries again
         """The stops of the members that a client has removed."""
-        self._members = LocalMembers(rng, clock, server, self._tick)
+        self._members = LocalMembers(rng, clock, server, self._tick, self._exit_soon)
         self._request_faults: RequestFaults | None = None
         if intercept_requests:
             self._request_faults = RequestFaults(self._members, clock or LoopClock(), seed or 0)
@@ -280,7 +280,7 @@ class AsyncCluster(ClusterMethods[int]):
         self._members.is_stopped = True
         if self._request_faults is not None:
             self._request_faults.reject_all()
-        await self._removals.stop()
+        await self._exits.stop()
         # All members stop at the same time. So a member whose clients are slow to leave keeps no other port open.
         await asyncio.gather(*(self._stop(member) for member in self._members.all if member.driver is not None))
 
@@ -324,11 +324,17 @@ class AsyncCluster(ClusterMethods[int]):
         member.running.member.log.snapshot_now()
         await self._stop(member)
 
-    async def _stop_removed(self, member: LocalMember, driver: Driver) -> None:
-        """Stops a member that a client has removed. etcd exits then, without a response to its open calls."""
+    def _exit_soon(self, member: LocalMember, driver: Driver) -> None:
+        self._exits.start(self._exit(member, driver), f"exit of {member.name}")
+
+    async def _exit(self, member: LocalMember, driver: Driver) -> None:
+        """Stops a member that failed or was removed. etcd exits then, without a response to its open calls."""
         if member.driver is driver and not member.is_removed:
             member.ports.abort_connections()
-            await self._halt(member)
+            if driver.failed.done():  # its state may be inconsistent, so a restart must replay the log
+                await self._stop(member)
+            else:
+                await self._halt(member)
 
     async def _stop(self, member: LocalMember) -> None:
         self._move_watches(await self._members.stop(member))
@@ -368,7 +374,7 @@ class AsyncCluster(ClusterMethods[int]):
         """
         self._wake_waiters()
         if member.driver is not None and self._members.knows_of_removal(member):
-            self._removals.start(self._stop_removed(member, member.driver), f"stop of the removed {member.name}")
+            self._exit_soon(member, member.driver)
         driver = member.driver
         if driver is not None and driver.member.is_leader:
             for other in self._members:

@@ -6,6 +6,7 @@ stopped ──start──▶ running ──stop──▶ stopped        configur
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 import socket
 from collections.abc import Callable, Collection, Iterator
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
     from kvcluster.rpc import RpcServices, StartGate
     from kvcluster.server import ClientListener
     from kvcluster.wire import RpcMethod
+
+log = logging.getLogger(__name__)
 
 
 class Port(NamedTuple):
@@ -217,6 +220,7 @@ class LocalMembers:
         clock: The clock for leases, tokens, progress notifications and auto-compaction. None means real time.
         server: The settings of every member.
         on_tick: Called with a member after each of its ticks.
+        on_failure: Called with a member and its driver after an error stopped that driver.
     """
 
     def __init__(
@@ -225,6 +229,7 @@ class LocalMembers:
         clock: VirtualClock | None,
         server: ServerConfig,
         on_tick: Callable[[LocalMember], object],
+        on_failure: Callable[[LocalMember, Driver], object],
     ) -> None:
         self.all: list[LocalMember] = []
         """All members, by number. The numbers and names of removed members are not reused."""
@@ -236,6 +241,7 @@ class LocalMembers:
         self._clock = clock
         self._server = server
         self._on_tick = on_tick
+        self._on_failure = on_failure
         self.intercept: Callable[[str, Driver, bytes, RpcMethod], RpcMethod] | None = None
         """Wraps each method of the members that start from now on (interceptor.py)."""
         self._histories: dict[int, tuple[LocalMember, ...]] = {}
@@ -377,6 +383,7 @@ class LocalMembers:
         member.gate = self._start_gate(member) if holds_calls else None
         self._prepare_services(member)
         driver.on_tick.append(partial(self._on_tick, member))
+        driver.failed.add_done_callback(partial(self._on_driver_stopped, member, driver))
         if self._clock is not None:
             member.lease_ticker = LeaseTicker(self._clock, member)
             self._clock.add_follower(member.lease_ticker)
@@ -387,6 +394,13 @@ class LocalMembers:
         if parse_retention(self._server.auto_compaction_mode, self._server.auto_compaction_retention):
             self._start_compactor(member)
         return driver
+
+    def _on_driver_stopped(self, member: LocalMember, driver: Driver, failed: asyncio.Future[None]) -> None:
+        if failed.cancelled():
+            return
+        log.error("member %s stops: %s", member.name, failed.exception())
+        if not self.is_stopped:
+            self._on_failure(member, driver)
 
     def _start_gate(self, member: LocalMember) -> StartGate:
         from kvcluster.rpc import StartGate  # noqa: PLC0415 - the services are slow to load

@@ -275,6 +275,7 @@ class Exchange:
     async def _send_stream(self, response: Response, stream: BodyStream) -> None:
         channel, loop = self._channel, asyncio.get_running_loop()
         is_long_running = self.request is not None and self.request.info.is_long_running
+        is_watch = self.request is not None and self.request.info.verb == "watch"
         try:
             channel.send_head(response.status, *self._list_headers(response), has_length=False)
             await channel.drain()
@@ -282,7 +283,8 @@ class Exchange:
                 if is_long_running:
                     channel.expires_s = loop.time() + REQUEST_TIMEOUT_S  # for this chunk
                 if lines.data:
-                    self._shared.count_large_write(channel.write(lines.data))
+                    written_bytes = channel.write_lines(lines) if is_watch else channel.write(lines.data)
+                    self._shared.count_large_write(written_bytes)
                     await unpatched.sleep(0)
                     await channel.drain()  # last, because it also decides whose turn it is to encode a chunk
             self.lift_deadline()

@@ -42,6 +42,8 @@ connection is closed.
 BODY_CHUNK_BYTES = 64 * 1024
 """How much of a body is read at a time. A body that then has to wait adds only this much to the limits of uploads.py."""
 NEVER_S = 10 * 365 * 86400.0
+WATCH_CHUNK_BYTES = 2048
+"""The size of the buffer through which Go's server writes a response (bufferBeforeChunkingSize)."""
 LAST_CHUNK = b"0\r\n\r\n"
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
 
@@ -262,7 +264,7 @@ class Http1Connection(web.RequestHandler):
         return sum(map(self._send, _list_chunk_pieces(data)))  # the data may be large, so it is not joined
 
     def write_lines(self, lines: EncodedLines) -> int:
-        return self._send(lines.framed(_encode_chunk) if self._is_chunked else lines.data)
+        return self._send(lines.framed(_encode_chunks) if self._is_chunked else lines.data)
 
     def end(self) -> int:
         return self._send(LAST_CHUNK) if self._is_chunked else 0
@@ -317,8 +319,23 @@ def _list_chunk_pieces(data: bytes) -> tuple[bytes, bytes, bytes]:
     return b"%x\r\n" % len(data), data, b"\r\n"
 
 
-def _encode_chunk(data: bytes) -> bytes:
-    return b"".join(_list_chunk_pieces(data))
+def _encode_chunks(lines: bytes) -> bytes:
+    """Frames events that are sent together as kube-apiserver does: in chunks that may end inside an event.
+
+    It flushes its buffer when that is full, or when no event waits. The rest of an event that is larger than the empty
+    buffer bypasses it, as one chunk. Protobuf has no lines, so its chunks only approximate upstream's.
+    """
+    if len(lines) <= WATCH_CHUNK_BYTES:  # hot path: one small event
+        return b"%x\r\n%b\r\n" % (len(lines), lines)
+    chunks = []
+    start = 0
+    while start < len(lines):
+        end_of_line = lines.find(b"\n", start) + 1 or len(lines)
+        end = max(start + WATCH_CHUNK_BYTES, end_of_line)
+        data = lines[start:end]
+        chunks.append(b"%x\r\n%b\r\n" % (len(data), data))
+        start = end
+    return b"".join(chunks)
 
 
 @lru_cache(maxsize=64)

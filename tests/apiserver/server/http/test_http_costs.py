@@ -137,7 +137,7 @@ async def test_an_event_is_encoded_once_for_all_watchers(http):
         for wire in wires:
             await wire.reader.readuntil(b"}\n\r\n")
     assert calls.names.count("deliver") + calls.names.count("framed") <= DELIVERY_CALLS * watchers
-    assert calls.names.count("_encode_chunk") == 1
+    assert calls.names.count("_encode_chunks") == 1
     assert calls.names.count("__call__") <= 2, "the event was encoded for each watcher"
     for wire in wires:
         wire.close()

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple, Protocol
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta import Object
 from apiserver.objects.placement.references import MIRROR, ObjectKey, find_references, objects_of_pod
 from apiserver.server.auth.authorization import AuthorizationRequest, Decision
@@ -102,6 +103,9 @@ class NodeAuthorizer:
     def __init__(self, graph: NodeGraph, rules: list[dict[str, list[str]]]) -> None:
         self._graph = graph
         self._grants = Grants(rules)
+        self._checks = dict(_CHECKS)
+        if not is_enabled("PodCertificateRequest"):
+            del self._checks["certificates.k8s.io", "podcertificaterequests"]
 
     def decide(self, access: AuthorizationRequest) -> Decision:
         """Authorizes a request. A negative decision means "no opinion": another authorizer may still allow it."""
@@ -110,7 +114,7 @@ class NodeAuthorizer:
             return Decision(False)
         if not node:
             return Decision(False, f'unknown node for user "{access.user.name}"')
-        check = _CHECKS.get((access.group, access.resource))
+        check = self._checks.get((access.group, access.resource))
         reason = None if check is None or access.path else check(node, access)
         if reason == _RELATED:
             if not access.name:

@@ -6,14 +6,16 @@ import itertools
 import random
 from collections import defaultdict
 from collections.abc import AsyncIterator
+from unittest.mock import Mock
 
 import pytest
 
 from apiserver.config import ApiServerConfig
+from apiserver.features import find_features, using_features
 from apiserver.objects.meta import Object
 from apiserver.objects.placement.references import MIRROR, ObjectKey, find_references, objects_of_pod
 from apiserver.server import ApiServer
-from apiserver.server.auth import AuthorizationRequest, User
+from apiserver.server.auth import AuthorizationRequest, NodeAuthorizer, User, read_default_role
 from apiserver.server.configuration import build_authorizer
 from apiserver.server.storage import Stored, WatchCache, encode_value
 from kvcluster import AsyncCluster
@@ -218,3 +220,12 @@ async def test_a_client_that_modifies_a_shared_volume_does_not_change_a_decision
     cache.find("", "disk").shared["spec"] = bound
     await world.write(volume, bound)
     assert world.allows("n1", volume)
+
+
+@pytest.mark.parametrize(("version", "is_allowed"), [("1.34", False), ("1.37", True)])
+def test_a_node_requests_pod_certificates_only_with_the_feature_gate(version: str, is_allowed: bool):
+    with using_features(find_features(version)):
+        authorizer = NodeAuthorizer(Mock(), read_default_role("system:node"))
+    user = User("system:node:n1", groups=("system:nodes",))
+    access = AuthorizationRequest(user, "create", "certificates.k8s.io", "podcertificaterequests", "a")
+    assert authorizer.decide(access).allowed is is_allowed

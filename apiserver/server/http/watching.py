@@ -8,6 +8,8 @@ The objects are read at one revision, and the changes follow it: none is missed 
 watch waits for a revision that the store has not reached, like a list. If the store does not reach it in time, or the revision
 is too old, the response has status 200 and one ERROR event.
 
+Upstream watches Events in etcd, without a watch cache. So they get no periodic bookmarks, and a compacted revision is too old.
+
     initial chunks ──▶ attach ──▶ chunks of the backlog ──▶ changes, pushed ──▶ end
 
 Each chunk is sent when the client has read the previous one. The watch of a client that falls behind the pushed changes ends
@@ -26,9 +28,10 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from http import HTTPStatus
 
-from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.errors import ServerUnreachableError, StatusError, expired_watch
 from apiserver.features import current_features, using_features
 from apiserver.objects.kinds.resource import Resource
+from apiserver.server.http.cold_caches import has_cache
 from apiserver.server.http.media import OBJECT, PARTIAL, PARTIAL_LIST, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, requested_revision
 from apiserver.server.http.requests import Request, is_builtin_component
@@ -190,7 +193,9 @@ class WatchBodyStream:
         if self._is_closed or self._backlog_task is not None:
             return
         assert self._sink is not None
-        revision = max(self.subscriber.after, self.cache.revision)
+        revision = self.cache.revision
+        if revision < self.subscriber.after:  # the watch starts in the future
+            return
         line = encode_bookmark(self.resource, revision, self.format, ends_initial_events=False)
         # It counts as no event, so that a fault which has delayed only bookmarks is reported as unused.
         if not self._sink.deliver(EncodedLines(revision, line, 0)):
@@ -363,6 +368,8 @@ async def open_watch(
         revision = await cache.store_watch.newest_revision()
     elif revision == 0:
         revision = cache.revision if request.lag is None else request.lag.revision
+    elif not has_cache(resource) and await registry.has_expired(resource, revision):
+        return Response(200, headers, encode_error(expired_watch(), format), is_upgradable=True)
 
     if request.lag is not None:
         cache = request.lag.choose_watched(resource, cache, revision)
@@ -378,7 +385,7 @@ async def open_watch(
     except StatusError as error:
         return Response(200, headers, encode_error(error, format), is_upgradable=True)
     clocks = _choose_clocks(registry, request)
-    timers = [WatchTimer(clock, timeout_s, wants_bookmarks=wants_bookmarks) for clock in clocks]
+    timers = [WatchTimer(clock, timeout_s, wants_bookmarks=wants_bookmarks and has_cache(resource)) for clock in clocks]
     watch = WatchBodyStream(
         cache, resource, format, subscriber, page=page, sends_initial_events_end=marks_end and wants_bookmarks,
         timers=timers, lag=request.lag,

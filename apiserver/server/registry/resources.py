@@ -227,10 +227,12 @@ class ServedResources:
     async def check_expiry(self, resource: Resource, request: PageRequest) -> None:
         """Raises 410 if a client's continue token or exact revision has expired, even if the watch cache has that state."""
         revision = request.exact_revision
-        if not revision:
-            return
-        if self.expiry.has_expired(revision) or await self.store(resource).is_compacted(revision):
+        if revision and await self.has_expired(resource, revision):
             raise expired_list(request.position)
+
+    async def has_expired(self, resource: Resource, revision: int) -> bool:
+        """Returns whether a revision is compacted, in the store or on the cluster's clock. Raises store errors."""
+        return self.expiry.has_expired(revision) or await self.store(resource).is_compacted(revision)
 
     async def list(
         self,

@@ -1,4 +1,4 @@
-"""Expires continue tokens and exact lists on a virtual clock, when a periodic compaction would have expired them.
+"""Expires continue tokens, exact lists and watches of Events on a virtual clock, when a periodic compaction would.
 
 The store itself is compacted in real time (compaction.py). Otherwise `advance(hours=1)` would delete the history that
 `kube.history` and the report of a failed test show (decision 0060).

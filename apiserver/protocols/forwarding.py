@@ -111,19 +111,29 @@ async def forward(
         transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(lambda: protocol, sock=opened)
         return transport
 
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await relay(reader, writer, *await connect(host, port))
+
+    return await serve_connections(opened, serve, "forwarding a connection")
+
+
+async def serve_connections(
+    listener: socket.socket, serve: Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]], name: str
+) -> asyncio.Server:
+    """Calls `serve` for each connection, and then closes it. An error ends only that connection."""
+
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         _relays.add(task := asyncio.current_task())
         try:
             # Some versions of asyncio log an error if this task ends as cancelled, as it does when the loop closes.
-            with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.CancelledError):
-                other_reader, other_writer = await connect(host, port)
-                await relay(reader, writer, other_reader, other_writer)
+            with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):
+                await serve(reader, writer)
         except Exception as error:
-            report_bug("forwarding a connection", error)
+            report_bug(name, error)
         finally:
             _relays.discard(task)
 
-    return await asyncio.start_server(accept, sock=opened, backlog=BACKLOG)
+    return await asyncio.start_server(accept, sock=listener, backlog=BACKLOG)
 
 
 class _DatagramRelay(asyncio.DatagramProtocol):
@@ -176,10 +186,17 @@ async def relay(
             await _copy(other_reader, writer)
 
 
+async def write_and_drain(writer: asyncio.StreamWriter, data: bytes) -> None:
+    """Raises ConnectionError if the connection is closed. By itself, uvloop would raise RuntimeError."""
+    if writer.is_closing():
+        raise ConnectionResetError("the connection is closed")
+    writer.write(data)
+    await writer.drain()
+
+
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Copies one direction until EOF, and propagates the half-close. The other direction may continue."""
     while data := await reader.read(_CHUNK_BYTES):
-        writer.write(data)
-        await writer.drain()
+        await write_and_drain(writer, data)
     if not writer.is_closing():
         writer.write_eof()

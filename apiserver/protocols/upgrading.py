@@ -12,6 +12,7 @@ from typing import NamedTuple, Protocol
 
 from aiohttp import web
 
+from apiserver.protocols.forwarding import write_and_drain
 from kvcluster.support.process.tasks import Nursery
 
 BUFFER_BYTES = 64 * 1024
@@ -39,7 +40,7 @@ class UpgradedConnection(NamedTuple):
 
     async def write(self, data: bytes) -> None:
         """Writes with backpressure. Raises ConnectionError if the client has disconnected."""
-        await _write(self.writer, data)
+        await write_and_drain(self.writer, data)
 
     async def close_gracefully(self) -> None:
         """Closes the connection gracefully, after the client has read everything.
@@ -141,16 +142,9 @@ async def _copy(reader: Reader, writer: asyncio.StreamWriter) -> None:
         while data := await reader.read(BUFFER_BYTES):
             if is_writable:
                 try:
-                    await _write(writer, data)
+                    await write_and_drain(writer, data)
                 except OSError:
                     is_writable = False
-
-
-async def _write(writer: asyncio.StreamWriter, data: bytes) -> None:
-    if writer.is_closing():  # event loops differ in how they handle a write after close
-        raise ConnectionResetError("the connection is closed")
-    writer.write(data)
-    await writer.drain()
 
 
 # Protocols inside an upgraded connection ------------------------------------------------------------------------------

@@ -28,7 +28,7 @@ from apiserver.real_nodes.runtimes.node_network import (
 )
 from apiserver.real_nodes.runtimes.process import ProcessRuntime
 from kvcluster.support.process.private_dir import PrivateDir
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.process.tasks import Nursery, finish_all
 from kvcluster.support.timing.clock import Clock, SystemClock
 
 log = logging.getLogger(__name__)
@@ -133,8 +133,7 @@ async def opened(runtime: CriRuntime) -> AsyncIterator[Runtime]:
     finally:
         try:
             removals = [runtime.remove_sandbox(sandbox.id) for sandbox in await runtime.list_sandboxes()]
-            for failure in filter(None, await asyncio.gather(*removals, return_exceptions=True)):
-                raise failure
+            await finish_all(*removals, expected=(RuntimeFailure,))
         except RuntimeFailure as error:  # the other nodes keep running
             log.warning("pods of a stopped node cannot be removed: %s", error)
         finally:

@@ -164,7 +164,7 @@ class RealNodes:
                     start(name)
                 while network.is_running:
                     await self._clock.routine.sleep(CHECK_S)
-                raise RuntimeError("the pod network has stopped, which terminated all pods")
+                raise OSError("the pod network has stopped, which terminated all pods")
         finally:
             cloud.close()
 

@@ -23,7 +23,7 @@ from kvcluster.support.process.failed_checks import (
     sync_callback_errors,
 )
 from kvcluster.support.process.tasks import StrayCancellationError, run_in_task
-from kvcluster.support.process.user_code import is_own_object, is_user_error
+from kvcluster.support.process.user_code import UserCodeError, is_own_object, is_user_error
 
 log = logging.getLogger(__name__)
 
@@ -34,7 +34,7 @@ It equals the longest wait of an upstream plugin by default: bindTimeoutSeconds 
 """
 
 
-class PluginFailure(Exception):
+class PluginFailure(UserCodeError):
     """A plugin returned ERROR or an invalid score, or raised an exception. This aborts the scheduling cycle."""
 
 
@@ -59,7 +59,7 @@ def describe_exception(name: str, method: Callable[..., Any], cause: Exception) 
 
 def _is_bug(method: Callable[..., Any], cause: Exception) -> bool:
     """Returns whether a built-in plugin raised an unexpected error."""
-    if is_user_error(cause) or isinstance(cause, (PluginFailure, *ORDINARY_ERRORS)):
+    if is_user_error(cause) or isinstance(cause, ORDINARY_ERRORS):
         return False
     return is_own_object(getattr(method, "__self__", None))
 

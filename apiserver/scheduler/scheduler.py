@@ -46,7 +46,6 @@ from apiserver.scheduler.watchdog import Watchdog
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import callback_errors, report_failed_check
 from kvcluster.support.process.tasks import FirstFailure, Nursery, Tasks, finish_all, run_in_task
-from kvcluster.support.process.user_code import running_user_code
 from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
@@ -186,8 +185,7 @@ class Scheduler:
     async def _run(self) -> None:
         for profile in self.profiles.values():
             for name, use in profile.points["use"]:
-                with running_user_code():
-                    call_plugin(name, use, self._informers)
+                call_plugin(name, use, self._informers)
         self._handlers.register(self._informers)
         try:
             async with self._informers, Nursery() as nursery:

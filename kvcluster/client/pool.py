@@ -22,7 +22,8 @@ from typing import Any
 from kvcluster.client.channel import Channel, open_channel
 from kvcluster.client.endpoints import Endpoint, TlsConfig, parse_endpoints
 from kvcluster.client.errors import ClientClosedError
-from kvcluster.errors import KvClusterError, WrongLoopError
+from kvcluster.errors import WrongLoopError
+from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.security.tls import build_grpc_client_context
 
@@ -53,7 +54,7 @@ class ChannelPool:
         self._channels: list[Channel | None] = [None] * len(self._endpoints)
         self._draining: list[Channel] = []
         # `_connected` and `_probed` give up the connection of a task that failed.
-        self._tasks = Tasks(on_failure=lambda error: None, expected=(OSError, KvClusterError))
+        self._tasks = Tasks(on_failure=lambda error: None, expected=STORE_ERRORS)
         self._connecting: dict[int, asyncio.Task[Channel]] = {}
         self._probes: dict[Channel, asyncio.Task[bool]] = {}
         self._unresponsive: set[int] = set()

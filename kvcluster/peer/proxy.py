@@ -114,9 +114,8 @@ class Proxy:
                 header = await reader.readexactly(LENGTH.size)
                 message = header + await reader.readexactly(LENGTH.unpack(header)[0])
             except (OSError, asyncio.IncompleteReadError):
-                await self._wait_healed(
-                    sender, target
-                )  # the end of the connection arrives only after the held messages
+                # The end of the connection arrives only after the held messages.
+                await self._wait_healed(sender, target)
                 return
             links, name = self._links, self._names.get(sender, "")
             kind = message[LENGTH.size] if len(message) > LENGTH.size else None

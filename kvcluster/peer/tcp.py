@@ -510,10 +510,8 @@ class _Link:
     def _report_failed_dial(self, url: str, error: Exception) -> None:
         log.debug("peer %x at %s: %r", self._peer, url, error)
         gatekeeper = self._owner.gatekeeper
-        if isinstance(
-            error, ConnectionRefusedError
-        ):  # the peer's process is gone, and TCP would have lost the messages
-            self._hold_until = 0.0
+        if isinstance(error, ConnectionRefusedError):
+            self._hold_until = 0.0  # the peer's process is gone, and TCP would have lost the messages
         problem = _describe_failed_dial(error)
         gatekeeper.on_unreachable(self._peer, problem)
         now_s = asyncio.get_running_loop().time()

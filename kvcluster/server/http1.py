@@ -34,6 +34,7 @@ from kvcluster.server.origin_check import OriginPolicy
 from kvcluster.server.plain_http import Request, Response, error_response
 from kvcluster.server.probe_connection import ProbeConnection
 from kvcluster.support.process.listening import open_files_limit
+from kvcluster.support.process.tasks import finish_all
 from kvcluster.wire import CallCounts, Methods, ServerBacklog, ServerIntake, codes
 
 FIRST_REQUEST_S = 30.0
@@ -196,7 +197,7 @@ class Http1:
                 call.finish(codes.UNAVAILABLE, details)
 
     async def stop(self) -> None:
-        await asyncio.gather(*(connection.stop(STOP_GRACE_S) for connection in self.probe_connections))
+        await finish_all(*(connection.stop(STOP_GRACE_S) for connection in self.probe_connections))
         for timer in self.first_request_timers.values():
             timer.cancel()
         self.first_request_timers.clear()

@@ -10,18 +10,18 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 SPAWNS = ("create_task", "ensure_future", "TaskGroup")
-MAY_SPAWN = re.compile("|".join([*SPAWNS, r"Task\(", "return_exceptions"]))
+MAY_SPAWN = re.compile("|".join([*SPAWNS, r"Task\(", "gather"]))
 HOT_PATHS: dict[str, str] = {}
 """The modules in which an owner would cost too much, each with its measurement."""
 
 
 def find_spawns(source: str) -> list[int]:
-    """Returns the lines that start a task without an owner, or that discard the errors of `gather`."""
+    """Returns the lines that start a task without an owner. `gather` does, and loses all errors but the first."""
     lines = []
     for node in ast.walk(ast.parse(source)):
         is_spawn = name_of(node) in SPAWNS or (isinstance(node, ast.Call) and name_of(node.func) == "Task")
-        discards_errors = isinstance(node, ast.Expr) and "return_exceptions=True" in ast.unparse(node)
-        if is_spawn or discards_errors:
+        is_gather = name_of(node) == "gather" and ast.unparse(node) in ("gather", "asyncio.gather")
+        if is_spawn or is_gather:
             lines.append(node.lineno)
     return lines
 
@@ -48,6 +48,7 @@ def test_every_task_has_an_owner():
         "map(asyncio.ensure_future, works)",
         "from asyncio import create_task as spawn",
         "asyncio.Task(work())",
+        "results = await asyncio.gather(one(), other())",
         "await asyncio.gather(*tasks, return_exceptions=True)",
     ],
 )

@@ -68,7 +68,7 @@ class Relay:
         self._injection: Injection | None = None
         self._hides_closes = False
         self._connections: set[_Connection] = set()
-        self._tasks = Tasks()
+        self._tasks = Tasks(on_failure=lambda error: None)  # the logged error fails the test
         self._server: asyncio.Server | None = None
 
     async def start(self) -> None:
@@ -113,7 +113,7 @@ class Relay:
             self._injection.hits += 1
             writer.close()
             return
-        serving = self._tasks.start(self._serve(reader, writer))
+        serving = self._tasks.start(self._serve(reader, writer), "relay")
         serving.add_done_callback(lambda _: writer.close())
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -57,8 +57,8 @@ class Proxy:
         self.passes.set()
         self._random = random
         self._servers: list[asyncio.Server] = []
-        self._links = Tasks()
-        self._late_writes = Tasks()
+        self._links = Tasks(on_failure=lambda error: None)
+        self._late_writes = Tasks(on_failure=lambda error: None)
         self._is_flushing = asyncio.Event()
 
     async def forward(self, store_urls: Sequence[str], server: int) -> list[str]:
@@ -86,12 +86,12 @@ class Proxy:
         await cancel_tasks([*self._links, *self._late_writes])
 
     def _accept(self, connect: _Connect, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._links.start(self._serve(connect, reader, writer))
+        self._links.start(self._serve(connect, reader, writer), "requests")
 
     async def _serve(self, connect: _Connect, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(OSError), closing(writer):
             member_reader, member_writer = await connect()
-            responses = self._links.start(self._copy_responses(member_reader, writer))
+            responses = self._links.start(self._copy_responses(member_reader, writer), "responses")
             with closing(member_writer):
                 while data := await reader.read(CHUNK_BYTES):
                     await asyncio.sleep(self._random.uniform(0, MAX_LATENCY_S))
@@ -104,7 +104,7 @@ class Proxy:
                     responses.cancel()
                     if trap.is_late:
                         writer.close()
-                        await self._late_writes.start(self._deliver_late(data, member_writer))
+                        await self._late_writes.start(self._deliver_late(data, member_writer), "late write")
                     else:
                         member_writer.write(data)
                         await asyncio.sleep(APPLY_S)

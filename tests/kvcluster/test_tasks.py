@@ -103,6 +103,19 @@ async def test_an_error_in_a_nursery_does_not_swallow_a_cancellation(caplog):
     assert "planted in the cleanup" in caplog.text
 
 
+async def test_a_cleanup_after_a_nursery_is_not_cancelled_again():
+    cleaned = []
+    with pytest.raises(TimeoutError):  # noqa: PT012
+        async with asyncio.timeout(0.001):
+            try:
+                await race(fail_when_cancelled())
+            finally:
+                with pytest.raises(KeyError):
+                    await race(fail())
+                cleaned.append(await asyncio.sleep(0, True))
+    assert cleaned
+
+
 async def test_a_race_ends_with_its_first_result_or_error():
     assert await race(wait_forever(), asyncio.sleep(0, "first"), asyncio.sleep(0, "second")) == "first"
     with pytest.raises(KeyError):

@@ -19,7 +19,8 @@ Upstream: pkg/controller/statefulset.
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Coroutine
+from typing import Any
 
 from apiserver.client import Object, Objects, is_deleting, is_finished
 from apiserver.controllers.controller import ControllerContext, patch_metadata
@@ -271,7 +272,7 @@ class _Sync:
     def _is_healthy(self, pod: Object) -> bool:
         return is_running_and_ready(pod) and not is_deleting(pod)
 
-    async def _for_each(self, pods: Objects, act: Callable[[Object], Awaitable[bool]]) -> bool:
+    async def _for_each(self, pods: Objects, act: Callable[[Object], Coroutine[Any, Any, bool]]) -> bool:
         """Calls `act` for each pod. With OrderedReady, it stops and returns True as soon as `act` returns True."""
         if self._is_ordered:
             for pod in pods:

@@ -8,16 +8,16 @@ Upstream: pkg/controller/controller_utils.go (RealPodControl, slowStartBatch, Co
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from apiserver.client import Client, EventRecorder, Object, Objects
 from apiserver.controllers.workload.ownership import controller_reference
-from apiserver.errors import StatusError
+from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.objects.meta import deep_copy
+from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.clock import Clock
 
 EXPIRY_S = 300.0
@@ -108,8 +108,23 @@ def _batches(items: Sequence[Item], size: int, limit: Callable[[], int]) -> Iter
         size *= 2
 
 
+async def _collect_failures(requests: Iterable[Coroutine[Any, Any, object]]) -> list[Exception]:
+    """Sends requests concurrently, and returns their errors."""
+    failures: list[Exception] = []
+    tasks = Tasks(failures.append, expected=ORDINARY_ERRORS)
+    for request in requests:
+        tasks.start(request, "change of a pod")
+    try:
+        await tasks.wait()
+    finally:
+        await tasks.stop()
+    return failures
+
+
 async def slow_start(
-    items: Sequence[Item], act: Callable[[Item], Awaitable[object]], limit: Callable[[], int] = lambda: MAX_REQUESTS
+    items: Sequence[Item],
+    act: Callable[[Item], Coroutine[Any, Any, object]],
+    limit: Callable[[], int] = lambda: MAX_REQUESTS,
 ) -> tuple[int, BaseException | None]:
     """Calls `act` on the items in doubling batches. Returns the number of successes, and the first failure.
 
@@ -117,8 +132,7 @@ async def slow_start(
     """
     done = 0
     for batch in _batches(items, 1, limit):
-        results = await asyncio.gather(*map(act, batch), return_exceptions=True)
-        failures = [result for result in results if isinstance(result, BaseException)]
+        failures = await _collect_failures(map(act, batch))
         done += len(batch) - len(failures)
         if failures:
             return done, failures[0]
@@ -155,12 +169,11 @@ class PodControl:
             for pod in delete:
                 self._expectations.deletion_seen(key, pod["metadata"]["uid"])
             raise failure
-        results = []
+        failures = []
         for batch in _batches(delete, MAX_REQUESTS, self._concurrency_limit):
-            results += await asyncio.gather(*(self._delete(key, owner, pod) for pod in batch), return_exceptions=True)
-        failure = next((result for result in results if result is not None), None)
-        if failure is not None:
-            raise failure
+            failures += await _collect_failures(self._delete(key, owner, pod) for pod in batch)
+        if failures:
+            raise failures[0]
 
     async def _create(self, owner: Object, pod: Object) -> None:
         try:

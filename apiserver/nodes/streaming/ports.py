@@ -20,6 +20,7 @@ from aiohttp import web
 from apiserver.nodes.streaming.channels import ChannelSession
 from apiserver.nodes.streaming.spdy_streams import SpdySession
 from apiserver.nodes.streaming.streams import Link, SocketLink, Stream, run_while_reading
+from apiserver.protocols.forwarding import write_and_drain
 from apiserver.protocols.upgrading import choose_protocol, reject_protocol, upgrade_and_proxy, upgrade_to_spdy
 from apiserver.protocols.web_sockets import upgrade_to_websocket
 from kvcluster.support.process.tasks import Nursery
@@ -131,9 +132,7 @@ async def _forward(port: str, data: Stream, error: Stream, connect: Connect) -> 
 async def _send(data: Stream, writer: asyncio.StreamWriter) -> None:
     try:
         async for chunk in data:
-            if not writer.is_closing():  # after a reset, uvloop would raise RuntimeError
-                writer.write(chunk)
-                await writer.drain()
+            await write_and_drain(writer, chunk)
         if data.disconnected.is_set():
             writer.close()  # The client is gone. The pod still gets the buffered data.
         elif not writer.is_closing():

@@ -30,7 +30,7 @@ from apiserver.real_nodes.devices.registry import DriverRegistry
 from apiserver.real_nodes.devices.sockets import DriverError, serve
 from apiserver.real_nodes.node_files import CDI, NodeFiles
 from kvcluster import pb
-from kvcluster.support.process.tasks import Nursery, run_all
+from kvcluster.support.process.tasks import FirstFailure, race, run_all
 
 log = logging.getLogger(__name__)
 
@@ -87,13 +87,13 @@ class DeviceManager:
         self._root = root = files.drivers
         self._pods = pods
         self._health = DeviceHealth(clock, lambda driver: self.on_change(self.claims.pods_using(driver)))
-        self._failures: asyncio.Queue[Exception] = asyncio.Queue()
-        self.drivers = Drivers(client, clock, node, self._health, self._failures.put_nowait)
+        self._failure = FirstFailure()
+        self.drivers = Drivers(client, clock, node, self._health, self._failure.set)
         self.plugins = DevicePlugins(
             clock,
             root / "device-plugins",
             lambda resource: self.on_change(self.plugins.pods_using(resource)),
-            self._failures.put_nowait,
+            self._failure.set,
         )
         self.claims = Claims(client, self.drivers, root)
         handlers = {"DRAPlugin": self.drivers.register, "DevicePlugin": self.plugins.register}
@@ -115,9 +115,7 @@ class DeviceManager:
                     log.warning("failed to start a device gRPC service: %s", error)
             stack.push_async_callback(self.drivers.close)
             await self.drivers.wipe()  # No pod may be scheduled for a driver until it registers again.
-            async with Nursery() as nursery:
-                nursery.start(self._registry.run(), "driver registry")
-                raise await self._failures.get()
+            await race(self._registry.run(), self._failure.wait())
 
     async def cleanup_loop(self) -> None:
         """Releases the devices of terminated pods until cancelled. Start it only once all pods of the node are known."""

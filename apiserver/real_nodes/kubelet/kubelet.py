@@ -32,7 +32,7 @@ from apiserver.client import (
     key_of,
 )
 from apiserver.config import ExtraMount
-from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.errors import ORDINARY_ERRORS
 from apiserver.nodes.pods import MIN_GRACE_S, ActionFailure, ClusterDns, HostInfo, Sources
 from apiserver.nodes.reports.admit import find_rejection, find_resize_rejection
 from apiserver.nodes.reports.assumptions import AssumptionRecord
@@ -53,13 +53,13 @@ from apiserver.real_nodes.kubelet.secure_port import Check, SecurePort
 from apiserver.real_nodes.node_files import DIR_ANNOTATION, NodeFiles
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.own_dir import make_own_dir
-from kvcluster.support.process.tasks import Nursery, run_all
+from kvcluster.support.process.tasks import FirstFailure, Nursery, race, run_all
 
 log = logging.getLogger(__name__)
 
 LOG_CHECK_S = 10.0
 """The kubelet's default containerLogMonitorInterval. A log can exceed its size limit by the output of this long."""
-KUBELET_ERRORS = (StatusError, ServerUnreachableError, RuntimeFailure, OSError)
+KUBELET_ERRORS = (RuntimeFailure, *ORDINARY_ERRORS)
 """The errors with which the API server, the runtime or the host can end a kubelet. Any other error is a bug."""
 
 
@@ -170,7 +170,7 @@ class Kubelet:
         services = informers.informer("services")
         view = RuntimeView(self.runtime, self._clock, self._runtime_changed)
         runtime_name, _ = await self.runtime.version()
-        failures: asyncio.Queue[Exception] = asyncio.Queue()
+        failure = FirstFailure()
         async with (
             Sources(self._client, self._clock) as sources,
             informers,
@@ -178,7 +178,7 @@ class Kubelet:
         ):
             self._context = PodWorkerContext(
                 self._client, self.runtime, self._clock, recorder, sources, services, view, self._root, self._files,
-                HostInfo(self._identity.address, runtime_name), self._dns, devices, capacity, failures.put_nowait,
+                HostInfo(self._identity.address, runtime_name), self._dns, devices, capacity, failure.set,
             )  # fmt: skip
             self._nursery = nursery
             nursery.start(view.run(), "container list")
@@ -193,7 +193,7 @@ class Kubelet:
                 self._pods.add_handler(on_change=self._pod_changed, on_delete=self._pod_deleted)
                 self._remove_orphans()
                 nursery.start(devices.cleanup_loop(), "device cleanup")
-                raise await failures.get()
+                await race(failure.wait(), informers.wait_failed())
             finally:
                 await run_all(*(worker.close() for worker in self.workers.values()))
                 await recorder.close()

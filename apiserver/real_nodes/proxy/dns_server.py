@@ -21,11 +21,11 @@ import dns.rdatatype
 
 from apiserver.client import Client
 from apiserver.errors import ignoring
+from apiserver.protocols.forwarding import serve_connections, write_and_drain
 from apiserver.real_nodes.proxy.names import ClusterNames
 from apiserver.real_nodes.proxy.service_ports import SERVICE_NAME, SLICES, Endpoint
 from apiserver.real_nodes.runtimes.host import read_resolver
 from kvcluster.support.process.dialing import dial_streams
-from kvcluster.support.process.listening import BACKLOG
 from kvcluster.support.process.tasks import Tasks
 
 NAME, NAMESPACE = "kube-dns", "kube-system"
@@ -65,9 +65,7 @@ class DnsServer:
     ) -> None:
         self._names = names
         self._resolvers = resolvers
-        self._tasks = Tasks(
-            lambda error: None
-        )  # only that query ends, and its client times out as after a lost datagram
+        self._tasks = Tasks(on_failure=lambda error: None)  # the client times out, as after a lost datagram
         self._cache: dict[bytes, bytes] = {}
         self._changes = 0
 
@@ -76,7 +74,7 @@ class DnsServer:
         loop = asyncio.get_running_loop()
         transport, _ = await loop.create_datagram_endpoint(lambda: _Datagrams(self), sock=datagrams)
         try:
-            async with await asyncio.start_server(self._serve_connection, sock=listener, backlog=BACKLOG):
+            async with await serve_connections(listener, self._serve_connection, "DNS connection"):
                 await loop.create_future()
         finally:
             transport.close()
@@ -90,15 +88,13 @@ class DnsServer:
         self._tasks.start(work, "DNS query")
 
     async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.IncompleteReadError, TimeoutError):
-            while True:
-                async with asyncio.timeout(IDLE_S):
-                    payload = await _read_message(reader)
-                reply = await self.resolve(payload, over_tcp=True)
-                if reply is None:
-                    return
-                writer.write(struct.pack("!H", len(reply)) + reply)
-                await writer.drain()
+        while True:
+            async with asyncio.timeout(IDLE_S):
+                payload = await _read_message(reader)
+            reply = await self.resolve(payload, over_tcp=True)
+            if reply is None:
+                return
+            await write_and_drain(writer, struct.pack("!H", len(reply)) + reply)
 
     async def resolve(self, payload: bytes, *, over_tcp: bool = False) -> bytes | None:
         """Returns the response to a DNS message, or None if the message is not a valid query."""

@@ -87,6 +87,7 @@ class ServiceProxy:
                 datagrams, listener, dns_ports = self._open_dns()
                 nursery.start(self._publish_dns(listener.getsockname()), "DNS Service")
                 nursery.start(DnsServer(self._names).serve(datagrams, listener), "DNS server")
+                nursery.start(self._informers.wait_failed(), "failures of the proxy's informers")
                 await self._informers.synced()
                 nursery.start(node_ports.run(), "node ports")
                 await self._sync_rules(dns_ports)

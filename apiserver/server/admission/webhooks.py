@@ -43,7 +43,7 @@ from apiserver.server.admission.reviews import (
     read_response,
 )
 from apiserver.server.auth import Decide
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.process.tasks import run_all
 
 Call = Callable[[Object, Object, float], Awaitable[object]]
 """A function from (clientConfig, AdmissionReview, timeout in seconds) to the response body. It raises CallError."""
@@ -167,9 +167,7 @@ class Webhooks:
             except StatusError as error:
                 errors.append(error)
 
-        async with Nursery() as nursery:
-            for webhook, version in matching:
-                nursery.start(invoke(webhook, version), "calling a validating webhook")
+        await run_all(*(invoke(webhook, version) for webhook, version in matching))
         if errors:
             raise errors[0]
 

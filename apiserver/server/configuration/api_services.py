@@ -17,7 +17,7 @@ from apiserver.objects.kinds.catalogs import GROUPS, Catalog
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, join_api_version
 from apiserver.server.registry import DeleteOptions, Registry, Write, as_change
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.process.tasks import run_all
 
 GROUP = "apiregistration.k8s.io"
 MANAGED = "kube-aggregator.kubernetes.io/automanaged"
@@ -42,9 +42,7 @@ async def sync_api_services(registry: Registry, catalog: Catalog, *, is_starting
     resource = registry.catalog.builtin(GROUP, "v1", "apiservices")
     existing = [stored.obj for stored in (await registry.list(resource)).items]
     repairs = find_repairs(existing, catalog, is_starting=is_starting)
-    async with Nursery(expected=(StatusError,)) as nursery:
-        for service in repairs.missing:
-            nursery.start(_create(registry, resource, service), "creating an APIService")
+    await run_all(*(_create(registry, resource, service) for service in repairs.missing), expected=(StatusError,))
     for service in repairs.changed:
         restore = as_change(partial(_restore_spec, service))
         with ignoring("NotFound"):

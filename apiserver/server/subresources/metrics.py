@@ -26,7 +26,7 @@ from apiserver.server.registry import Registry
 from apiserver.server.storage import Stored, encode_value
 from apiserver.server.subresources.kubelets import Kubelets
 from apiserver.server.upstreams import Upstream
-from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.process.tasks import run_all
 
 TIMEOUT_S = 5.0
 """A slower kubelet is left out of the metrics. Every `kubectl top` waits this long while one hangs."""
@@ -100,9 +100,8 @@ def _total_usage(used: Iterable[ContainerUsage]) -> Object:
 async def _read_kubelets(kubelets: Kubelets, registry: Registry) -> PodUsage:
     """Collects pod usage from the kubelets. Simulated nodes share one kubelet."""
     located = {kubelets.locate(node) for node in await registry.list_cached("nodes")}
-    async with Nursery() as nursery:
-        reads = [nursery.start(_read_kubelet(kubelets, kubelet), "reading pod usage") for kubelet in located if kubelet]
-    return {key: containers for read in reads for key, containers in read.result().items()}
+    responses = await run_all(*(_read_kubelet(kubelets, kubelet) for kubelet in located if kubelet is not None))
+    return {key: containers for response in responses for key, containers in response.items()}
 
 
 async def _read_kubelet(kubelets: Kubelets, kubelet: Upstream) -> PodUsage:

@@ -214,7 +214,8 @@ class ModelWorkload(BenchWorkload):
         if seconds == math.inf:  # without a duration, the readers read for as long as the writers write
             for reader in self._readers:
                 reader.runner.finish()
-        await asyncio.gather(*reading)
+        for task in reading:
+            await task
         if messages is not None and self._conductor is not None and phase == "measurement":
             self._measured_logs = [(message["entry"], WriteLog(*message["log"])) for message in messages]
         has_lists = any(readers.request == "list" for readers in self._role.readers)

@@ -60,7 +60,7 @@ from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.process.callers import AsyncCaller, DirectCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.process.tasks import Tasks, finish_all
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.timers import LoopClock
 from kvcluster.support.timing.virtual_clock import Time, VirtualClock, find_clock
@@ -282,7 +282,7 @@ class AsyncCluster(ClusterMethods[int]):
             self._request_faults.reject_all()
         await self._exits.stop()
         # All members stop at the same time. So a member whose clients are slow to leave keeps no other port open.
-        await asyncio.gather(*(self._stop(member) for member in self._members.all if member.driver is not None))
+        await finish_all(*(self._stop(member) for member in self._members.all if member.driver is not None))
 
     async def _stop_listeners(self) -> None:
         """Closes the ports of members whose own stop was cancelled."""

@@ -31,6 +31,7 @@ from kvcluster.server.assembly import build_listener, build_services
 from kvcluster.server.lease_clock import LeaseClock
 from kvcluster.server.transitions import dismiss_waiters, open_when_ready
 from kvcluster.support.configuration.tls_files import TlsFiles
+from kvcluster.support.process.tasks import finish_all
 from kvcluster.support.security.tls import ReloadingTls
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
@@ -96,7 +97,7 @@ class ClientPorts:
         for listener in listeners:
             await listener.stop_accepting()
         self._reserve()
-        await asyncio.gather(*(listener.drain(timeout_s) for listener in listeners))
+        await finish_all(*(listener.drain(timeout_s) for listener in listeners))
 
     async def close(self) -> None:
         """Closes the ports, and reserves them until `reopen` or `release`. Meanwhile they refuse connections."""

@@ -5,7 +5,6 @@ Upstream: `etcdctl endpoint status`.
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
@@ -14,6 +13,7 @@ from kvcluster.client import TlsConfig, UnaryCalls
 from kvcluster.errors import KvClusterError, NoLeaderError, PermissionDeniedError, UserEmptyError
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.child import read_log
+from kvcluster.support.process.tasks import run_all
 
 if TYPE_CHECKING:
     from kvcluster.cluster.processes.state import MemberProcess, StateDir
@@ -118,7 +118,7 @@ async def cluster_status(directory: StateDir) -> list[MemberStatus]:
 
 async def query_members(members: Sequence[MemberProcess]) -> list[MemberStatus]:
     """Queries the status of each of these members."""
-    return fill_in_lags(await asyncio.gather(*map(_query, members)))
+    return fill_in_lags(await run_all(*map(_query, members)))
 
 
 def fill_in_lags(responses: Sequence[tuple[MemberStatus, int]]) -> list[MemberStatus]:

@@ -24,6 +24,7 @@ from typing import Any, NoReturn, TypeVar, cast
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.failed_checks import callback_errors, report_bug, report_failed_check
 from kvcluster.support.process.user_code import is_user_error
+from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
@@ -31,6 +32,8 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 ErrorTypes = tuple[type[BaseException], ...]
+
+_IO_ERRORS = (OSError, EOFError, KvClusterError)
 
 INITIAL_BACKOFF_S = 1.0
 """The delay before the first restart; it doubles with each failure. Without it, a task that fails at once would spin."""
@@ -66,7 +69,7 @@ class Tasks:
 
     __slots__ = ("_on_failure", "_expected", "_running")
 
-    def __init__(self, on_failure: Callable[[Exception], object] = id, *, expected: ErrorTypes = ()) -> None:
+    def __init__(self, on_failure: Callable[[Exception], object], *, expected: ErrorTypes = ()) -> None:
         self._on_failure = on_failure
         self._expected = expected
         self._running: dict[asyncio.Task[Any], None] = {}  # the event loop holds only weak references
@@ -77,7 +80,7 @@ class Tasks:
     def __len__(self) -> int:
         return len(self._running)
 
-    def start(self, work: Coroutine[Any, Any, T], name: str = "", *, context: Context | None = None) -> asyncio.Task[T]:
+    def start(self, work: Coroutine[Any, Any, T], name: str, *, context: Context | None = None) -> asyncio.Task[T]:
         """Runs `work` in a task. `context` has its context variables; the default is a copy of those of the caller."""
         task = asyncio.create_task(work, name=name, context=context)
         self._running[task] = None
@@ -192,7 +195,7 @@ class Nursery:
     """
 
     def __init__(self, *, expected: ErrorTypes = ()) -> None:
-        self._expected = (OSError, EOFError, KvClusterError, *expected)
+        self._expected = (*_IO_ERRORS, *expected)
         self._group = asyncio.TaskGroup()
         self._running: dict[asyncio.Task[Any], bool] = {}
         """Whether each task is a daemon."""
@@ -227,15 +230,20 @@ class Nursery:
                 await self._wait_for_tasks()
             except asyncio.CancelledError as cancellation:
                 kind, error = type(cancellation), cancellation
-        with suppress(BaseExceptionGroup):  # its errors are `error` and those in `_failed`
+        try:
             await self._group.__aexit__(kind, error, traceback)
+        except BaseExceptionGroup:  # its errors are `error` and those in `_failed`
+            # Newer TaskGroups then repeat an earlier cancellation of the caller, which would interrupt its cleanup.
+            if (caller := asyncio.current_task()) is not None and caller.cancelling():
+                with suppress(asyncio.CancelledError):
+                    await unpatched.sleep(0)
 
         # An error of the block comes first, then a cancellation from outside, and then the first error of a task.
         has_block_failed = error is not None and not isinstance(error, asyncio.CancelledError)
         if self._failed and not has_block_failed and not self._is_cancelled():
             _, error = self._failed[0]
         for name, other_error in self._failed:
-            if other_error is error or isinstance(other_error, self._expected):
+            if other_error is error or isinstance(other_error, self._expected) or is_user_error(other_error):
                 log.debug("the task %r failed: %r", name, other_error)
             else:
                 report_bug(name, other_error)
@@ -256,10 +264,14 @@ class Nursery:
             await asyncio.wait(awaited)
 
 
+def _name_of(work: Coroutine[Any, Any, Any]) -> str:
+    return getattr(work, "__qualname__", type(work).__name__)
+
+
 async def run_all(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> list[T]:
     """Like `asyncio.gather`, but the first error cancels the other coroutines. `expected` is as for a `Nursery`."""
     async with Nursery(expected=expected) as nursery:
-        tasks = [nursery.start(work, getattr(work, "__qualname__", "race")) for work in works]
+        tasks = [nursery.start(work, _name_of(work)) for work in works]
     return [_read_result(task) for task in tasks]
 
 
@@ -269,7 +281,7 @@ async def race(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> T:
     If several end at once, the first argument among them counts. `expected` is as for a `Nursery`.
     """
     async with Nursery(expected=expected) as nursery:
-        tasks = [nursery.start(work, work.__qualname__, is_daemon=True) for work in works]
+        tasks = [nursery.start(work, _name_of(work), is_daemon=True) for work in works]
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     return _read_result(next(task for task in tasks if task in done))
 
@@ -277,8 +289,8 @@ async def race(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> T:
 async def finish_all(*works: Coroutine[Any, Any, T], expected: ErrorTypes = ()) -> list[T]:
     """Like `run_all`, but an error cancels nothing: the first one is raised when all coroutines have ended."""
     errors: list[Exception] = []
-    owner = Tasks(errors.append, expected=(OSError, EOFError, KvClusterError, *expected))
-    results = await asyncio.gather(*(owner.start(work, work.__qualname__) for work in works), return_exceptions=True)
+    owner = Tasks(errors.append, expected=(*_IO_ERRORS, *expected))
+    results = await asyncio.gather(*(owner.start(work, _name_of(work)) for work in works), return_exceptions=True)
     if errors:
         raise errors[0]
     return cast(list[T], results)

@@ -15,6 +15,10 @@ _CLUSTER_PACKAGES = ("apiserver", "kvcluster", "aiohttp")
 _USER_NOTE = "This error comes from a controller or plugin that the cluster runs."
 
 
+class UserCodeError(Exception):
+    """The base of the errors that we raise in place of a user's error. They are never reported as our bugs."""
+
+
 def is_user_frame(frame: FrameType) -> bool:
     """Returns whether a frame belongs neither to a cluster nor to the standard library."""
     package = str(frame.f_globals.get("__name__")).partition(".")[0]
@@ -30,6 +34,8 @@ def is_own_object(instance: object) -> bool:
 
 def is_raised_by_own_code(error: BaseException) -> bool:
     """Returns whether a caught error came from another module of ours, and passed through no code of the user."""
+    if is_user_error(error):
+        return False
     catcher, *frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
     modules = [str(frame.f_globals.get("__name__")) for frame in frames if frame.f_globals is not catcher.f_globals]
     return any(name.startswith(_CLUSTER_PACKAGES) for name in modules) and not any(map(is_user_frame, frames))
@@ -46,7 +52,7 @@ def running_user_code() -> Iterator[None]:
 
 
 def is_user_error(error: BaseException) -> bool:
-    return _USER_NOTE in getattr(error, "__notes__", ())
+    return isinstance(error, UserCodeError) or _USER_NOTE in getattr(error, "__notes__", ())
 
 
 def find_user_level() -> int:

@@ -130,3 +130,20 @@ async def test_an_unhashable_signature_is_reported(api, client, run, eventually)
     run(Unhashable())
     await client.create("pods", pod_with_cpu("p"))
     await eventually(lambda: "unhashable type" in unscheduled_because(api, "p"))
+
+
+@pytest.mark.logs_errors("a handler of")
+async def test_an_error_in_a_queueing_hint_is_not_our_bug(client, run, eventually, caplog):
+    class Broken:
+        name = "Broken"
+        events = ["configmaps/Add"]
+
+        def filter(self, state, pod, node): ...
+
+        def queueing_hint(self, event, obj):
+            raise KeyError("planted")
+
+    await run(Broken).is_watching.wait()
+    await client.create("configmaps", {"metadata": {"name": "settings", "namespace": "default"}})
+    await eventually(lambda: "planted" in caplog.text)
+    assert "a bug in kvcluster" not in caplog.text

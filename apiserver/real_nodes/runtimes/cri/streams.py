@@ -17,7 +17,7 @@ from typing import cast
 from urllib.parse import urlsplit
 
 from apiserver.nodes.runtime import RuntimeFailure
-from apiserver.protocols.forwarding import NewSocket
+from apiserver.protocols.forwarding import NewSocket, write_and_drain
 from apiserver.protocols.requesting import InvalidResponseError, send_request
 from apiserver.protocols.spdy import Opened, Received, SpdyConnection, SpdyError
 from kvcluster.support.process.dialing import dial_socket
@@ -37,7 +37,7 @@ After it, the connection is closed, and what remains is lost.
 class SpdyClientSession(asyncio.Protocol):
     """A SPDY connection to the streaming server. Unread data in a stream applies backpressure to the server.
 
-    The session keeps the task in `work` alive. `received` is what the server has sent together with its upgrade.
+    A failure in `tasks` closes the session. `received` is what the server has sent together with its upgrade.
     """
 
     def __init__(self, received: bytes) -> None:
@@ -236,10 +236,10 @@ async def forward_port(session: SpdyClientSession, port: int) -> tuple[asyncio.S
         if not data and (message := await errors.read()):
             near_reader.set_exception(ConnectionError(message.decode(errors="replace")))
         while data:
-            writer.write(data)
-            await writer.drain()
+            await write_and_drain(writer, data)
             data = await received.read(CHUNK_BYTES)
-        writer.write_eof()
+        if not writer.is_closing():
+            writer.write_eof()
 
     async def relay() -> None:
         with contextlib.closing(session), contextlib.closing(writer):

@@ -16,10 +16,9 @@ from functools import partial
 from urllib.parse import urlsplit
 from urllib.request import getproxies
 
-from apiserver.protocols.forwarding import Connect, connect_for_pod, forward, relay
+from apiserver.protocols.forwarding import Connect, connect_for_pod, forward, relay, serve_connections, write_and_drain
 from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
 from kvcluster.support.process.dialing import dial_streams
-from kvcluster.support.process.listening import BACKLOG
 
 _ORIGINAL_TARGET = 80  # SO_ORIGINAL_DST of linux/netfilter_ipv4.h
 _SERVICE_RANGE = "10.96.0.0/12"
@@ -58,15 +57,14 @@ async def forward_egress(node: NodeNamespace, connect: Connect | None = None) ->
     connect = connect or partial(connect_outside, node)
 
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.closing(writer), contextlib.suppress(OSError):
-            accepted = writer.get_extra_info("socket")
-            port, address = struct.unpack_from("!2xH4s", accepted.getsockopt(socket.SOL_IP, _ORIGINAL_TARGET, 16))
-            if address[0] not in _LOCALHOST:
-                await relay(reader, writer, *await connect(socket.inet_ntoa(address), port))
+        accepted = writer.get_extra_info("socket")
+        port, address = struct.unpack_from("!2xH4s", accepted.getsockopt(socket.SOL_IP, _ORIGINAL_TARGET, 16))
+        if address[0] not in _LOCALHOST:
+            await relay(reader, writer, *await connect(socket.inet_ntoa(address), port))
 
     listener = node.new_socket()
     listener.bind((node.address, 0))
-    server = await asyncio.start_server(accept, sock=listener, backlog=BACKLOG)
+    server = await serve_connections(listener, accept, "egress connection")
     rules = _RULES.format(inside=f"{node.pod_cidr}, {_SERVICE_RANGE}", port=listener.getsockname()[1])
     try:
         await node.run("nft", "-f", "-", stdin=rules.encode())
@@ -108,7 +106,7 @@ async def open_http_proxy(
     upstream = urlsplit(upstream_proxy if upstream_proxy is not None else getproxies().get("https", ""))
 
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.closing(writer), contextlib.suppress(OSError, ValueError, asyncio.IncompleteReadError):
+        with contextlib.suppress(ValueError, asyncio.LimitOverrunError):  # a malformed request
             head = await reader.readuntil(b"\r\n\r\n")
             method, target = head.decode("latin-1").split(" ", 2)[:2]
             is_tunnel = method == "CONNECT" and not upstream.hostname
@@ -116,15 +114,16 @@ async def open_http_proxy(
             try:
                 other_reader, other_writer = await connect(destination.hostname or "", destination.port or 80)
             except OSError as error:
-                writer.write(f"HTTP/1.1 502 {error.strerror or error}\r\n\r\n".encode())
+                await write_and_drain(writer, f"HTTP/1.1 502 {error.strerror or error}\r\n\r\n".encode())
                 return
-            if is_tunnel:
-                writer.write(b"HTTP/1.1 200 Connected\r\n\r\n")
-            else:
-                other_writer.write(head)
-            await relay(reader, writer, other_reader, other_writer)
+            with contextlib.closing(other_writer):
+                if is_tunnel:
+                    await write_and_drain(writer, b"HTTP/1.1 200 Connected\r\n\r\n")
+                else:
+                    await write_and_drain(other_writer, head)
+                await relay(reader, writer, other_reader, other_writer)
 
     listener = node.new_socket()
     listener.bind(("127.0.0.1", 0))
-    node.servers.append(await asyncio.start_server(accept, sock=listener, backlog=BACKLOG))
+    node.servers.append(await serve_connections(listener, accept, "connection to the HTTP proxy"))
     return f"http://127.0.0.1:{listener.getsockname()[1]}"

@@ -20,13 +20,13 @@ from dataclasses import replace
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
+from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.preparation import prepared
 from kvcluster.bench.leader import target_leader
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.result import Result
 from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workers import STOP_S, BenchRun, OnProgress, Worker
-from kvcluster.bench.workload import make_tasks
 from kvcluster.bench.workloads import count_processes
 from kvcluster.errors import ConfigError
 from kvcluster.support.predicates import check_callback

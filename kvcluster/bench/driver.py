@@ -19,6 +19,7 @@ from kvcluster.bench.engine.events import CREATE, DAMAGED, DELETE, FOREIGN, PUT,
 from kvcluster.bench.engine.lists import Listed
 from kvcluster.bench.model import Model, Readers, Watchers, Writers
 from kvcluster.bench.plan import Plan
+from kvcluster.support.process.tasks import Tasks
 
 
 class Failure(NamedTuple):
@@ -169,3 +170,8 @@ class PuttingDriver(Driver, Protocol):
 
     async def open_lease_client(self, writers: Writers) -> LeaseClient:
         """Connects, like `open_writer`."""
+
+
+def make_tasks(interrupt: Callable[[str], object]) -> Tasks:
+    """Returns an owner for background tasks of a run. If one fails, it interrupts the run, which then cannot pass."""
+    return Tasks(lambda error: interrupt(f"a task of the load tester failed: {error!r}"), expected=(OSError,))

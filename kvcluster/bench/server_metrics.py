@@ -16,9 +16,9 @@ from itertools import pairwise
 from typing import NamedTuple, Self
 
 from kvcluster.bench.connections import LoadError
+from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.measurements import ServerMetrics, ServerSample
 from kvcluster.bench.plan import Plan
-from kvcluster.bench.workload import make_tasks
 from kvcluster.client import Endpoint, parse_endpoints
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.dialing import new_tcp_socket

@@ -15,12 +15,13 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from kvcluster.bench.arrivals import NOT_SENT
+from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.permissions import check_permissions
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.result import WorkerResult
 from kvcluster.bench.usage import read_waited_s
-from kvcluster.bench.workload import BenchWorkload, WorkerContext, clock_of, make_tasks
+from kvcluster.bench.workload import BenchWorkload, WorkerContext, clock_of
 from kvcluster.bench.workloads import count_processes, import_workload
 from kvcluster.support.process.tasks import Nursery
 

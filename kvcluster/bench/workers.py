@@ -26,6 +26,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from kvcluster.bench.connections import LoadError
+from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.preparation import DRIVERS, prepared
 from kvcluster.bench.environment import describe_host, find_server_version, metrics_sources
 from kvcluster.bench.leader import target_leader
@@ -35,7 +36,7 @@ from kvcluster.bench.result import Result, WorkerResult, build_result
 from kvcluster.bench.server_metrics import MetricsScraper
 from kvcluster.bench.usage import CpuUsage
 from kvcluster.bench.worker import run_worker
-from kvcluster.bench.workload import clock_of, make_tasks
+from kvcluster.bench.workload import clock_of
 from kvcluster.bench.workloads import count_processes
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.predicates import check_callback

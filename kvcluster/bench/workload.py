@@ -11,17 +11,11 @@ from typing import Any
 
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
-from kvcluster.support.process.tasks import Tasks
 
 
 def clock_of(plan: Plan) -> Callable[[], float]:
     """Returns the clock that all processes of a run share, in seconds."""
     return time.perf_counter if plan.clock == "perf_counter" else time.time
-
-
-def make_tasks(interrupt: Callable[[str], object]) -> Tasks:
-    """Returns an owner for background tasks of a run. If one fails, it interrupts the run, which then cannot pass."""
-    return Tasks(lambda error: interrupt(f"a task of the load tester failed: {error!r}"), expected=(OSError,))
 
 
 class WorkerContext:

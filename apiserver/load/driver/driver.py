@@ -26,8 +26,7 @@ from apiserver.load.driver.requests import (
 )
 from apiserver.load.driver.servers import MAX_RETRIES, RequestError, Servers
 from kvcluster.bench import LoadError, Readers, Watchers, Writers
-from kvcluster.bench.driver import Deliveries, DriverContext, Read, ReadDone, Watcher, Write, WriteDone
-from kvcluster.bench.workload import make_tasks
+from kvcluster.bench.driver import Deliveries, DriverContext, Read, ReadDone, Watcher, Write, WriteDone, make_tasks
 from kvcluster.support.terminal import echo
 
 METADATA_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json"

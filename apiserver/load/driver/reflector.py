@@ -29,8 +29,7 @@ from apiserver.load.driver.encodings import ENCODINGS, DecodeError, revision_of
 from apiserver.load.driver.requests import Collection
 from apiserver.load.driver.servers import Exchange, RequestError, Servers
 from kvcluster.bench import LoadError, Watchers
-from kvcluster.bench.driver import Batch, Deliveries, DriverContext, Listed, Watcher
-from kvcluster.bench.workload import make_tasks
+from kvcluster.bench.driver import Batch, Deliveries, DriverContext, Listed, Watcher, make_tasks
 from kvcluster.support.process.tasks import run_all
 
 MAX_STARTING = 100

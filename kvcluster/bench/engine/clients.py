@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from itertools import count, cycle, islice
 from typing import cast
 
-from kvcluster.bench.driver import Driver, Failure, Listed, PuttingDriver, Read
+from kvcluster.bench.driver import Driver, Failure, Listed, PuttingDriver, Read, make_tasks
 from kvcluster.bench.engine.events import CREATE, DELETE, PUT, UPDATE
 from kvcluster.bench.engine.expiries import Lease
 from kvcluster.bench.engine.history import AMBIGUOUS, REJECTED, WriteLog
@@ -17,7 +17,7 @@ from kvcluster.bench.engine.lists import ListLog
 from kvcluster.bench.engine.phases import PhaseRunner
 from kvcluster.bench.model import DataSet, Readers, Writers
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workload import WorkerContext, make_tasks
+from kvcluster.bench.workload import WorkerContext
 
 MAX_CONFLICTS = 5
 """A write is retried after this many conflicts, and then fails. One conflict is usual for a key that an earlier run has left."""

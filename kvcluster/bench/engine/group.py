@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.driver import Driver
+from kvcluster.bench.driver import Driver, make_tasks
 from kvcluster.bench.engine.catch_up import POLL_S, CatchUp, CatchUpReport
 from kvcluster.bench.engine.checker import Tally, check_watchers
 from kvcluster.bench.engine.deliveries import Deliveries, Watcher
@@ -21,7 +21,7 @@ from kvcluster.bench.engine.history import History, Rules, WriteLog
 from kvcluster.bench.engine.results import GroupReport
 from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, Violation
 from kvcluster.bench.model import Model, Watchers
-from kvcluster.bench.workload import WorkerContext, make_tasks
+from kvcluster.bench.workload import WorkerContext
 
 LINGER_POLLS = 5
 """How many polls the check waits after the last due event, so that it sees an event that is repeated or invented at the end.

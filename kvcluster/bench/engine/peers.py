@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from kvcluster.bench.workload import WorkerContext, make_tasks
+from kvcluster.bench.driver import make_tasks
+from kvcluster.bench.workload import WorkerContext
 
 STOP = "stop"
 

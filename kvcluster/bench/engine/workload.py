@@ -16,7 +16,7 @@ from collections import Counter
 from typing import Any
 
 from kvcluster.bench.connections import LoadError
-from kvcluster.bench.driver import DriverContext
+from kvcluster.bench.driver import DriverContext, make_tasks
 from kvcluster.bench.engine.clients import ConditionalWriter, LeaseWriter, PutWriter, Reader, Writer
 from kvcluster.bench.engine.events import Lineage
 from kvcluster.bench.engine.expiries import Lease
@@ -33,7 +33,7 @@ from kvcluster.bench.measurements import READS, WRITES
 from kvcluster.bench.model import Model, Writers
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
-from kvcluster.bench.workload import BenchWorkload, WorkerContext, make_tasks
+from kvcluster.bench.workload import BenchWorkload, WorkerContext
 from kvcluster.support.process.tasks import race
 
 __all__ = ["make", "merge", "processes"]

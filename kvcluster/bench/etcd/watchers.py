@@ -8,12 +8,11 @@ from dataclasses import replace
 from functools import partial
 
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
-from kvcluster.bench.driver import Deliveries, DriverContext, Watcher
+from kvcluster.bench.driver import Deliveries, DriverContext, Watcher, make_tasks
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint
 from kvcluster.bench.etcd.stream import StreamContext, WatchStream
 from kvcluster.bench.model import Watchers
-from kvcluster.bench.workload import make_tasks
 from kvcluster.support.process.tasks import run_all
 from kvcluster.wire import CLIENT_LIMITS, Outcome, Pipeline, codes
 

@@ -12,12 +12,11 @@ from typing import Any
 from kvcluster import pb
 from kvcluster.bench.arrivals import UnaryConnection
 from kvcluster.bench.connections import BenchChannel, LoadError, open_channels
-from kvcluster.bench.driver import CREATE, DriverContext, Failure, Grant, PutsDone, WriteDone
+from kvcluster.bench.driver import CREATE, DriverContext, Failure, Grant, PutsDone, WriteDone, make_tasks
 from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.etcd.failover import can_fail_over, find_other_endpoint, read_key
 from kvcluster.bench.model import Writers
 from kvcluster.bench.ownership import NOT_OURS, is_marked
-from kvcluster.bench.workload import make_tasks
 from kvcluster.bench.workloads import unary
 from kvcluster.support.encoding.varints import read_varint
 from kvcluster.wire import Outcome

@@ -70,6 +70,15 @@ COMMANDS = [
 PORTS = ["", "v4.channel.k8s.io", "v4.base64.channel.k8s.io"]
 
 
+def test_an_invalid_terminal_size_is_ignored(kube):
+    messages = Messages("v4.channel.k8s.io")
+    query = "stdin=1&stdout=1&tty=1&command=head&command=-c2"
+    with messages.connect(f"{kube.url}/api/v1/namespaces/default/pods/web/exec?{query}") as connection:
+        messages.send(connection, 4, b'{"Width": 1e999, "Height": 1}')
+        messages.send(connection, 0, b"ok")
+        assert (1, b"ok") in list(messages.receive(connection))
+
+
 def test_a_request_without_an_upgrade_gets_a_status(kube):
     with pytest.raises(HTTPError) as rejection:
         urlopen(f"{kube.url}/api/v1/namespaces/default/pods/web/exec?stdout=1&command=true", timeout=WAIT_S)

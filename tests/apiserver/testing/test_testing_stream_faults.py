@@ -75,7 +75,7 @@ FAULTS = {
     "expire_watches": Case(during=WATCHES),
     "delay_watches": Case((LONG_S,), before=STREAMS, during=STREAMS),
     "hold_events": Case(before=STREAMS, during=STREAMS),
-    "lag": Case((1,), before={"list", *WATCHES}, during=WATCHES),
+    "lag": Case((), before={"list", *WATCHES}, during=WATCHES),
 }
 
 
@@ -177,12 +177,15 @@ class Call:
 
 async def observe(kube: AsyncLocalCluster, kind: Kind, name: str = "", moment: str = "") -> tuple[object, bool]:
     """Makes one request while the pod writes and exits. Returns what the client has seen, and whether the fault was used."""
+    before_pod = await kube.client().list("namespaces")
     pod = await start_pod(kube)
     faults: list[AsyncFault] = []
 
     async def inject() -> None:
         case = FAULTS[name]
         options = {"resource": kind.resource, "user_agent": "follower", **case.options}
+        if name == "lag":
+            options["resource_version"] = before_pod["metadata"]["resourceVersion"]
         with suppress(UnusedFaultError):  # a fault that acts at once also reports at once
             faults.append(await getattr(kube, name)(*case.arguments, **options))
 

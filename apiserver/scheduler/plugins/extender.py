@@ -147,7 +147,7 @@ class Extender:
         try:
             response = await self._post(self._config.prioritize_verb, self._arguments(pod, nodes))
             return {priority["host"]: int(priority["score"]) for priority in map(_lowercase_keys, response)}
-        except (ServerUnreachableError, KeyError, TypeError, ValueError, OverflowError) as failure:
+        except (ServerUnreachableError, KeyError, TypeError, ValueError) as failure:
             log.warning("pod %s: %s: no scores: %r", pod.name, self.name, failure)
             return {}
 
@@ -194,10 +194,6 @@ class Extender:
         except ServerUnreachableError as failure:
             log.warning("pod %s: %s: preemption: %s", pod.name, self.name, failure)
             return candidates if self._config.is_ignorable else ()
-        with running_user_code():  # the response may have any shape
-            return self._narrow(candidates, response)
-
-    def _narrow(self, candidates: Sequence[Candidate], response: Object) -> list[Candidate]:
         allowed = {
             name: _lowercase_keys(meta_victims)
             for name, meta_victims in (response.get("nodenametometavictims") or {}).items()

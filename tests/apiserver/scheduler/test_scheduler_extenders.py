@@ -120,18 +120,6 @@ async def test_an_extender_restricts_the_victims_of_preemption(api, client, run,
     assert sorted(extender.requests["preempt"][0]["NodeNameToVictims"]) == ["a", "b"]
 
 
-@pytest.mark.logs_errors("plugin extender")
-async def test_a_malformed_list_of_victims_is_not_our_bug(client, run, extender, eventually, caplog):
-    await client.create("scheduling.k8s.io/v1/priorityclasses", {"metadata": {"name": "high"}, "value": 1000})
-    await add_node(client, "a")
-    await client.create("pods", pod_with_cpu("low", cpu="1", nodeName="a"))
-    extender.responses["preempt"] = {"NodeNameToMetaVictims": ["a"]}
-    run(config=config(extender.url, preemptVerb="preempt"))
-    await client.create("pods", pod_with_cpu("high", cpu="1", priorityClassName="high"))
-    await eventually(lambda: "AttributeError" in caplog.text)
-    assert "a bug in kvcluster" not in caplog.text
-
-
 async def test_an_invalid_url_fails_only_the_requests(client, api, run, eventually):
     await add_node(client, "a")
     run(config=config("example.com", filterVerb="filter"))

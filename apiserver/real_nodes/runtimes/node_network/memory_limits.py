@@ -59,6 +59,12 @@ class MemoryLimits:
         self._killed.remove(process)
         return "OOMKilled"
 
+    def close(self) -> None:
+        """Stops polling."""
+        if self._task is not None:
+            self._task.cancel()
+            self._task = None
+
     async def _poll_loop(self) -> None:
         while self._limits:
             await unpatched.sleep(CHECK_S)

@@ -28,7 +28,7 @@ Upstream: server/etcdserver/api/v3client.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, Unpack
@@ -408,6 +408,40 @@ class EmbeddedClient(UnaryCalls):
         if applied.body.startswith(_SUCCEEDED):
             return _new_tuple(PutIfResult, (True, applied.revision, None))
         return codec.decode_put_if(pb.TxnResponse.FromString(applied.whole_body()), applied.revision)
+
+    async def put_each_if(self, puts: Sequence[tuple[bytes, bytes, int]]) -> list[int] | None:
+        """Does a `put_if` for each (key, value, mod_revision) at once, for the API server. The arguments must be plain.
+
+        Returns the revision of each put, or 0 if its key had changed. Like `find_revision`, it does nothing and returns None
+        unless the member is the only voter and the leader. If a put fails, its error is raised; others may have succeeded.
+        """
+        if not puts or self.find_revision() is None:
+            return None
+        host = self._host()
+        member = host.member
+        auth_info = SYSTEM if member.auth.is_enabled else None
+        results: dict[int, Applied] = {}
+        finished: asyncio.Future[None] = host.loop.create_future()
+
+        def on_applied(index: int, applied: Applied) -> None:
+            results[index] = applied
+            if len(results) == len(puts):
+                _settle(finished, None)
+
+        for index, (key, value, mod_revision) in enumerate(puts):
+            fields = _new_tuple(PutFields, (key, value, 0, False, False, False))
+            payload, plan = encode_put_if(fields, mod_revision), plan_put_if(fields, mod_revision)
+            member.propose(ops.TXN, payload, partial(on_applied, index), plan, auth_info)
+        host.wake()
+        await finished
+
+        revisions = [0] * len(puts)
+        for index, applied in results.items():
+            if applied.error is not None:
+                raise applied.error
+            if applied.body.startswith(_SUCCEEDED):
+                revisions[index] = applied.revision
+        return revisions
 
     async def _txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
         payload = request.SerializeToString()

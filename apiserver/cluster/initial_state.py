@@ -48,20 +48,19 @@ async def store_initial_objects(
 ) -> dict[str, str]:
     """Stores the objects of the `dormant` controllers and of these nodes. Returns the UID of each Node by its name."""
 
-    async def store(objects: Iterable[tuple[str, str, Object]]) -> int:
+    async def store(objects: Iterable[tuple[str, str, Object]]) -> None:
         served = ((registry.catalog.find(*resource_name(name)), manager, obj) for name, manager, obj in objects)
-        return await store_new(registry, [(kind, manager, obj) for kind, manager, obj in served if kind is not None])
+        await store_new(registry, [(kind, manager, obj) for kind, manager, obj in served if kind is not None])
 
     now_s = registry.clock.now_s()
     nodes = [build_registered_node(spec, {}, socket, now_s) for spec in node_specs]
-    revision = await store(("nodes", KUBELET, node) for node in nodes)
+    await store(("nodes", KUBELET, node) for node in nodes)
     objects = [
         ("coordination.k8s.io/v1/leases", KUBELET, build_lease(node, format_micro_time(now_s))) for node in nodes
     ]
     if NODE_LIFECYCLE in dormant:
         recorder = EventRecorder(client, component=NODE_CONTROLLER, clock=clock)
         for node in nodes:
-            node["metadata"]["resourceVersion"] = str(revision)
             event = recorder.build_first(node, *describe_registration(node))
             objects.append(("events", CONTROLLER_MANAGER, event))
     if ROOT_CA_PUBLISHER in dormant:

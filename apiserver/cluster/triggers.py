@@ -120,7 +120,7 @@ TRIGGERS: dict[str, tuple[Trigger, ...]] = {
 
 MAX_OWNERS = 10_000
 """The objects that `Ownership` remembers, in about 3 MB. A reference to a further one wakes the garbage collector."""
-_UNCOLLECTED = (b"/registry/events/", b"/registry/ranges/", b"/registry/touched")
+_UNCOLLECTED = (b"/registry/events/", b"/registry/ranges/", b"/registry/deferred/", b"/registry/touched")
 """The keys that the garbage collector does not watch: Events, the bitmap of node ports, and that of `bump_revision`."""
 
 

@@ -1,6 +1,6 @@
 """Bootstrap: creates or updates the objects that must exist before the first request (initial_objects.py).
 
-They are written in a few transactions, without admission and validation: a test checks that they are valid. Several servers may
+They are written without admission and validation: a test checks that they are valid. Several servers may
 start on one store at the same time.
 
 Upstream: the post-start hooks in pkg/controlplane and pkg/registry/rbac/rest.
@@ -20,11 +20,11 @@ from apiserver.objects.meta import Object, ResultCache, deep_copy, format_time
 from apiserver.server.allocation import ServiceAllocator
 from apiserver.server.assembly.initial_objects import InitialObject
 from apiserver.server.registry import Registry, Write, WriteOptions, fill_system_fields, track_create
-from apiserver.server.storage import encode_value, read_with_retries
-from kvcluster.client import Client, Compare, PutOp
+from apiserver.server.storage import encode_value, put_each_if_unchanged, read_with_retries
+from kvcluster.client import Client
 
-TRANSACTION_OPS = 100
-"""The objects per transaction. etcd rejects more than 128 operations by default (--max-txn-ops)."""
+BATCH_SIZE = 100
+"""The objects that are read or written at once. Those of a cluster without RBAC fit into one batch."""
 _UID, _NOW = "ffffffff-ffff-ffff-ffff-ffffffffffff", "9999-12-31T23:59:59Z"
 _templates: ResultCache[bytes] = ResultCache()
 """The encoded objects, with the placeholders _UID and _NOW. All servers of a process create nearly the same ones."""
@@ -55,11 +55,11 @@ async def bootstrap(
             value = _encode(resource, initial.obj, registry.new_uid(resource, *_namespace_and_name(initial.obj)), now)
             if resource.plural == "services" and unused is not None:
                 service = orjson.loads(value)
-                missing.append(unused.assign_first(service))
+                missing.append((*unused.assign_first(service), 0))
                 value = encode_value(service)
-            missing.append((key, value))
-    for start in range(0, len(missing), TRANSACTION_OPS):
-        await _put(kv, missing[start : start + TRANSACTION_OPS])
+            missing.append((key, value, 0))
+    for start in range(0, len(missing), BATCH_SIZE):
+        await put_each_if_unchanged(kv, missing[start : start + BATCH_SIZE])
     for resource, service in services:
         try:
             await registry.create(resource, service["metadata"]["namespace"], service)
@@ -78,7 +78,7 @@ async def _find_existing(kv: Client, keys: list[bytes]) -> set[bytes]:
     existing: set[bytes] = set()
     unknown = sorted(keys)
     while unknown:
-        read = partial(kv.range, unknown[0], unknown[-1] + b"\x00", limit=TRANSACTION_OPS, keys_only=True)
+        read = partial(kv.range, unknown[0], unknown[-1] + b"\x00", limit=BATCH_SIZE, keys_only=True)
         result = await read_with_retries(read)
         existing.update(stored.key for stored in result.kvs)
         unknown = [key for key in unknown if result.more and key > result.kvs[-1].key]
@@ -119,19 +119,18 @@ def _build_template(resource: Resource, obj: Object, options: WriteOptions) -> b
     return encode_value(resource.as_stored(obj))
 
 
-async def store_new(registry: Registry, objects: Iterable[tuple[Resource, str, Object]]) -> int:
-    """Stores objects with their field managers in one transaction, as `bootstrap` does, and sets their UIDs.
+async def store_new(registry: Registry, objects: Iterable[tuple[Resource, str, Object]]) -> None:
+    """Stores objects with their field managers, as `bootstrap` does, and sets their UIDs and resourceVersions.
 
-    The objects must not exist. Returns their revision, or 0 if there are none. Propagates store errors.
+    The objects must not exist. Propagates store errors.
     """
-    now, puts = format_time(registry.clock.now_s()), []
+    now = format_time(registry.clock.now_s())
     for resource, manager, obj in objects:
         store, names = registry.store(resource), _namespace_and_name(obj)
         uid = registry.new_uid(resource, *names)
         value = _encode(resource, obj, uid, now, WriteOptions(manager=manager))
-        obj["metadata"]["uid"] = uid
-        puts.append(PutOp(store.key(*names), value, await registry.lease_for(resource)))
-    return (await store.kv.txn([], puts)).revision if puts else 0
+        result = await store.kv.put(store.key(*names), value, lease=await registry.lease_for(resource))
+        obj["metadata"].update(uid=uid, resourceVersion=str(result.revision))
 
 
 async def _update(registry: Registry, resource: Resource, initial: InitialObject) -> None:
@@ -149,13 +148,3 @@ def _decode(resource: Resource, obj: Object) -> Object:
     obj = {"apiVersion": resource.api_version, "kind": resource.kind, **deep_copy(obj)}
     decode_object(obj, resource.schema, resource.version, resource.kind)
     return obj
-
-
-async def _put(kv: Client, missing: list[tuple[bytes, bytes]]) -> None:
-    """Stores new objects in one transaction. If another server has already stored any of them, stores them one by one."""
-    response = await kv.txn(
-        [Compare(key, "mod", "==", 0) for key, _ in missing], [PutOp(key, value) for key, value in missing], []
-    )
-    if not response.succeeded:
-        for key, value in missing:
-            await kv.put_if(key, value, mod_revision=0)

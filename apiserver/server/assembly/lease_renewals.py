@@ -1,4 +1,4 @@
-"""Batched renewal of node Leases: equivalent to one PUT per node, but many Leases are stored in one transaction.
+"""Batched renewal of node Leases: equivalent to one PUT per node, but without decoding, admission or a task for each.
 
 Without batching, 5,000 nodes that renew their Leases every ten seconds would keep half a core busy. A Lease is skipped
 if it does not exist, has just changed or has other field managers. All Leases are skipped while webhooks or policies
@@ -12,11 +12,10 @@ from collections.abc import Callable, Iterable
 from apiserver.objects.meta import format_micro_time, format_time
 from apiserver.server.admission import UPDATE
 from apiserver.server.registry import Registry, set_write_author
-from apiserver.server.storage import Replacement
 
 LEASES = "coordination.k8s.io", "v1", "leases"
 MAX_BATCH_SIZE = 128
-"""etcd's limit for the operations of a transaction (--max-txn-ops)."""
+"""The writes in flight. It is below the API server's own default limit of 200, so other writes do not wait for long."""
 
 
 async def renew_leases(
@@ -36,15 +35,13 @@ async def renew_leases(
         stored = cache.find(namespace, name)
         renewed = b"" if stored is None else renew(stored.value)
         if stored is not None and renewed:
-            changes[name] = stored, renewed
+            changes[name] = stored.key, renewed, stored.revision
     set_write_author(user, user_agent)
     done: set[str] = set()
     for offset in range(0, len(changes), MAX_BATCH_SIZE):
         batch = list(changes)[offset : offset + MAX_BATCH_SIZE]
-        (first, value), *remaining = (changes[name] for name in batch)
-        related = [Replacement(stored.key, renewed, stored.revision) for stored, renewed in remaining]
-        if await store.replace(first, value, related=related) is not None:
-            done.update(batch)
+        revisions = await store.replace_each([changes[name] for name in batch])
+        done.update(name for name, revision in zip(batch, revisions, strict=True) if revision)
     return done
 
 

@@ -1,6 +1,7 @@
 """The repair loop: recreates deleted initial objects, such as the Service default/kubernetes, and repairs allocations.
 
 Allocations are the IPAddress objects and the bitmap of node ports. Both are rebuilt from the Services.
+The loop also applies the deferred changes that a failed write has left behind (storage/related.py).
 
 It reads the watch caches, and sends no request to the store while nothing is wrong. While nothing changes, it has no
 timer either, so that advancing a virtual clock costs nothing.
@@ -23,7 +24,7 @@ from apiserver.server.allocation.cluster_ips import GRACE_S
 from apiserver.server.assembly.bootstrap import bootstrap
 from apiserver.server.assembly.initial_objects import InitialObject
 from apiserver.server.registry import Registry, Reservation
-from apiserver.server.storage import Replacement, WatchCache
+from apiserver.server.storage import DEFERRED_PREFIX, Replacement, WatchCache, apply_deferred
 from kvcluster.client import Client
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing.timers import TimerClock
@@ -54,6 +55,7 @@ class RepairLoop:
         self._services = services
         self._clock = clock
         self._ranges = registry.create_cache_of_keys(node_ports.PREFIX)
+        self._deferred = registry.create_cache_of_keys(DEFERRED_PREFIX.decode())
         self._wakeup = asyncio.Event()
         self._is_address_written = False
 
@@ -81,12 +83,14 @@ class RepairLoop:
                 try:
                     caches = [await self._cache(*name) for name in sorted(watched)]
                     await self._ranges.start()
-                    await self._repair_until_changed(recreated, [*caches, self._ranges])
+                    await self._deferred.start()
+                    await self._repair_until_changed(recreated, [*caches, self._ranges, self._deferred])
                 except (StatusError, *STORE_ERRORS) as error:
                     self._is_address_written = False
                     log.warning("repairing the initial objects and the allocations of Services: %s", error)
         finally:
             await self._ranges.stop()
+            await self._deferred.stop()
 
     async def _repair_until_changed(self, objects: Sequence[InitialObject], caches: list[WatchCache]) -> None:
         """Repairs, and returns when one of the caches has changed or a client has written an IPAddress."""
@@ -121,6 +125,8 @@ class RepairLoop:
 
     async def _repair(self, objects: Sequence[InitialObject]) -> None:
         is_written, self._is_address_written = self._is_address_written, False
+        for deferred in self._deferred.page().items:
+            await apply_deferred(self._kv, deferred.key, deferred.value, deferred.revision)
         if is_written or await self._services.needs_repair(self._ranges):  # the caches may not have the write yet
             await self._services.repair()
         await bootstrap(self._registry, self._kv, [initial for initial in objects if await self._is_missing(initial)])

@@ -10,8 +10,7 @@ from operator import attrgetter
 
 from apiserver.errors import StatusError
 from apiserver.server.registry.registry import Registry
-from apiserver.server.storage import Stored
-from kvcluster.client import Client, Compare, DeleteOp, TxnOp
+from kvcluster.client import Client
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing import unpatched
 
@@ -22,8 +21,6 @@ CHECK_S = 30.0
 
 The limit can be exceeded by the Events of this long; a check of an idle cluster is wasted work.
 """
-DELETE_BATCH_SIZE = 100
-"""Number of deletions in a transaction; etcd allows 128."""
 
 
 async def delete_oldest(registry: Registry, kv: Client, limit: int) -> None:
@@ -34,14 +31,9 @@ async def delete_oldest(registry: Registry, kv: Client, limit: int) -> None:
     for resource, cache in registry.caches():
         if resource.lifetime_s and len(cache) > limit:
             items = sorted(cache.page().items, key=attrgetter("revision"))
-            deletions = [_delete_if_unchanged(stored) for stored in items[: len(items) - limit * 9 // 10]]
-            for start in range(0, len(deletions), DELETE_BATCH_SIZE):
-                await kv.txn([], deletions[start : start + DELETE_BATCH_SIZE])
-
-
-def _delete_if_unchanged(stored: Stored) -> TxnOp:
-    """Returns a deletion that spares a newer version of the object, even if the store applies it late."""
-    return TxnOp([Compare(stored.key, "mod", "==", stored.revision)], [DeleteOp(stored.key)])
+            for stored in items[: len(items) - limit * 9 // 10]:
+                # The condition spares a newer version of the object, even if the store applies the deletion late.
+                await kv.delete_if(stored.key, mod_revision=stored.revision)
 
 
 async def enforce_limit_periodically(registry: Registry, kv: Client, limit: int) -> None:

@@ -1,6 +1,7 @@
 """The storage layer: keeps objects in etcd, and serves reads and watches from the watch cache.
 
 object_store     reads and writes the objects of one resource in the store, without a cache
+related          plans the transaction of an object with its quotas and allocations
 store_watch      one watch of the store for all resources
 watch_cache      the objects of one resource and their recent changes, in memory
 changes          one change of an object, and its event for a selector
@@ -27,7 +28,8 @@ from apiserver.server.storage.interning import clear_interned
 from apiserver.server.storage.lag import CacheLag, PastCaches
 from apiserver.server.storage.object_store import (
     ObjectStore,
-    Replacement,
+    apply_deferred,
+    put_each_if_unchanged,
     put_if_unchanged,
     read_with_retries,
 )
@@ -42,6 +44,7 @@ from apiserver.server.storage.pagination import (
     size_of,
 )
 from apiserver.server.storage.quorum import wait_for_lost_quorum, wait_for_quorum
+from apiserver.server.storage.related import DEFERRED_PREFIX, Replacement
 from apiserver.server.storage.store_watch import StoreWatch
 from apiserver.server.storage.stored import MAX_REVISION, Stored, encode_value, parse_revision
 from apiserver.server.storage.watch_cache import NEWEST, PageRequest, WatchCache

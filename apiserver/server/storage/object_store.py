@@ -15,22 +15,21 @@ Upstream: apiserver/pkg/storage/etcd3/store.go.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
-from apiserver.errors import too_large_resource_version
+from apiserver.errors import StatusError, too_large_resource_version
 from apiserver.objects.meta import check_deadline
 from apiserver.server.storage.pagination import ListPosition, Page, encode_continue, expired_list
+from apiserver.server.storage.related import DEFERRABLE, Replacement, plan_deferred, plan_write
 from apiserver.server.storage.stored import Stored
 from kvcluster.client import (
     Client,
     ClientClosedError,
-    Compare,
-    DeleteOp,
     KeyValue,
     PutIfResult,
-    PutOp,
     RangeResult,
     TxnResult,
     is_retryable,
@@ -47,8 +46,12 @@ from kvcluster.errors import (
     RequestTimeoutError,
     StoppedError,
 )
+from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.process.tasks import run_all
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import backoff_s
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -76,20 +79,6 @@ _FAILOVER_ERRORS = (
 """The errors of store clients that a failover or a restart of the store causes."""
 
 
-class Replacement(NamedTuple):
-    """A change of another key in the same transaction as the write of an object.
-
-    Attributes:
-        key: The key to change.
-        value: The new value, or None to delete the key.
-        revision: The mod_revision that the key must still have, or 0 if it must not exist. Otherwise nothing is written.
-    """
-
-    key: bytes
-    value: bytes | None
-    revision: int
-
-
 class ObjectStore:
     """The objects of one resource. Reads raise 410 Expired for a compacted revision, and 504 for a future one.
 
@@ -112,6 +101,7 @@ class ObjectStore:
         self.prefix = prefix.rstrip("/") + "/"
         self._to_json = to_json
         self._on_write = on_write
+        self._is_deferrable = self.prefix.encode() in DEFERRABLE
 
     def key(self, namespace: str, name: str) -> bytes:
         return f"{self.prefix}{namespace}/{name}".encode() if namespace else f"{self.prefix}{name}".encode()
@@ -141,16 +131,22 @@ class ObjectStore:
     ) -> Stored | None:
         """Creates an object. Returns None if the key exists, or an object in `related` has changed."""
         key = self.key(namespace, name)
-        result = await put_if_unchanged(self.kv, key, value, mod_revision=0, lease=lease, related=related)
+        result: PutIfResult | TxnResult
+        if related or self._is_deferrable:
+            result = await self._write_together([Replacement(key, value, 0), *related], lease)
+        else:
+            result = await put_if_unchanged(self.kv, key, value, mod_revision=0, lease=lease)
         return Stored(key, value, self._written(result)) if result.succeeded else None
 
     async def replace(
         self, old: Stored, value: bytes, *, lease: int = 0, related: Sequence[Replacement] = ()
     ) -> Stored | None:
         """Replaces an object. Returns None if it has changed since `old`, or an object in `related` has changed."""
-        result = await put_if_unchanged(
-            self.kv, old.key, value, mod_revision=old.revision, lease=lease, related=related
-        )
+        result: PutIfResult | TxnResult
+        if related or self._is_deferrable:
+            result = await self._write_together([Replacement(old.key, value, old.revision), *related], lease)
+        else:
+            result = await put_if_unchanged(self.kv, old.key, value, mod_revision=old.revision, lease=lease)
         return Stored(old.key, value, self._written(result)) if result.succeeded else None
 
     async def remove(self, old: Stored, *, related: Sequence[Replacement] = ()) -> Stored | None:
@@ -160,8 +156,38 @@ class ObjectStore:
         """
         # The event of the deletion may arrive before the response. The watch cache then drops the decoded forms of `old`.
         last = old.at(old.revision)
-        result = await delete_if_unchanged(self.kv, old.key, mod_revision=old.revision, related=related)
+        result: PutIfResult | TxnResult
+        if related or self._is_deferrable:
+            result = await self._write_together([Replacement(old.key, None, old.revision), *related], lease=0)
+        else:
+            result = await _write_at_most_once(partial(self.kv.delete_if, old.key, mod_revision=old.revision))
         return last.at(self._written(result)) if result.succeeded else None
+
+    async def replace_each(self, changes: Sequence[tuple[bytes, bytes, int]]) -> list[int]:
+        """Replaces many objects independently. The arguments and the result are those of `put_each_if_unchanged`."""
+        assert not self._is_deferrable
+        revisions = await put_each_if_unchanged(self.kv, changes)
+        for revision in filter(None, revisions):
+            self._on_write(revision)
+        return revisions
+
+    async def _write_together(self, changes: Sequence[Replacement], lease: int) -> TxnResult:
+        """Changes all keys, unless one of them has changed (related.py)."""
+        result = await _write_at_most_once(partial(self.kv.txn, *plan_write(changes, lease)))
+        reads = [read for read in result.results if isinstance(read, RangeResult) and read.kvs]
+        try:
+            for read in reads:
+                (deferred,) = read.kvs
+                applied = await apply_deferred(self.kv, deferred.key, deferred.value, deferred.mod_revision)
+                if result.succeeded and applied.succeeded:
+                    self._on_write(applied.revision)
+        except STORE_ERRORS as error:
+            if not result.succeeded:
+                raise
+            log.warning(
+                "a change that belongs to the write of %s is left to the repair: %s", changes[0].key.decode(), error
+            )
+        return result
 
     def _written(self, result: PutIfResult | TxnResult) -> int:
         self._on_write(result.revision)
@@ -254,33 +280,32 @@ class ObjectStore:
 
 
 def put_if_unchanged(
-    kv: Client, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0, related: Sequence[Replacement] = ()
-) -> Awaitable[PutIfResult | TxnResult]:
-    """Puts a key if it still has `mod_revision`, together with `related`. See `_write_at_most_once` for errors."""
-    if related:
-        return _write_with_related(kv, PutOp(key, value, lease), mod_revision, related)
+    kv: Client, key: bytes, value: bytes, *, mod_revision: int, lease: int = 0
+) -> Awaitable[PutIfResult]:
+    """Puts a key if it still has `mod_revision`. See `_write_at_most_once` for errors."""
     return _write_at_most_once(partial(kv.put_if, key, value, mod_revision=mod_revision, lease=lease))
 
 
-def delete_if_unchanged(
-    kv: Client, key: bytes, *, mod_revision: int, related: Sequence[Replacement] = ()
-) -> Awaitable[PutIfResult | TxnResult]:
-    """Deletes a key if it still has `mod_revision`, together with `related`. See `_write_at_most_once` for errors."""
-    if related:
-        return _write_with_related(kv, DeleteOp(key), mod_revision, related)
-    return _write_at_most_once(partial(kv.delete_if, key, mod_revision=mod_revision))
+async def put_each_if_unchanged(kv: Client, puts: Sequence[tuple[bytes, bytes, int]]) -> list[int]:
+    """Sends a transaction for each (key, value, mod_revision), without waiting for one before it sends the next.
+
+    Returns the revision of each put, or 0 if its key had changed. After an error of the store, any of them may be applied.
+    """
+    put_each_if = getattr(kv, "put_each_if", None)  # an in-process store needs no task for each
+    revisions: list[int] | None = None if put_each_if is None else await put_each_if(puts)
+    if revisions is not None:
+        return revisions
+
+    async def put(key: bytes, value: bytes, mod_revision: int) -> int:
+        result = await put_if_unchanged(kv, key, value, mod_revision=mod_revision)
+        return result.revision if result.succeeded else 0
+
+    return await run_all(*(put(*arguments) for arguments in puts), expected=(StatusError,))
 
 
-def _write_with_related(
-    kv: Client, operation: PutOp | DeleteOp, mod_revision: int, related: Sequence[Replacement]
-) -> Awaitable[TxnResult]:
-    """Changes all keys in one transaction, unless one of them has changed."""
-    conditions = [Compare(operation.key, "mod", "==", mod_revision)]
-    operations = [operation]
-    for key, value, revision in related:
-        conditions.append(Compare(key, "mod", "==", revision))
-        operations.append(DeleteOp(key) if value is None else PutOp(key, value))
-    return _write_at_most_once(partial(kv.txn, conditions, operations))
+def apply_deferred(kv: Client, deferred_key: bytes, value: bytes, revision: int) -> Awaitable[TxnResult]:
+    """Applies a deferred change, unless another writer has (related.py). Raises store errors."""
+    return kv.txn(*plan_deferred(deferred_key, value, revision))
 
 
 async def _write_at_most_once(write: Callable[[], Awaitable[T]]) -> T:

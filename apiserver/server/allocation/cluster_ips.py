@@ -140,7 +140,20 @@ class ClusterIpAllocator:
 
     async def _is_allocated(self, ip: str) -> bool:
         store = self._store()
-        return await store.find_revision(store.key("", ip)) != 0
+        key = store.key("", ip)
+        if not await store.find_revision(key):
+            return False  # a deferred allocation makes the transaction fail
+        await store.settle("", ip)  # its release may be deferred
+        return await store.find_revision(key) != 0
+
+    async def _find_allocated(self, ip: str) -> Stored | None:
+        """Returns the IPAddress of a stored Service, even if its creation is still deferred."""
+        store = self._store()
+        stored = await store.find("", ip)
+        if stored is not None:
+            return stored
+        await store.settle("", ip)
+        return await store.find("", ip)
 
     async def plan_changes(
         self, service: tuple[str, str], added: Iterable[str], removed: Iterable[str]
@@ -157,7 +170,7 @@ class ClusterIpAllocator:
             key, value = self.encode_address(service, ip)
             changes.append(Replacement(key, value, 0))
         for ip in removed:
-            stored = await self._store().find("", str(parse_legacy_ip(ip)) if ip_version(ip) else ip)
+            stored = await self._find_allocated(str(parse_legacy_ip(ip)) if ip_version(ip) else ip)
             if stored is None or stored.obj["metadata"].get("finalizers"):
                 continue
             if _parent_service(stored.obj) in (service, None):

@@ -20,7 +20,7 @@ from apiserver.objects.meta import Object, ResultCache, deep_copy, format_time
 from apiserver.server.allocation import ServiceAllocator
 from apiserver.server.assembly.initial_objects import InitialObject
 from apiserver.server.registry import Registry, Write, WriteOptions, fill_system_fields, track_create
-from apiserver.server.storage import encode_value, put_each_if_unchanged, read_with_retries
+from apiserver.server.storage import ObjectStore, Replacement, encode_value, put_each_if_unchanged, read_with_retries
 from kvcluster.client import Client
 
 BATCH_SIZE = 100
@@ -36,7 +36,7 @@ async def bootstrap(
     """Creates or updates initial objects. Returns whether none of them existed.
 
     The Service default/kubernetes is created last, and like any other Service, because it needs a cluster IP. In a new
-    cluster it is stored with the other objects: then pass the allocator, which has no addresses yet, as `unused`.
+    cluster it is stored directly, with its IPAddress: then pass the allocator, which has no addresses yet, as `unused`.
 
     Raises StatusError, and propagates store errors.
     """
@@ -45,7 +45,7 @@ async def bootstrap(
     existing = await _find_existing(kv, keys)
     is_new = existing.isdisjoint(keys)  # otherwise, a stored ServiceCIDR may have another range
     now = format_time(registry.clock.now_s())
-    missing, services = [], []
+    missing, services, first_services = [], [], []
     for (resource, initial), key in zip(wanted, keys, strict=True):
         if key in existing:
             await _update(registry, resource, initial)
@@ -55,11 +55,15 @@ async def bootstrap(
             value = _encode(resource, initial.obj, registry.new_uid(resource, *_namespace_and_name(initial.obj)), now)
             if resource.plural == "services" and unused is not None:
                 service = orjson.loads(value)
-                missing.append((*unused.assign_first(service), 0))
-                value = encode_value(service)
-            missing.append((key, value, 0))
+                address = Replacement(*unused.assign_first(service), revision=0)
+                first_services.append((resource, service, address))
+            else:
+                missing.append((key, value, 0))
     for start in range(0, len(missing), BATCH_SIZE):
         await put_each_if_unchanged(kv, missing[start : start + BATCH_SIZE])
+    for resource, service, address in first_services:
+        store = ObjectStore(kv, resource.storage_prefix)  # unlike that of the registry, it records no author
+        await store.create(*_namespace_and_name(service), encode_value(service), related=[address])
     for resource, service in services:
         try:
             await registry.create(resource, service["metadata"]["namespace"], service)

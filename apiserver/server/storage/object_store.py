@@ -23,7 +23,7 @@ from typing import TypeVar
 from apiserver.errors import StatusError, too_large_resource_version
 from apiserver.objects.meta import check_deadline
 from apiserver.server.storage.pagination import ListPosition, Page, encode_continue, expired_list
-from apiserver.server.storage.related import DEFERRABLE, Replacement, plan_deferred, plan_write
+from apiserver.server.storage.related import DEFERRABLE, DEFERRED_PREFIX, Replacement, plan_deferred, plan_write
 from apiserver.server.storage.stored import Stored
 from kvcluster.client import (
     Client,
@@ -120,6 +120,13 @@ class ObjectStore:
         """Returns the revision of a key's last change, even if its value cannot be read; 0 if there is no such key."""
         response = await read_with_retries(lambda: self.kv.get(key))
         return 0 if response.kv is None else response.kv.mod_revision
+
+    async def settle(self, namespace: str, name: str) -> None:
+        """Applies the deferred change of an object, if it has one, so that reads see it (related.py)."""
+        deferred_key = DEFERRED_PREFIX + self.key(namespace, name)
+        deferred = (await read_with_retries(lambda: self.kv.get(deferred_key))).kv
+        if deferred is not None:
+            await apply_deferred(self.kv, deferred.key, deferred.value, deferred.mod_revision)
 
     def read(self, kv: KeyValue) -> Stored | None:
         """Returns the object stored under a key, or None if its value cannot be read."""

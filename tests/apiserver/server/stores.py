@@ -55,7 +55,7 @@ class Setup(NamedTuple):
 
 
 @asynccontextmanager
-async def run_servers(members: int = 1) -> AsyncIterator[Setup]:
+async def run_servers(members: int = 1, config: ApiServerConfig | None = None) -> AsyncIterator[Setup]:
     async with AsyncExitStack() as stack:
         directory = stack.enter_context(tempfile.TemporaryDirectory())
         etcd = AsyncCluster(members=members, seed=0, fast_elections=False, intercept_requests=True)
@@ -66,6 +66,7 @@ async def run_servers(members: int = 1) -> AsyncIterator[Setup]:
         for endpoints in ([urls[own_member]], urls):
             kv = await connect_to_store(endpoints)
             stack.push_async_callback(kv.close)
-            server = await stack.enter_async_context(running(ApiServer(ApiServerConfig(), kv, _VirtualLoopClock())))
+            server = ApiServer(config or ApiServerConfig(), kv, _VirtualLoopClock())
+            await stack.enter_async_context(running(server))
             clients.append(Client(server.in_process_transport()))
         yield Setup(etcd, clients[0], clients[1], own_member)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from collections.abc import Awaitable
 from typing import Any
 
 import pytest
@@ -15,6 +16,8 @@ from kvcluster.errors import RequestTimeoutError
 from tests.apiserver.server.stores import Setup, run_servers, virtual_time
 from tests.builders import service
 
+DUAL_STACK = ApiServerConfig(service_networks=("10.96.0.0/16", "fd00:10:96::/112"))
+ADDRESSES = ["10.96.0.50", "fd00:10:96::50"]
 LIMITS = {"first": "9", "second": "2", "third": "9"}
 
 
@@ -24,8 +27,7 @@ def build_quota(name: str) -> dict[str, Any]:
 
 
 def test_each_object_of_a_resource_has_its_own_version():
-    server = ApiServerConfig(service_networks=("10.96.0.0/16", "fd00:10:96::/112"))
-    with LocalCluster(nodes=12, time="manual", server=server) as kube:  # so that two nodes renew in the same second
+    with LocalCluster(nodes=12, time="manual", server=DUAL_STACK) as kube:  # so that two nodes renew in the same second
         for name in LIMITS:
             kube.apply(build_quota(name))
         kube.advance(11)
@@ -96,3 +98,39 @@ async def test_the_repair_applies_deferred_changes_even_if_it_fails_at_first(fai
         ):
             await asyncio.sleep(50)
         assert await read_usage(setup) == [1, 1, 1]
+
+
+async def create_service(client: Client) -> None:
+    web = service("web", ipFamilyPolicy="RequireDualStack", clusterIP=ADDRESSES[0], clusterIPs=ADDRESSES)
+    await client.create("services", web, "default")
+
+
+async def lose_response(setup: Setup, write: Awaitable[object]) -> None:
+    await asyncio.sleep(100)  # the repair loops are idle
+    async with await setup.etcd.lose_response(method="Txn", prefix="/registry/services/specs/", times=1):
+        with pytest.raises(StatusError):
+            await write
+
+
+@virtual_time
+async def test_an_address_is_free_although_its_release_is_deferred():
+    async with run_servers(config=DUAL_STACK) as setup:
+        await create_service(setup.client)
+        await lose_response(setup, setup.client.delete("services", "web", "default"))
+        await create_service(setup.other_client)
+
+
+@virtual_time
+async def test_a_deletion_releases_an_address_whose_allocation_is_deferred():
+    async with run_servers(config=DUAL_STACK) as setup:
+        await lose_response(setup, create_service(setup.client))
+        await setup.other_client.delete("services", "web", "default")
+        await create_service(setup.other_client)
+
+
+def test_the_first_service_is_stored_together_with_its_address():
+    """Otherwise, after a crash between the two, the next server would find the address taken and start without the Service."""
+    with LocalCluster(nodes=0) as kube:
+        (first,) = kube.list("services")
+        (address,) = kube.list("ipaddresses")
+        assert address["metadata"]["resourceVersion"] == first["metadata"]["resourceVersion"]

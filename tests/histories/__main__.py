@@ -14,7 +14,9 @@ from pathlib import Path
 
 from tests.histories.failovers import run_failovers
 from tests.histories.processes import CHECKOUT, Binaries, run_processes
+from tests.histories.reads.run import ReadReport, run_control_plane, run_reads
 from tests.histories.run import Report, run_faults
+from tests.kvcluster.failover.virtual import in_virtual_time
 
 log = partial(print, flush=True)
 
@@ -24,8 +26,9 @@ def _absolute(path: str) -> Path:
 
 
 def build_parser() -> argparse.ArgumentParser:
-    common = argparse.ArgumentParser(add_help=False)
-    common.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="default: a random one")
+    seeded = argparse.ArgumentParser(add_help=False)
+    seeded.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="default: a random one")
+    common = argparse.ArgumentParser(add_help=False, parents=[seeded])
     common.add_argument("--checkout", type=_absolute, default=CHECKOUT, help="test the code of another checkout")
     parser = argparse.ArgumentParser(prog="python -m tests.histories", description=__doc__)
     scenarios = parser.add_subparsers(dest="scenario", required=True)
@@ -41,10 +44,16 @@ def build_parser() -> argparse.ArgumentParser:
     failovers = scenarios.add_parser("failovers", parents=[common], help="kill the leader of `apiserver up`")
     failovers.add_argument("--kills", type=int, default=10, help="default: 10")
     failovers.add_argument("--processes", action="store_true", help="pass --processes to `apiserver up`")
+
+    reads = scenarios.add_parser("reads", parents=[seeded], help="check lists, watches and authorizers under faults")
+    reads.add_argument("--changes", type=int, default=20_000, help="number of changes to watch (default: 20000)")
     return parser
 
 
-async def run(arguments: argparse.Namespace) -> Report:
+async def run(arguments: argparse.Namespace) -> Report | ReadReport:
+    if arguments.scenario == "reads":
+        async with run_control_plane(arguments.seed) as plane:
+            return await run_reads(plane, arguments.changes, arguments.seed, log)
     if arguments.scenario == "failovers":
         flags = ["--processes"] if arguments.processes else []
         return await run_failovers(Binaries(arguments.checkout), flags, arguments.kills, arguments.seed, log)
@@ -57,7 +66,7 @@ def main() -> int:
     arguments = build_parser().parse_args()
     log(f"seed {arguments.seed}")
     try:
-        report = asyncio.run(run(arguments))
+        report = in_virtual_time(run(arguments)) if arguments.scenario == "reads" else asyncio.run(run(arguments))
     except KeyboardInterrupt:
         return 130
     log(report)

@@ -11,14 +11,16 @@ import tempfile
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from apiserver import ApiServerConfig
 from apiserver.client import Client, LoopClock, ServerUnreachableError, Transport
 from apiserver.controllers import ControllerManager
 from apiserver.server import ApiServer, connect_to_store
+from apiserver.server.fault_injection import ApiFaultInjector, ApiFaults
 from kvcluster import AsyncCluster
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing.virtual_clock import VirtualClock
 from tests.histories.faults import ControlPlane
 from tests.histories.proxy import Proxy
 from tests.histories.run import REPAIR_S
@@ -35,6 +37,9 @@ CONTROLLERS = (
 BEAT_S = 1.0
 """Requests cost CPU time and waiting does not. At this rate, one round of all faults has about 700 requests."""
 START_TIME_S = 1_700_000_000.0
+IDLE_S = 1e-6
+"""In virtual time, even this wait ends only when the event loop is idle."""
+CONFIG = ApiServerConfig(compaction_interval_s=0)
 
 
 class LoopTimeClock(LoopClock):
@@ -45,6 +50,24 @@ class LoopTimeClock(LoopClock):
 
     def now_s(self) -> float:
         return START_TIME_S + self.monotonic_s()
+
+
+class _AdvancingClock(VirtualClock):
+    """A cluster's clock that follows the running event loop, instead of a loop of its own."""
+
+    def __init__(self) -> None:
+        super().__init__("real", START_TIME_S)
+
+    @property
+    def loop(self) -> Any:
+        return asyncio.get_running_loop()
+
+    async def advance(self, seconds: float = 0, **units: float) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            advancing = tasks.create_task(super().advance(seconds, **units))
+            while not advancing.done():
+                await asyncio.sleep(IDLE_S)
+                self._on_idle()
 
 
 class _Member:
@@ -65,69 +88,91 @@ class _Member:
         await self._etcd.resume(self._number)
 
 
-class _Server:
+class _Instance(NamedTuple):
+    api: ApiServer
+    faults: ApiFaults
+    transport: Transport
+
+
+class Server:
     """An API server that can be replaced by a new one, and the transport to whichever is running."""
 
-    def __init__(self, store_urls: Sequence[str], proxy: Proxy) -> None:
+    def __init__(self, config: ApiServerConfig, store_urls: Sequence[str], proxy: Proxy, clock: VirtualClock) -> None:
+        self.clock = clock
+        self._config = config
         self._store_urls = store_urls
-        self._proxy = proxy
+        self.proxy = proxy
         self._running = AsyncExitStack()
-        self._transport: Transport | None = None
+        self._instance: _Instance | None = None
+
+    @property
+    def api(self) -> ApiServer:
+        """The running server. Raises ServerUnreachableError while it is down."""
+        return self._connect().api
+
+    @property
+    def faults(self) -> ApiFaults:
+        """What `kube.outage` and `kube.lag` call. Raises ServerUnreachableError while the server is down."""
+        return self._connect().faults
 
     async def start(self) -> None:
         store = await connect_to_store(self._store_urls)
-        server = ApiServer(ApiServerConfig(compaction_interval_s=0), store, LoopTimeClock())
+        server = ApiServer(self._config, store, self.clock)
         # The store's client is closed first, so that a killed server cannot release what it has allocated.
         self._running.push_async_callback(server.stop)
         self._running.push_async_callback(store.close)
         await server.start()
-        self._transport = server.in_process_transport()
+        faults = ApiFaultInjector(server, self.clock).faults
+        self._instance = _Instance(server, faults, server.in_process_transport())
 
     async def kill(self) -> None:
-        self._transport = None
+        self._instance = None
         await self._running.aclose()
 
     async def pause(self) -> None:
         """Holds the server's traffic with the store. To the store and to other servers, that is a frozen process."""
-        self._proxy.passes.clear()
+        self.proxy.passes.clear()
 
     async def resume(self) -> None:
-        self._proxy.passes.set()
+        self.proxy.passes.set()
 
-    def _connect(self) -> Transport:
-        if self._transport is None:
+    def _connect(self) -> _Instance:
+        if self._instance is None:
             raise ServerUnreachableError("the API server is down")
-        return self._transport
+        return self._instance
 
     async def request(self, method: str, path: str, **options: Any) -> Any:
-        return await self._connect().request(method, path, **options)
+        return await self._connect().transport.request(method, path, **options)
 
     async def stream(self, method: str, path: str, **options: Any) -> Any:
-        return await self._connect().stream(method, path, **options)
+        return await self._connect().transport.stream(method, path, **options)
 
     async def close(self) -> None:
         """Does nothing: the transport has no connection."""
 
 
 @asynccontextmanager
-async def run_in_process(server_count: int, seed: int) -> AsyncIterator[ControlPlane]:
+async def run_in_process(
+    server_count: int, seed: int, config: ApiServerConfig = CONFIG, controllers: Sequence[str] = CONTROLLERS
+) -> AsyncIterator[ControlPlane]:
     async with AsyncExitStack() as stack:
         directory = stack.enter_context(tempfile.TemporaryDirectory())
         etcd = await stack.enter_async_context(AsyncCluster(members=3, seed=seed, fast_elections=False))
         store_urls = [await etcd.listen(number, path=f"{directory}/m{number}") for number in range(3)]
 
+        clock = _AdvancingClock()
         servers, proxies = [], []
         for number in range(server_count):
             proxy = Proxy(Random(f"{seed}-{number}"))
             stack.push_async_callback(proxy.close)
-            server = _Server(await proxy.forward(store_urls, number), proxy)
+            server = Server(config, await proxy.forward(store_urls, number), proxy, clock)
             stack.push_async_callback(server.kill)
             await server.start()
             servers.append(server)
             proxies.append(proxy)
 
-        clock = LoopTimeClock()
-        manager = ControllerManager(Client(servers[0], clock=clock), clock, CONTROLLERS)
-        stack.push_async_callback(cancel_tasks, [asyncio.create_task(manager.run())])
+        if controllers:
+            manager = ControllerManager(Client(servers[0], clock=clock), clock, controllers)
+            stack.push_async_callback(cancel_tasks, [asyncio.create_task(manager.run())])
         members = [_Member(etcd, number) for number in range(3)]
         yield ControlPlane(members, store_urls, servers, servers, proxies, BEAT_S, REPAIR_S)

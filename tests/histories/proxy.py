@@ -83,6 +83,10 @@ class Proxy:
     async def close(self) -> None:
         for server in self._servers:
             server.close()
+        await self.disconnect()
+
+    async def disconnect(self) -> None:
+        """Breaks all connections, and loses the data that waits in them."""
         await cancel_tasks([*self._links, *self._late_writes])
 
     def _accept(self, connect: _Connect, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

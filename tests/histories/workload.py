@@ -28,6 +28,7 @@ CLUSTER_IPS = tuple(f"10.96.0.{number}" for number in range(21, 27))
 """The addresses that clients ask for. Like NODE_PORTS, they are few more than the Services."""
 SELECTOR = {"app": "web"}
 
+USER_AGENT = "histories"
 CLIENTS = 8
 VERB_WEIGHTS = {Verb.GET: 2, Verb.CREATE: 3, Verb.UPDATE: 4, Verb.PATCH: 2, Verb.DELETE: 2}
 METHODS = {Verb.GET: "GET", Verb.CREATE: "POST", Verb.UPDATE: "PUT", Verb.PATCH: "PATCH", Verb.DELETE: "DELETE"}
@@ -42,9 +43,10 @@ MAX_DEPLOYMENT_BEATS = 20
 async def send(transport: Transport, verb: Verb, path: str, body: Object | None = None) -> tuple[int, Object]:
     """Sends a request once. Returns the status, which may be NO_RESPONSE, and the object or the Status."""
     media_type = "application/merge-patch+json" if verb is Verb.PATCH else "application/json"
+    headers = [("Content-Type", media_type), ("User-Agent", USER_AGENT)]
     data = b"" if body is None else json.dumps(body).encode()
     try:
-        response = await transport.request(METHODS[verb], path, headers=[("Content-Type", media_type)], body=data)
+        response = await transport.request(METHODS[verb], path, headers=headers, body=data)
     except ServerUnreachableError as error:
         return NO_RESPONSE, {"message": str(error)}
     if not response.body.startswith(b"{"):

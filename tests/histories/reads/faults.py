@@ -117,7 +117,7 @@ async def _wait_for_expiry(server: Server, revision: int) -> None:
 
 async def _wait_for_status(server: Server, status: HTTPStatus, **query: str) -> None:
     while True:
-        response = await server.request("GET", CONFIG_MAPS.path(), query=query.items())
+        response = await server.request("GET", CONFIG_MAPS.path(), query=list(query.items()))
         if response.status == status:
             return
         await asyncio.sleep(POLL_S)

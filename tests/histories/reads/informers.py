@@ -136,9 +136,10 @@ class Informer:
             case ListKind.EXACT:
                 query.update(resourceVersion=str(session.required), resourceVersionMatch="Exact")
 
-        server, revisions = session.server, []
+        server = session.server
+        revisions: list[int] = []
         while True:
-            response = await self._transports[server].request("GET", path, query=query.items())
+            response = await self._transports[server].request("GET", path, query=list(query.items()))
             if response.status == HTTPStatus.GONE and session.kind is not ListKind.EXACT and not revisions:
                 self.violations.append(Violation(Problem.EXPIRED_LIST, (session, response.body)))
             if response.status != HTTPStatus.OK:
@@ -165,7 +166,7 @@ class Informer:
             watch = Watch(server, 0)
             query.update(sendInitialEvents="true", resourceVersionMatch="NotOlderThan")
 
-        stream = await self._transports[server].stream("GET", path, query=query.items())
+        stream = await self._transports[server].stream("GET", path, query=list(query.items()))
         try:
             if stream.status != HTTPStatus.OK:
                 return

@@ -77,7 +77,7 @@ class DefectiveTransport:
         newest = json.loads((await self._transport.request(method, path, **options)).body)["metadata"]
         revision = int(newest["resourceVersion"]) - self._defect.list_age
         query = {"resourceVersion": str(revision), "resourceVersionMatch": "Exact"}
-        response = await self._transport.request(method, path, query=query.items())
+        response = await self._transport.request(method, path, query=list(query.items()))
         if self._defect.hides_age:
             return response._replace(body=json.dumps({**json.loads(response.body), "metadata": newest}).encode())
         return response

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
@@ -95,7 +95,7 @@ class Writers:
 
     async def _keep_writing(self, server: Server) -> None:
         # A change of the CRD is rare, because it ends all watches of the custom resource.
-        writes = [
+        writes: list[Callable[[Server], Awaitable[None]]] = [
             *[partial(self._write_object, CONFIG_MAPS)] * 12,
             *[partial(self._write_object, EVENTS)] * 7,
             *[partial(self._write_object, THINGS)] * 10,

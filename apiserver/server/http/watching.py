@@ -28,13 +28,13 @@ from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from http import HTTPStatus
 
-from apiserver.errors import ServerUnreachableError, StatusError, expired_watch
+from apiserver.errors import ServerUnreachableError, StatusError, expired, expired_watch
 from apiserver.features import current_features, using_features
 from apiserver.objects.kinds.resource import Resource
 from apiserver.server.http.cold_caches import has_cache
 from apiserver.server.http.media import OBJECT, PARTIAL, PARTIAL_LIST, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, requested_revision
-from apiserver.server.http.requests import Request, is_builtin_component
+from apiserver.server.http.requests import Request, is_builtin_component, is_from_client
 from apiserver.server.http.responses import BodyStream, Response, StreamSink
 from apiserver.server.http.watch_events import build_renderer, encode_bookmark, encode_error
 from apiserver.server.http.watch_timers import WatchTimer, choose_timeout_s
@@ -370,6 +370,14 @@ async def open_watch(
         revision = cache.revision if request.lag is None else request.lag.revision
     elif not has_cache(resource) and await registry.has_expired(resource, revision):
         return Response(200, headers, encode_error(expired_watch(), format), is_upgradable=True)
+    elif revision < cache.oldest_for_clients and is_from_client(request):
+        # A lagging cache lists at its own revision, so it must accept the watch that follows such a list.
+        oldest = (
+            cache.oldest_for_clients if request.lag is None else min(cache.oldest_for_clients, request.lag.revision)
+        )
+        if revision < oldest:
+            too_old = expired(f"too old resource version: {revision} ({oldest})")
+            return Response(200, headers, encode_error(too_old, format), is_upgradable=True)
 
     if request.lag is not None:
         cache = request.lag.choose_watched(resource, cache, revision)

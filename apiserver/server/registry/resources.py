@@ -181,7 +181,7 @@ class ServedResources:
             cache.evict_changes(revision)
 
     def forget_history(self) -> None:
-        """Lets no watch resume from before now, as when kube-apiserver fills its watch caches again."""
+        """Lets no client resume a watch from before now, as when kube-apiserver fills its watch caches again."""
         for prefix, resource in self._stored.items():
             if resource.lifetime_s:
                 # Upstream watches Events in the store, so they keep their history, from the initial list on.

@@ -266,14 +266,22 @@ class WatchCache:
         """
         self.watches.terminate_all()
         self.indexes.clear()  # the selectable fields and their defaults may have changed
-        self.forget_history()
+        self.evict_changes(self.revision)
+        self._oldest = self.revision
         for stored in self._objects.values():
             stored.drop_views()
 
     def forget_history(self) -> None:
-        """Lets no watch start before now, like a cache that has just listed. Open watches continue."""
-        self.evict_changes(self.revision)
-        self._oldest = self.revision
+        """Lets no client resume a watch from before now, like a cache that has just listed. Open watches continue.
+
+        The changes stay for the cluster's own clients: the dashboard still shows what led to an outage.
+        """
+        self._listed_revision = self.revision
+
+    @property
+    def oldest_for_clients(self) -> int:
+        """The oldest revision from which a client can resume a watch."""
+        return max(self._oldest, self._listed_revision)
 
     def _clear(self) -> None:
         for stored in self._objects.values():

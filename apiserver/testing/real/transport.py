@@ -162,7 +162,8 @@ class ScopedTransport(KubeconfigTransport):
         self._admin = Client(KubeconfigTransport(admin_kubeconfig), user_agent=USER_AGENT)
         self._scope = scope
         self._run = scope.run
-        self._writes = Tasks(on_failure=lambda error: None, expected=(Exception,))  # `request` raises the error
+        # `request` raises the error. That of `pytest.skip` is no Exception.
+        self._writes = Tasks(on_failure=lambda error: None, expected=(BaseException,))
 
     async def request(
         self, method: str, path: str, *, query: Pairs = (), headers: Pairs = (), body: bytes = b""

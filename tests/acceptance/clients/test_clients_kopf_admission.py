@@ -33,6 +33,7 @@ def operator(kube, tmp_path, monkeypatch, caplog) -> Iterator[None]:
     assert runner.exit_code == 0, runner.output
 
 
+@pytest.mark.logs_errors("secrets go into Secrets")
 def test_an_operator_changes_and_rejects_objects(kube, operator):
     kube.apply(config_map("a", colour="red"))
     assert kube.get("configmap/a")["metadata"]["labels"] == {"checked-by": "kopf"}

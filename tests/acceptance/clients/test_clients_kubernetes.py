@@ -120,6 +120,7 @@ def test_a_watch_reports_a_pod_until_it_runs(core):
     assert seen[-1] == ("MODIFIED", "Running")
 
 
+@pytest.mark.logs_errors("error in watch loop; reconnecting")
 async def test_an_informer_continues_after_a_restart(server):
     added: queue.Queue[str] = queue.Queue()
     with kubernetes.client.ApiClient(kubernetes.client.Configuration(host=server.url)) as api:

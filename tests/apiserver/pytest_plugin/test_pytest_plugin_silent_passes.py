@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
+
 from tests.apiserver.pytest_plugin.runs import run_pytest
 
 CALLBACKS = """
@@ -115,6 +117,7 @@ def list_tests(report: str, outcome: str) -> set[str]:
     return set(re.findall(rf"^{outcome} \S*::(\w+(?:\[.*?\])?)", report, re.MULTILINE))
 
 
+@pytest.mark.logs_errors("test_suite.py")
 def test_a_failed_check_in_any_callback_fails_its_test_and_no_other(tmp_path: Path):
     report = run_pytest(tmp_path, CALLBACKS, "-rA", "--tb=native", "--show-capture=no")
     passed, failed = list_tests(report, "PASSED"), list_tests(report, "FAILED")

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from http import HTTPStatus
+from typing import TypeGuard
 
 from apiserver.errors import StatusError
 from apiserver.server.http import PROTOBUF, BodyStream, Request, Response, ResponseFormat, StreamSink, encode_error
@@ -22,6 +24,11 @@ PAUSE_BYTES = 1024 * 1024
 """With this much held back, the source of a log or an exec has to wait, as it would for a full TCP window.
 
 Such a stream cannot be resumed, so what is released at once must stay well below WATCH_BUFFER_BYTES.
+"""
+BATCH_BYTES = 64 * 1024
+"""Events that are released together are joined up to this size, so that HTTP/1 cuts them into chunks like any backlog.
+
+It is far below WATCH_BUFFER_BYTES, which is checked only between batches.
 """
 
 
@@ -120,7 +127,7 @@ class DelayingSink:
         self._count = count
         self._held: deque[EncodedLines | None] = deque()  # None stands for the end of the stream
         self._bytes = 0
-        self._timers: deque[TimerHandle] = deque()
+        self._timers: deque[tuple[float, TimerHandle]] = deque()  # with their due times
         self._has_room = asyncio.Event()
         self._has_room.set()
 
@@ -155,15 +162,32 @@ class DelayingSink:
             # Bookmarks never stop coming, so a virtual clock must not skip ahead to them.
             is_bookmark = lines is not None and not lines.count
             clock = self._clock.routine if is_bookmark else self._clock
-            self._timers.append(clock.call_later(self._delay_s, self._release_first))
+            due_s = self._clock.monotonic_s() + self._delay_s
+            self._timers.append((due_s, clock.call_later(self._delay_s, self._release_due, due_s)))
 
-    def _release_first(self) -> None:
-        if self._timers:  # timers with equal times run in any order, so `drop` may have missed this one
-            self._timers.popleft()
-            self._deliver_next()
+    def _release_due(self, due_s: float) -> None:
+        now_s = max(due_s, self._clock.monotonic_s())  # a timer may run slightly early
+        while self._timers and self._timers[0][0] <= now_s:
+            _, timer = self._timers.popleft()
+            timer.cancel()
+        while self._has_due():
+            self._pass_on(self._take_batch())
 
-    def _deliver_next(self) -> None:
-        lines = self._held.popleft()
+    def _has_due(self) -> bool:
+        return len(self._held) > len(self._timers)
+
+    def _take_batch(self) -> EncodedLines | None:
+        """Removes the oldest entry, and joins it with the watch events that follow it and are due."""
+        batch = self._held.popleft()
+        while self._has_due():
+            lines = self._held[0]
+            if not (_is_joinable(batch) and _is_joinable(lines)) or len(batch.data) + len(lines.data) > BATCH_BYTES:
+                break
+            self._held.popleft()
+            batch = EncodedLines(lines.revision, batch.data + lines.data, batch.count + lines.count)
+        return batch
+
+    def _pass_on(self, lines: EncodedLines | None) -> None:
         if lines is None:
             self._sink.finish()
             return
@@ -184,18 +208,21 @@ class DelayingSink:
 
     def release(self) -> None:
         """Flushes all delayed events."""
-        while self._held:
-            self._deliver_next()
-        self.drop()
+        self._release_due(math.inf)
 
     def drop(self) -> None:
         """Drops the delayed events."""
-        for timer in self._timers:
+        for _, timer in self._timers:
             timer.cancel()
         self._timers.clear()
         self._held.clear()
         self._bytes = 0
         self._has_room.set()
+
+
+def _is_joinable(lines: EncodedLines | None) -> TypeGuard[EncodedLines]:
+    """Returns whether these are encoded changes, as opposed to a bookmark, an error or the bytes of another stream."""
+    return lines is not None and lines.revision > 0 and lines.count > 0 and not (lines.shared or lines.is_fragment)
 
 
 class LaggingSink(DelayingSink):

@@ -120,3 +120,17 @@ def test_only_a_watch_of_events_has_no_bookmarks_and_expires(kube: LocalCluster,
 
 def test_a_watch_from_a_future_version_has_no_bookmarks(kube: LocalCluster):
     assert parse_the_stream(watch(kube, "1000000000", "/api/v1/secrets")) == []
+
+
+@pytest.mark.parametrize("is_held", [False, True])
+def test_a_backlog_that_a_fault_releases_is_cut_into_chunks(kube: LocalCluster, is_held: bool):
+    version = record_event(kube, "first")
+    response = urlopen(f"{kube.url}{EVENTS}?watch=1&timeoutSeconds=240&resourceVersion={version}", timeout=WAIT_S)
+    with kube.hold_events() if is_held else kube.delay_watches(100):
+        for number in range(10):
+            record_event(kube, f"e{number}")
+        kube.settle()
+    kube.advance(240)
+    chunks = read_chunks(response)
+    assert len(chunks[0]) == 2048
+    assert len(b"".join(chunks).splitlines()) == 10

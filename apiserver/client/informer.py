@@ -28,7 +28,7 @@ from apiserver.client.resources import resource_name
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.failed_checks import report_bug, report_failed_check, sync_callback_errors
 from kvcluster.support.process.tasks import FirstFailure, Tasks
-from kvcluster.support.process.user_code import is_raised_by_own_code
+from kvcluster.support.process.user_code import is_called_by_user, is_raised_by_own_code, running_user_code
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
 log = logging.getLogger(__name__)
@@ -47,6 +47,16 @@ def index_by_namespace(obj: Object) -> Iterable[str]:
 def index_by_owner(obj: Object) -> Iterable[str]:
     """Returns the UIDs of all owners."""
     return [reference["uid"] for reference in obj["metadata"].get("ownerReferences") or ()]
+
+
+def _call_user_index(function: IndexFunction, obj: Object) -> Iterable[str]:
+    with running_user_code():
+        return dict.fromkeys(function(obj))  # an unhashable value is the user's mistake, too
+
+
+def _call_user_handler(handler: Callable[..., object], *objects: Object) -> None:
+    with running_user_code():
+        handler(*objects)
 
 
 class Indexer:
@@ -98,6 +108,8 @@ class Indexer:
         check_callback("function", function, ["obj"], may_yield=True)
         if name in self._functions:
             return
+        if is_called_by_user():
+            function = partial(_call_user_index, function)
         self._functions[name] = function
         self._indices[name] = {}
         for key, obj in self._objects.items():
@@ -250,6 +262,11 @@ class Informer:
             changed = on_change
             on_add = on_add or changed
             on_update = on_update or (lambda old, new: changed(new))
+        if is_called_by_user():  # the traceback of a handler such as `queue.add` has no frame of the user
+            on_add, on_update, on_delete = (
+                None if handler is None else partial(_call_user_handler, handler)
+                for handler in (on_add, on_update, on_delete)
+            )
         if on_update is not None:
             self._on_update.append(on_update)
         if on_delete is not None:

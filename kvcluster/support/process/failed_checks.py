@@ -13,7 +13,7 @@ So each place that calls such code catches its errors in the same way:
 fails. In the loop of a LoopThread, that handler keeps the error, and the end of the test raises it
 (kvcluster/testing/unused_faults.py).
 
-A bug in one of our own tasks fails the test in the same way (`report_bug`).
+A bug in one of our own tasks or timers fails the test in the same way (`report_bug`).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ import traceback
 from typing import Any, cast
 from weakref import WeakKeyDictionary, WeakSet
 
-from kvcluster.support.process.user_code import is_user_frame
+from kvcluster.support.process.user_code import is_own_object, is_raised_by_own_callback, is_user_frame
 
 log = logging.getLogger(__name__)
 
@@ -127,6 +127,9 @@ def report_bug(task_name: str, error: BaseException) -> None:
     log.error("the task %r failed: %r", task_name, error, exc_info=error)
     failure = TaskFailedError(f"the task {task_name!r} failed: {error!r}. {_BUG_NOTE}")
     failure.__cause__ = error
+    failure.add_note(
+        "If the cluster runs a controller or plugin of yours, first check that it mutates no cached object."
+    )
     try:
         loop = asyncio.get_running_loop()
     except RuntimeError:  # for example in a simulation of the scheduler
@@ -148,7 +151,13 @@ class FailedChecks:
 
     def handle_exception(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """The exception handler for the cluster's event loop."""
-        self.record(_find_failed_check(context.get("exception")))
+        error = context.get("exception")
+        # Errors of our own classes, such as StatusError, are ordinary ones.
+        is_unexpected = not (isinstance(error, (OSError, EOFError)) or is_own_object(error))
+        if "handle" in context and isinstance(error, Exception) and is_unexpected and is_raised_by_own_callback(error):
+            report_bug("timer or callback", error)
+            return
+        self.record(_find_failed_check(error))
         loop.default_exception_handler(context)
 
     def collect_bugs(self) -> None:

@@ -28,7 +28,7 @@ def is_user_frame(frame: FrameType) -> bool:
 
 
 def is_own_object(instance: object) -> bool:
-    """Returns whether a controller or plugin is built in. A user's subclass of a built-in one is not."""
+    """Returns whether a controller, plugin or error is built in. A user's subclass of a built-in one is not."""
     return type(instance).__module__.partition(".")[0] in _CLUSTER_PACKAGES
 
 
@@ -39,6 +39,19 @@ def is_raised_by_own_code(error: BaseException) -> bool:
     catcher, *frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
     modules = [str(frame.f_globals.get("__name__")) for frame in frames if frame.f_globals is not catcher.f_globals]
     return any(name.startswith(_CLUSTER_PACKAGES) for name in modules) and not any(map(is_user_frame, frames))
+
+
+def is_raised_by_own_callback(error: BaseException) -> bool:
+    """Like `is_raised_by_own_code`, for an error that the event loop caught. Those of aiohttp are left out."""
+    modules = [str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_tb(error.__traceback__)]
+    # A clock only passes the call on, perhaps to a built-in function that the user chose.
+    packages = {name.partition(".")[0] for name in modules if not name.startswith("kvcluster.support.timing.")}
+    return "aiohttp" not in packages and not packages.isdisjoint(_CLUSTER_PACKAGES) and is_raised_by_own_code(error)
+
+
+def is_called_by_user() -> bool:
+    """Returns whether the user's code called the calling function."""
+    return is_user_frame(sys._getframe(2))
 
 
 @contextmanager

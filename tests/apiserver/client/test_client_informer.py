@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator
+from operator import itemgetter
 
 import pytest
 from hypothesis import given
@@ -173,3 +174,18 @@ def test_an_index_keeps_the_order_in_which_objects_appeared():
     for name, version in (("a", "1"), ("b", "2"), ("a", "3")):
         store.set(f"n/{name}", {"metadata": {"name": name, "namespace": "n", "resourceVersion": version}})
     assert [obj["metadata"]["resourceVersion"] for obj in store.by_index("namespace", "n")] == ["3", "2"]
+
+
+@pytest.mark.logs_errors("a handler of v1/configmaps raised", "listing again")
+@pytest.mark.parametrize("index", [None, itemgetter("missing"), lambda obj: [obj["metadata"]]])
+async def test_a_mistake_without_a_frame_of_the_user_is_not_our_bug(client, informer, settle, caplog, index):
+    await informer.synced()
+    informer.replace([], informer.resource_version)  # otherwise `add_index` itself would raise
+    if index is None:
+        informer.add_handler(on_add=informer.store.find)  # takes a key, not an object
+    else:
+        informer.store.add_index("broken", index)
+    await client.create("configmaps", labeled_config_map("a"))
+    await settle()
+    assert "Traceback" in caplog.text
+    assert "a bug in kvcluster" not in caplog.text

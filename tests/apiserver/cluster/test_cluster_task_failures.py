@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import nullcontext
 from unittest.mock import Mock
 
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.client import Informer, InformerFactory
+from apiserver.client import Informer, InformerFactory, key_of
 from apiserver.controllers.deployment.controller import DeploymentController
 from apiserver.nodes.pods import StatusWriter
 from apiserver.scheduler import Scheduler
-from kvcluster.support.process.failed_checks import TaskFailedError
+from kvcluster.support.process.failed_checks import FailedChecks, TaskFailedError
 from tests.apiserver.cluster.test_cluster_restarts import WEB
 
 pytestmark = pytest.mark.logs_errors("planted")
@@ -53,3 +55,16 @@ async def test_an_informer_that_keeps_failing_raises(monkeypatch, clock, eventua
             await pods.synced()
         with pytest.raises(RuntimeError, match="an informer failed"):
             pods.list()
+
+
+@pytest.mark.logs_errors("KeyError")
+@pytest.mark.parametrize("callback", [key_of, lambda obj: key_of(obj) + "!", dict.popitem])
+async def test_only_the_error_of_our_own_callback_is_a_bug(callback):
+    loop, checks = asyncio.get_running_loop(), FailedChecks()
+    checks.collect_bugs()
+    loop.set_exception_handler(checks.handle_exception)
+    loop.call_soon(callback, {})
+    await asyncio.sleep(0)
+    loop.set_exception_handler(None)
+    with pytest.raises(TaskFailedError) if callback is key_of else nullcontext():
+        checks.check()

@@ -66,6 +66,7 @@ from kvcluster.peer.secret import ACCEPTOR, DIALER, NONCE_BYTES, PROOF_BYTES, Pe
 from kvcluster.peer.silence import ACCEPTOR_SILENT_PERIODS, SILENT_PERIODS, SilenceCounter
 from kvcluster.peer.snapshots import BEGIN, CHUNK, SnapshotAcceptor, SnapshotSender
 from kvcluster.raft import Message
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.listening import SocketServer, close_servers, start_server
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.clock import backoff_s
@@ -668,8 +669,8 @@ class _Incoming(asyncio.Protocol):
             else:
                 self._owner.log_rejection(str(error))
             self.close()
-        except Exception:
-            log.exception("closing the connection of member %x: its message caused an exception", self.sender)
+        except Exception as error:
+            report_bug(f"connection of member {self.sender:x}", error)
             self.close()
 
     def _handshake(self) -> bool:

@@ -18,7 +18,6 @@ response that is being built takes memory too, so only MAX_LONG_REQUESTS long re
 
 from __future__ import annotations
 
-import logging
 from collections import deque
 from collections.abc import Callable
 from enum import Enum
@@ -31,9 +30,8 @@ from kvcluster.errors import EtcdError, InternalError, TooManyRequestsError
 from kvcluster.member import Member
 from kvcluster.rpc.status import status_of
 from kvcluster.steps import RECORD_COST, Steps
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.wire import ServiceCall
-
-log = logging.getLogger(__name__)
 
 AGING_TURNS: Final = 16
 """A lower value lets large requests delay small ones more often; a higher one makes them wait longer under load."""
@@ -246,5 +244,5 @@ class FairQueue:
 
 def fail_with_bug(call: ServiceCall, error: Exception) -> None:
     """Handles an exception of queued work. No transport catches it in a later turn, and it must fail only this call."""
-    log.error("bug: a queued request raised an exception", exc_info=error)
+    report_bug("queued request", error)
     call.fail(*status_of(InternalError(error)))

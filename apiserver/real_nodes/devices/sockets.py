@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import socket
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -17,10 +16,9 @@ from apiserver.sandbox.safe_open import open_beneath, path_of, resolve_beneath
 from kvcluster.client import Channel, Endpoint, open_channel
 from kvcluster.errors import ConnectionLostError, RequestTooLargeError, UnimplementedError
 from kvcluster.support.errors import KvClusterError
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.listening import BACKLOG
 from kvcluster.wire import CLIENT_LIMITS, Methods, ServerConnection, codes
-
-log = logging.getLogger(__name__)
 
 MAX_CONNECTIONS = 100
 """The maximum number of connections to one service.
@@ -260,7 +258,7 @@ class _Connection(asyncio.Protocol):
 
     def __init__(self, methods: Methods, connections: set[_Connection]) -> None:
         self._connections = connections
-        self._wire = ServerConnection(methods, on_output=self._flush_later, on_bug=_log_bug)
+        self._wire = ServerConnection(methods, on_output=self._flush_later, on_bug=_report_bug)
         self._is_flushing = False
         self._transport: asyncio.Transport | None = None
 
@@ -303,5 +301,5 @@ class _Connection(asyncio.Protocol):
                 self._transport.close()
 
 
-def _log_bug(error: Exception) -> None:
-    log.error("unexpected error in a kubelet gRPC service", exc_info=error)
+def _report_bug(error: Exception) -> None:
+    report_bug("gRPC service of a kubelet", error)

@@ -131,9 +131,9 @@ class CrdController:
                     self._declared[uid] = ((compiled.spec, compiled.names, False), compiled.resources)
                     if compiled.structural is None and has_usual_status(crd):
                         self._settled[uid] = self._published[uid] = crd["metadata"]["resourceVersion"]
-        except Exception:  # a CRD that cannot be compiled must not hide the others
-            log.exception("compiling the stored CRDs")
-            crds = [stored.obj for stored in items]
+        except Exception as error:  # a CRD that cannot be compiled must not hide the others
+            crds = [stored.obj for stored in items]  # raises for an unreadable one, which is no bug
+            report_bug("compiling the stored CRDs", error)
         if crds:
             self._crds = crds
             if len(self._settled) < len(crds):
@@ -414,8 +414,8 @@ def _build_resources(crd: Object, depends_on: Any, known: tuple[Any, list[Resour
         if is_terminating and not resources:  # no version is served, but the objects have to be deleted
             versions = [{**version, "served": version.get("storage", False)} for version in crd["spec"]["versions"]]
             resources = declare_custom({**crd, "spec": {**crd["spec"], "versions": versions}})
-    except Exception:  # a newer server may have accepted the CRD
-        log.exception("the CRD %s cannot be served", crd["metadata"]["name"])
+    except Exception as error:  # the other CRDs are still served
+        report_bug(f"serving the CRD {crd['metadata']['name']}", error)
         return []
     return as_terminating(resources) if is_terminating else resources
 

@@ -20,8 +20,10 @@ from apiserver.objects.meta import Object
 from apiserver.server.registry import Allocator, Registry, Reservation
 from apiserver.server.storage import EncodedLines, Replacement, Stored, WatchCache
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.process.failed_checks import report_bug
+from kvcluster.support.process.tasks import BACKOFF_RESET_S, Tasks
 from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.clock import backoff_s
 from kvcluster.support.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)
@@ -59,6 +61,8 @@ class ConfigurationWatch:
         self._is_stopped = False
         self._tasks = Tasks(on_failure=registry.mark_failed)
         self._task: asyncio.Task[None] | None = None
+        self._retry_task: asyncio.Task[None] | None = None
+        self._failures = 0
 
     async def start(self, on_start: Callable[[Sequence[Stored]], object] | None = None) -> None:
         """Subscribes to the watch cache. Propagates store errors.
@@ -68,8 +72,9 @@ class ConfigurationWatch:
         if on_start is not None:
             cache = await self._registry.cache(self.resource)
             self._seen = (cache.listings, cache.changed_revision)
-            with self._logging_errors():
-                on_start(cache.page().items)
+            items = cache.page().items
+            with self._retrying_after_bugs(items):
+                on_start(items)
         await self._subscribe()
 
     async def stop(self) -> None:
@@ -102,16 +107,30 @@ class ConfigurationWatch:
         if self._needed and not any(self._needed in stored.value for stored in items):
             return
         self._needed = b""
-        with self._logging_errors():
+        with self._retrying_after_bugs(items):
             self._reuse_decoded(items)
             self._on_change([stored.obj for stored in items])
 
     @contextmanager
-    def _logging_errors(self) -> Iterator[None]:
+    def _retrying_after_bugs(self, items: Sequence[Stored]) -> Iterator[None]:
+        """It never gives up or fails the server, which the user needs to delete the object that causes the error."""
         try:
             yield
-        except Exception:  # a newer server may have accepted an object that this server cannot use
-            log.exception("%s cannot be used", self.resource.plural)
+        except Exception as error:
+            if any(stored.is_malformed() for stored in items):
+                log.error("one of the stored %s is unreadable: %r", self.resource.plural, error)
+                return
+            report_bug(f"watching {self.resource.plural}", error)
+            if not self._is_stopped and (self._retry_task is None or self._retry_task.done()):
+                self._retry_task = self._tasks.start(self._retry(), f"retrying {self.resource.plural}")
+        else:
+            self._failures = 0
+
+    async def _retry(self) -> None:
+        self._failures += 1
+        await unpatched.sleep(backoff_s(self._failures, RETRY_S, BACKOFF_RESET_S))
+        self._seen = None
+        self._schedule()
 
     def _reuse_decoded(self, items: Sequence[Stored]) -> None:
         """Reuses the decoded form of objects that are unchanged after a relist. Decoding a large CRD is slow."""
@@ -203,11 +222,12 @@ class ConfigurationWatches:
             nonlocal was_empty
             if was_empty and not objects:  # most relists find no objects again
                 return
-            was_empty = not objects
+            was_empty = False
             if delay_s and self._is_started:
                 self._clock.call_later(delay_s, take_effect, objects)
             else:
                 take_effect(objects)
+            was_empty = not objects  # not earlier, so that a retry after an error is not skipped
 
         self.add("admissionregistration.k8s.io", plural, on_change)
 

@@ -29,6 +29,7 @@ from kvcluster.client import Client, Event, Watcher, prefix_end
 from kvcluster.errors import CompactedError
 from kvcluster.support.encoding.packed import GroupCompressor, Packed
 from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
@@ -68,7 +69,7 @@ class Receiver(Protocol):
         ...
 
     def reset(self) -> None:
-        """Discards the receiver's state: changes will be missed until `generation` increases."""
+        """Discards the receiver's state: it missed a change, or will miss changes until `generation` increases."""
         ...
 
 
@@ -216,8 +217,12 @@ class StoreWatch:
                     continue
             try:
                 receiver.on_event(event)
-            except Exception:  # one unreadable object must not terminate the shared watch
-                log.exception("handling a change of %r", key)
+            except Exception as error:  # one object must not terminate the shared watch
+                if not event.is_delete and Stored(key, event.kv.value, 0).is_malformed():
+                    log.error("the value of %r is unreadable: %r", key, error)  # a relist would not help
+                else:
+                    report_bug(f"change of {key.decode(errors='replace')}", error)
+                    receiver.reset()  # its next list includes this change
             touched[id(receiver)] = receiver
         for receiver in touched.values():
             receiver.flush()

@@ -218,6 +218,14 @@ class Stored:
             metadata["resourceVersion"] = str(self.revision)
         return obj
 
+    def is_malformed(self) -> bool:
+        """Returns whether the bytes are no JSON object with usable metadata. Another writer may have stored anything."""
+        try:
+            obj = orjson.loads(self.value)
+        except ValueError:
+            return True
+        return not isinstance(obj, dict) or not isinstance(obj.get("metadata"), dict)
+
     @property
     def metadata(self) -> Object:
         """The object's metadata, which is read-only. It spares decoding a large spec, such as the schema of a CRD."""

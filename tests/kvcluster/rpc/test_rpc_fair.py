@@ -121,7 +121,7 @@ def test_other_large_requests_are_spread_too(bench: Bench, method: str) -> None:
 
 
 @pytest.mark.pure
-@pytest.mark.logs_errors("a queued request raised")
+@pytest.mark.logs_errors("the task 'queued request' failed")
 def test_exception_in_a_later_turn_fails_only_its_call(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     calls = [begin(bench, "a") for _ in range(10)]
     run_turn(bench)

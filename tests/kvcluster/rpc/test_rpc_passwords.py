@@ -100,7 +100,7 @@ def test_logins_of_clients_alternate(guarded: Bench, held_threads: Threads) -> N
     assert sum(call.status is not None for call in many) <= passwords.MAX_CONCURRENT + 1
 
 
-@pytest.mark.logs_errors("a queued request raised")
+@pytest.mark.logs_errors("the task 'queued request' failed")
 def test_exception_of_a_password_check_fails_only_that_call(guarded: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(password: bytes, text: bytes) -> bool:
         raise MemoryError

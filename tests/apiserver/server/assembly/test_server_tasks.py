@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import aiohttp
 import pytest
@@ -11,6 +11,7 @@ import pytest
 from apiserver.config import ApiServerConfig
 from apiserver.errors import StatusError
 from apiserver.server.assembly.server import ApiServer
+from apiserver.server.configuration import watches
 from apiserver.server.http.dropped_caches import DroppedCaches
 from apiserver.server.http.exchanges import Exchange
 from apiserver.server.http.reverse_proxy import ProxiedBody
@@ -20,6 +21,7 @@ from apiserver.server.storage.store_watch import StoreWatch
 from kvcluster import AsyncCluster
 from kvcluster.support.process import tasks
 from kvcluster.support.process.failed_checks import TaskFailedError
+from tests.apiserver.server.http.conftest import until
 from tests.apiserver.servers import running
 
 pytestmark = pytest.mark.logs_errors("the task .* failed: KeyError.'planted'")
@@ -79,3 +81,13 @@ async def test_a_bug_in_a_proxied_stream_aborts_it(is_tunnel: bool):
     aborted = asyncio.Event()
     body.attach(Mock(abort=aborted.set))
     await aborted.wait()
+
+
+async def test_a_configuration_is_applied_again_after_a_bug(monkeypatch: pytest.MonkeyPatch, caplog):
+    monkeypatch.setattr(watches, "RETRY_S", 0.001)
+    on_change = Mock(side_effect=[KeyError("planted"), None])
+    watch = watches.ConfigurationWatch(Mock(cache=AsyncMock(return_value=MagicMock())), Mock(), on_change)
+    await watch.start()
+    await until(lambda: on_change.call_count == 2)
+    await watch.stop()
+    assert "a bug in kvcluster" in caplog.text

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import weakref
+from unittest.mock import Mock
 
 import orjson
 import pytest
@@ -417,3 +418,24 @@ async def test_changes_that_arrive_while_the_missed_ones_are_selected_are_delive
     watcher = await subscribing
     revisions.append((await store.create("ns", "c", value("c"))).revision)
     assert [revision for _, _, revision in await next_events(watcher, 31)] == revisions[1:]
+
+
+async def test_a_cache_that_loses_a_change_to_a_bug_relists(store, cache, store_watch, monkeypatch):
+    watcher = await watch_all(cache, cache.revision)
+    monkeypatch.setattr(cache, "on_event", Mock(side_effect=KeyError("planted")))
+    report = Mock()
+    monkeypatch.setattr("apiserver.server.storage.store_watch.report_bug", report)
+    made = await store.create("ns", "a", value("a"))
+    await store_watch.wait_for_revision(made.revision)
+    report.assert_called_once()
+    assert watcher.error.code == 410
+    assert await cache.read("ns", "a") is not None
+
+
+@pytest.mark.logs_errors("is unreadable")
+@pytest.mark.parametrize("garbage", [b"{", b'{"metadata":1}'])
+async def test_an_unreadable_value_is_no_bug_and_causes_no_relist(store, cache, store_watch, garbage: bytes):
+    made = await store.create("ns", "a", value("a"))
+    assert (await cache.read("ns", "a")).shared  # so the next version is decoded at once
+    await store_watch.wait_for_revision((await store.replace(made, garbage)).revision)
+    assert cache.has_history(made.revision)

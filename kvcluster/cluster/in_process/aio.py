@@ -157,7 +157,7 @@ class AsyncCluster(ClusterMethods[int]):
         self._server = server
         self._fast_elections = fast_elections
         self._exits = Tasks(on_failure=lambda error: None)  # the next tick of a member that still runs tries again
-        """The stops of the members that a client has removed."""
+        """The stops of the members that failed, or that a client removed."""
         self._members = LocalMembers(rng, clock, server, self._tick, self._exit_soon)
         self._request_faults: RequestFaults | None = None
         if intercept_requests:

@@ -384,7 +384,7 @@ class LocalMembers:
         member.gate = self._start_gate(member) if holds_calls else None
         self._prepare_services(member)
         driver.on_tick.append(partial(self._on_tick, member))
-        driver.failed.add_done_callback(partial(self._on_driver_stopped, member, driver))
+        driver.failed.add_done_callback(partial(self._on_driver_stopped, member))
         if self._clock is not None:
             member.lease_ticker = LeaseTicker(self._clock, member)
             self._clock.add_follower(member.lease_ticker)
@@ -396,11 +396,13 @@ class LocalMembers:
             self._start_compactor(member)
         return driver
 
-    def _on_driver_stopped(self, member: LocalMember, driver: Driver, failed: asyncio.Future[None]) -> None:
+    def _on_driver_stopped(self, member: LocalMember, failed: asyncio.Future[None]) -> None:
         if failed.cancelled():
             return
         log.error("member %s stops: %s", member.name, failed.exception())
-        if not self.is_stopped:
+        # Not an argument, because the scheduled callback would then keep a stopped member's data in memory.
+        driver = member.driver
+        if driver is not None and driver.failed is failed and not self.is_stopped:
             self._on_failure(member, driver)
 
     def _start_gate(self, member: LocalMember) -> StartGate:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Hashable
 
 from apiserver.client import Client
-from apiserver.errors import StatusError
+from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.placement.node_features import missing_features, required_features
 from apiserver.objects.placement.nodes import HARD_EFFECTS, tolerates
 from apiserver.objects.placement.port_conflicts import have_conflict
@@ -186,4 +186,6 @@ class DefaultBinder:
             await self._client.bind(pod.key.name, pod.key.namespace, node_name, uid=pod.key.uid)
         except StatusError as rejection:
             return error(rejection.message)
+        except ServerUnreachableError as cause:
+            return error(str(cause))
         return SUCCESS

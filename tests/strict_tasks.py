@@ -12,12 +12,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
+import warnings
 from collections.abc import Generator
 
 import pytest
 
 LAST_TASKS_S = 5.0
 """How long tasks may take to end by themselves after the teardown, such as one whose connection was just closed."""
+FROM_FINALIZERS = ("asyncio: Unclosed connect", "asyncio: Unclosed client session")
+"""aiohttp logs these when the garbage collector finds a leak, during any later test. They are only warnings."""
 
 
 class ErrorRecords(logging.Handler):
@@ -66,7 +69,9 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
 
     patterns = [pattern for marker in item.iter_markers("logs_errors") for pattern in marker.args]
     for message in dict.fromkeys(records.messages):
-        if not any(re.search(pattern, message) for pattern in patterns):
+        if message.startswith(FROM_FINALIZERS):
+            warnings.warn(f"this test or an earlier one leaked a client: {message}", stacklevel=1)
+        elif not any(re.search(pattern, message) for pattern in patterns):
             problems.append(f"an unexpected ERROR was logged: {message}")
     if problems:
         pytest.fail("\n".join(problems), pytrace=False)

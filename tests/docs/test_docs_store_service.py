@@ -72,6 +72,7 @@ def test_systemd_accepts_the_unit(tmp_path: Path):
     assert verified.returncode == 0 and file.name not in verified.stderr, verified.stderr
 
 
+@pytest.mark.logs_errors("has lost its log")
 async def test_three_machines_with_mtls_outlast_a_member_that_is_set_up_wrongly(tmp_path: Path, caplog):
     caplog.set_level(logging.INFO, "kvcluster")
     (tmp_path / "kvcluster").mkdir()

@@ -1,10 +1,11 @@
 """The owners of asyncio tasks. As in trio, the error of a task always reaches an owner.
 
-    async with Nursery() as nursery:             # tasks that end with one function, which gets their first error
-        nursery.start(download(), "download")
+    async with Nursery() as nursery:    # tasks that end with one function, which gets their first error
+        nursery.start(asyncio.sleep(0), "short work")
 
-    self._tasks = Tasks(on_failure=self._fail)   # tasks that outlive the function that starts them
-    self._tasks.keep_running(self._compact, "compaction")
+    tasks = Tasks(on_failure=print)     # tasks that outlive the function that starts them
+    tasks.keep_running(asyncio.Event().wait, "long work")
+    await tasks.stop()
 
 A cancellation does not always arrive as CancelledError. A callback may suppress it, a `finally` block may raise another
 error, and so does a TaskGroup whose child fails at the same moment. A loop that retries after errors would then go on, and
@@ -185,7 +186,7 @@ def _read_result(task: asyncio.Task[T]) -> T:
 
 
 class Nursery:
-    """An `asyncio.TaskGroup` that raises its first error instead of an ExceptionGroup, and never swallows a cancellation.
+    """An `asyncio.TaskGroup` that raises its first error instead of an ExceptionGroup. No task's error replaces a cancellation.
 
     The end of the block waits for the tasks. An error of a task or of the block cancels the others.
 

@@ -131,7 +131,8 @@ async def wait_for_rejection(cluster: LocalCluster, name: str) -> str:
         own = [event for event in events if event["involvedObject"]["name"] == name]
         return [event for event in own if event["reason"] == "FailedCreatePodSandBox"]
 
-    event, *_ = await until(cluster.client(), "events", find, "default")
+    async with cluster.client() as client:
+        event, *_ = await until(client, "events", find, "default")
     assert cluster.get(f"pod/{name}")["status"]["phase"] == "Pending"
     cluster.delete(f"pod/{name}", timeout_s=WAIT_S)
     return event["message"]

@@ -504,7 +504,7 @@ async def _run_repeatedly(plan: Any, output: Mapping[str, Any], stop: asyncio.Ev
 async def stop_on_signal(run: Coroutine[Any, Any, Any], stop: asyncio.Event) -> Any:
     """Awaits a run. Ctrl-C and SIGTERM cancel the command; that only sets `stop`, so that the run has a result."""
     # Not a Nursery, because the run outlasts the cancellation. The awaits below raise its errors.
-    task = Tasks(on_failure=lambda error: stop.set(), expected=(Exception,)).start(run, "benchmark")
+    task = Tasks(on_failure=lambda error: None, expected=(Exception,)).start(run, "benchmark")
     try:
         return await asyncio.shield(task)
     except asyncio.CancelledError:

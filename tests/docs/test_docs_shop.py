@@ -29,9 +29,9 @@ def shop(tmp_path: Path) -> Path:
 def count_processes(shop: Path) -> int:
     """Counts the processes on the host that have the directory `services` of this shop mounted."""
     count = 0
-    for mounts in Path("/proc").glob("[0-9]*/mountinfo"):
+    for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # the process has exited
-            count += f"{shop.name}/services /shop " in mounts.read_text()
+            count += f"{shop.name}/services /shop " in (process / "mountinfo").read_text()
     return count
 
 

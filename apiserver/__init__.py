@@ -20,7 +20,7 @@ if TYPE_CHECKING:  # Declares the lazily imported names for type checkers and ed
     from apiserver.cluster.snapshots import ClusterSnapshot
     from apiserver.config import AccessConfig, ApiServerConfig, AuditConfig, KubeletConfig
     from apiserver.diagnosis.history import History
-    from apiserver.errors import AssumedOutcomeWarning, StatusError
+    from apiserver.errors import AssumedOutcomeWarning, SimulationError, StatusError
     from apiserver.explore.differences import Difference, DifferenceContent, NotCompared, ObjectName
     from apiserver.explore.results import (
         Alarm,
@@ -60,7 +60,7 @@ else:
             "apiserver.cluster.snapshots": ["ClusterSnapshot"],
             "apiserver.config": ["AccessConfig", "ApiServerConfig", "AuditConfig", "KubeletConfig"],
             "apiserver.diagnosis.history": ["History"],
-            "apiserver.errors": ["AssumedOutcomeWarning", "StatusError"],
+            "apiserver.errors": ["AssumedOutcomeWarning", "SimulationError", "StatusError"],
             "apiserver.explore.differences": ["Difference", "DifferenceContent", "NotCompared", "ObjectName"],
             "apiserver.explore.results": [
                 "Alarm",
@@ -154,6 +154,7 @@ __all__ = [
     "Requests",
     "Rule",
     "Run",
+    "SimulationError",
     "StatusError",
     "Step",
     "User",

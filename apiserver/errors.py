@@ -11,12 +11,13 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
-from kvcluster.support.errors import KvClusterError
+from kvcluster.support.errors import KvClusterError, SimulationError
 
 __all__ = [
     "AssumedOutcomeWarning",
     "Cause",
     "ServerUnreachableError",
+    "SimulationError",
     "StatusError",
 ]
 

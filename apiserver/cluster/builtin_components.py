@@ -41,6 +41,7 @@ from apiserver.scheduler import SchedulerConfig
 from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.server.fault_injection.matching import RequestMatcher
+from kvcluster.support.faults.ledger import Ledger
 
 if TYPE_CHECKING:
     from apiserver.cluster.hooks import CreateRealNodes, RealNodes
@@ -136,6 +137,7 @@ class BuiltinComponents:
     server: ApiServer
     clock: TimerClock
     kubelet_socket: KubeletSocket
+    ledger: Ledger
     fault_injector: ApiFaultInjector | None = field(default=None, init=False)
     on_client_request: Callable[[str, Request], None] | None = field(default=None, init=False)
     """The callback with this name for `fault_injector`. Set it before the start."""
@@ -286,7 +288,7 @@ class BuiltinComponents:
         """Returns the server's request log and faults. The first call attaches them to the server."""
         if self.fault_injector is None:
             seed = self.settings.seed or 0
-            self.fault_injector = ApiFaultInjector(self.server, self.clock, seed, self._before_request)
+            self.fault_injector = ApiFaultInjector(self.server, self.clock, seed, self._before_request, self.ledger)
             self.fault_injector.on_client_request = self.on_client_request
         return self.fault_injector
 
@@ -370,7 +372,7 @@ class BuiltinComponents:
             socket=self.kubelet_socket,
             node_specs=node_specs,
             renew_leases=self._renew_leases,
-            faults=None if self.fault_injector is None else self.fault_injector.faults.rules,
+            ledger=self.ledger,
             version=features.version,
             feature_gates=features.overrides,
             delays=self.server.config.delays,

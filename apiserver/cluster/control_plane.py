@@ -20,6 +20,7 @@ from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.config import ApiServerConfig
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from kvcluster.client import Client as KvClient
+from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ class Front(NamedTuple):
         store: The embedded store, whose members a restore replaces; None if the store is external.
         members: Queries the store's members.
         on_fail: Called with the error of a component that has failed permanently.
+        ledger: The ledger of the cluster.
     """
 
     server: ApiServerConfig
@@ -48,6 +50,7 @@ class Front(NamedTuple):
     store: AsyncCluster | None
     members: Callable[[], Awaitable[Sequence[MemberStatus]]]
     on_fail: Callable[[Exception], None]
+    ledger: Ledger
 
 
 class ControlPlane:
@@ -64,7 +67,7 @@ class ControlPlane:
         self.server.control = self.records.with_fallback(lambda request, _: self.control.handle(request))
         self.supervisor = Components(front.clock, front.on_fail)
         self.builtin = BuiltinComponents(
-            front.components, self.supervisor, self.server, front.clock, front.kubelet_socket
+            front.components, self.supervisor, self.server, front.clock, front.kubelet_socket, front.ledger
         )
 
     def _connect(self) -> Client:

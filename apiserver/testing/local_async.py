@@ -77,7 +77,7 @@ class AsyncLocalCluster(AsyncKubeCluster):
     def _attach(self, backend: LocalBackend, caller: AsyncCaller) -> None:
         self._local_backend = backend
         self._caller = caller
-        self._checks = Checks(caller.thread, lambda: backend.fault_rules, partial(_take_warnings, backend))
+        self._checks = Checks(caller.thread, backend.ledger, partial(_take_warnings, backend))
         self._environment = ClientEnvironment(backend)
         backend.lifecycle.steps.append(self._environment.close)
 

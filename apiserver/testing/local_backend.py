@@ -79,7 +79,8 @@ from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
 from kvcluster.support.configuration.argument_types import check_choices, checked, checked_except
 from kvcluster.support.configuration.settings import split_list
-from kvcluster.support.faults.rules import FaultRule, FaultRules
+from kvcluster.support.faults.ledger import Ledger
+from kvcluster.support.faults.rules import FaultRule
 from kvcluster.support.process.fake_files import check_real_files
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, finish, run_stop_steps
 from kvcluster.support.process.tasks import finish_all
@@ -174,6 +175,7 @@ class LocalBackend:
         authorization: Literal["", AuthorizationMode, "Node,RBAC"] = "",
         access: AccessConfig = AccessConfig(),
         server: ApiServerConfig = ApiServerConfig(),
+        strict_simulation: bool = True,
         tune_gc: bool = False,
         stop_timeout_s: float = STOP_TIMEOUT_S,
     ) -> None:
@@ -231,6 +233,8 @@ class LocalBackend:
             access: All TLS, authentication and authorization settings. By default, the server uses plain HTTP and
                 allows every request.
             server: The remaining API server settings, such as the audit log.
+            strict_simulation: Whether a test fails with `SimulationError` if the simulation could not do what Kubernetes
+                does, such as the exec of an unknown program. Otherwise that is only logged (docs/faults.md).
             tune_gc: Whether to tune Python's garbage collector for thousands of pods. This affects the whole process
                 until the cluster stops: long-lived objects are frozen (`gc.freeze`), including the caller's, whose
                 reference cycles are not freed meanwhile.
@@ -319,6 +323,8 @@ class LocalBackend:
         self._is_simulated = runtime == "simulated" and not etcd_servers
         self._account_uses: list[AccountUse] = []
         self.lifecycle = Lifecycle("the cluster", self._list_stop_steps(), stop_timeout_s)
+        self.ledger = Ledger(is_strict=strict_simulation)
+        """The faults that have had no effect yet, and the failures of the simulation."""
         self.baseline: ClusterSnapshot | None = None
         """The state that `reset` restores."""
         self.failed: asyncio.Future[None] | None = None
@@ -406,6 +412,7 @@ class LocalBackend:
             store=self._store.embedded,
             members=self.members,
             on_fail=self._component_failed,
+            ledger=self.ledger,
         )
 
         # The first control plane. Once it exists, the stop closes the client of the store through it.
@@ -735,16 +742,9 @@ class LocalBackend:
         async with self._restoring:
             return await self.fault_injector.faults.outage()
 
-    @property
-    def fault_rules(self) -> FaultRules | None:
-        """The rules of `fault_injector`; None if it does not exist yet."""
-        if self._plane is None or self._plane.builtin.fault_injector is None:
-            return None
-        return self._plane.builtin.fault_injector.faults.rules
-
     def expect_use(self, service_account: str) -> AccountUse:
         """Begins to check that clients use a ServiceAccount, which is given as "NAMESPACE/NAME"."""
-        use = AccountUse(service_account, lambda: self.fault_injector.faults.rules)
+        use = AccountUse(service_account, self.ledger)
         self._account_uses = [earlier for earlier in self._account_uses if not earlier.is_over] + [use]
         return use
 
@@ -974,12 +974,8 @@ class LocalBackend:
                 if self.lifecycle.is_stopped:
                     raise RuntimeError("the cluster was stopped during the restore")
                 front.listener.switch.suspend()  # requests wait from now on, until `_replace_plane` resumes them
-                rules = self.fault_rules
-                if rules is None:
+                with self.ledger.checking_rules():  # raises UnusedFaultError, after the restore
                     await finish(self._replace_plane(front, store, snapshot))
-                else:
-                    with rules.checking():  # raises UnusedFaultError, after the restore
-                        await finish(self._replace_plane(front, store, snapshot))
         finally:
             for operator in self.operators:
                 if not self.lifecycle.is_stopped:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 
 from apiserver.client import Client, Object, path_of
-from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.faults.ledger import Ledger
 
 _UNKNOWN_USER_ACCESS = {
     "apiVersion": "authorization.k8s.io/v1",
@@ -62,25 +61,24 @@ class AccountUse:
     """Fails a block of `env(service_account=…)` in which another client has sent a request, but the ServiceAccount has not.
 
     The usual cause is a client that was built before the block. That client stays an administrator, so the test would pass
-    although the ServiceAccount lacks a permission. The check is a rule of the cluster's faults, so it is reported and
+    although the ServiceAccount lacks a permission. The check is a rule in the cluster's ledger, so it is reported and
     waived as an unused fault is.
 
     Args:
         service_account: The ServiceAccount, as "NAMESPACE/NAME".
-        find_rules: Returns the cluster's fault rules. A restore replaces them.
+        ledger: The ledger of the cluster.
 
     Attributes:
         is_over: Whether the block has ended.
     """
 
-    def __init__(self, service_account: str, find_rules: Callable[[], FaultRules]) -> None:
+    def __init__(self, service_account: str, ledger: Ledger) -> None:
         self.is_over = False
         self._service_account = service_account
         self._user = f"system:serviceaccount:{service_account.replace('/', ':')}"
-        self._find_rules = find_rules
+        self._ledger = ledger
         self._was_used = False
         self._other_request = ""
-        self._rules: FaultRules | None = None  # those that expect a request of the ServiceAccount
 
     def note_request(self, user: str, summary: str) -> None:
         """Takes a request of a client. Those of the cluster's own commands and components must not be passed."""
@@ -88,17 +86,14 @@ class AccountUse:
             return
         if user == self._user:
             self._was_used = True
-            if self._rules is not None:
-                self._rules.unchecked.pop(self, None)
-        elif self._rules is None:
+            self._ledger.settle(self)
+        elif not self._other_request:
             self._other_request = summary
-            self._rules = self._find_rules()
-            self._rules.expect_hit(self)
+            self._ledger.expect_hit(self)
 
     def check(self) -> None:
         """Raises UnusedFaultError, once, if only other clients have sent requests."""
-        if self._rules is not None:
-            self._rules.check_rule(self)
+        self._ledger.check_rule(self)
 
     def explain(self) -> str:
         return (

@@ -127,6 +127,7 @@ class SessionScopes:
         self._cluster.baseline = self._restored  # the test may have set another baseline
         self._thread.run(self._cluster.reset)
         self._thread.run(self._cluster.take_new_assumptions)  # the next test must not be warned of this one's pods
+        self._kube._checks.check_simulation()  # nor be blamed for a request in this one's teardown
 
     def on_wider_fixture(self) -> None:
         """Makes the next test save the state anew, because a wider fixture was set up or torn down."""
@@ -144,12 +145,12 @@ class SessionScopes:
         # the fixture, and would outlive the test.
         self._thread.run(self._cluster.settle_briefly)
         before_setup = self._thread.run(self._cluster.save)
-        rules = self._cluster.fault_injector.faults.rules
-        rules_of_test = self._thread.run(set, rules.unchecked)
+        ledger = self._cluster.ledger
+        rules_of_test = self._thread.run(set, ledger.unchecked)
         earlier_env_blocks = set(self._environment.list_unentered_blocks())
         yield
         self._wider_env_blocks |= set(self._environment.list_unentered_blocks()) - earlier_env_blocks
-        self._thread.run(rules.waive, except_for=rules_of_test)  # the test need not hit the fixture's faults
+        self._thread.run(ledger.waive, except_for=rules_of_test)  # the test need not hit the fixture's faults
         after_setup = self._thread.run(self._cluster.save)
 
         # If the test has set a baseline of its own, that baseline stays until the test ends.

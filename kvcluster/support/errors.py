@@ -33,7 +33,16 @@ class WrongLoopError(KvClusterError, RuntimeError):
 class UnusedFaultError(AssertionError):
     """An injected fault has had no effect, so its test proves nothing. The message shows the nearest requests.
 
-    The fault has ended nevertheless. A fault with `optional=True` or a `probability` never raises this error.
+    The fault has ended nevertheless. A fault with `optional=True` never raises this error.
+    """
+
+
+class SimulationError(AssertionError):
+    """The simulation could not do what Kubernetes does, so the code under test may have taken another path than there.
+
+    For example, a simulated node rejected an exec or a port-forward, a callback of `on_logs` raised, or an annotation
+    for the simulation was invalid. The message names the request, and the rule that would serve it. The end of the test
+    raises this error, unless the cluster has `strict_simulation=False`.
     """
 
 

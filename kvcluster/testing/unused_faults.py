@@ -1,6 +1,7 @@
 """Fails a test that passes although one of its faults has had no effect, or one of its calls has never started.
 
-It also fails a test in whose callback a check has failed, and issues the warnings of a passed test's clusters.
+It also fails a test in which the simulation or a check in a callback has failed. And it issues the warnings of a passed
+test's clusters.
 
 The check is part of the test's call, so pytest reports a failure, and not an error in a teardown. A test that fails or
 is skipped is not checked, not even when its fixtures end their faults.
@@ -16,7 +17,7 @@ from contextlib import suppress
 
 import pytest
 
-from kvcluster.errors import UnusedFaultError
+from kvcluster.support.errors import SimulationError, UnusedFaultError
 from kvcluster.support.faults.checks import Checks, find_checks
 
 CHECKS = pytest.StashKey[list[Checks]]()
@@ -34,7 +35,7 @@ def check_faults_of(test: pytest.Item, cluster: object) -> None:
     register(test.config)
     checks = find_checks(cluster)
     assert checks is not None
-    checks.failed_checks.expect()
+    checks.begin_test()
     test.stash.setdefault(CHECKS, []).append(checks)
 
 
@@ -51,12 +52,12 @@ def _list_checks(test: pytest.Item) -> list[Checks]:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
     for checks in _list_checks(item):
-        checks.failed_checks.expect()
+        checks.begin_test()
     try:
         yield
     except BaseException as error:
         for checks in _list_checks(item):
-            checks.failed_checks.add_to(error)
+            checks.add_notes_to(error)
         raise
     for checks in _list_checks(item):
         checks.failed_checks.check()
@@ -64,6 +65,10 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
     messages = []
     for checks in _list_checks(item):
         messages += checks.unstarted_calls.take_messages()
+        try:
+            checks.check_simulation()
+        except SimulationError as error:
+            messages.append(str(error))
     for checks in item.stash.get(CHECKS, ()):
         try:
             checks.check_faults()

@@ -148,8 +148,8 @@ class RunDriver:
             closing(Scenario(self._cluster, self._operator, self._machine.situation))
         )
         # A run need not reach its fault, and that fault may keep the operator from reaching those of the scenario.
-        self._faults.rules.are_optional = not self._experiment.is_reference
-        resources.callback(self._faults.rules.waive)
+        self._faults.rules.ledger.are_optional = not self._experiment.is_reference
+        resources.callback(self._faults.rules.ledger.waive)
 
     async def _drive(self) -> End | Abort:
         actions = self._machine.start()
@@ -175,7 +175,7 @@ class RunDriver:
             await self._recorder.catch_up()
         client = await self._observer.sample(interval_s + MAX_DELAY_S)
         unused_fault = ""
-        if scenario.has_ended and (rule := next(iter(self._faults.rules.unchecked), None)):
+        if scenario.has_ended and (rule := next(iter(self._faults.rules.ledger.unchecked), None)):
             unused_fault = f"{UnusedFaultError.__name__}: {rule.explain().splitlines()[0]}"
         triggered = frozenset(position for position, each in enumerate(self._injections) if each.is_triggered)
         state = self._recorder.read_recorded()

@@ -55,7 +55,8 @@ from apiserver.nodes.simulated.pod_runs import PodRuns
 from apiserver.nodes.simulated.pod_sizes import PodSizes
 from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
-from kvcluster.support.faults.rules import MAX_NEAREST, FaultRules
+from kvcluster.support.faults.ledger import Ledger
+from kvcluster.support.faults.rules import MAX_NEAREST
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Nursery
 
@@ -90,7 +91,8 @@ class Fleet:
             when `run` exits.
         node_specs: The result of `node_specs()` of an earlier fleet, to simulate its nodes instead of new ones.
         renew_leases: Renews the leases of many nodes in one call, if the API server is in this process.
-        faults: The faults of a fake cluster, with which a pod rule that affects no pod is reported.
+        ledger: The ledger of a fake cluster, for unused pod rules and for failures of the simulation. By default, the
+            fleet has one of its own, in which all rules are optional.
         version: The Kubernetes version to behave like, which should be that of the API server.
         feature_gates: The feature gates that differ from the defaults of that version.
         delays: With "realistic", pods take a moment to start and to stop.
@@ -118,7 +120,7 @@ class Fleet:
         socket: KubeletSocket | None = None,
         node_specs: Sequence[NodeSpec] | None = None,
         renew_leases: RenewLeases = renew_none,
-        faults: FaultRules | None = None,
+        ledger: Ledger | None = None,
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
         delays: Delays = "fast",
@@ -143,8 +145,11 @@ class Fleet:
         self.node_specs = self._nodes.node_specs
         self.find_down, self.keep_down = self._nodes.find_down, self._nodes.keep_down
         self._recorder = EventRecorder(client, component="kubelet", clock=self._clock)
+        if ledger is None:
+            ledger = Ledger()
+            ledger.are_optional = True
         self.rules = PodRules(
-            self._rule_changed, self._check_running, self._pods.list, self._write_log, faults,
+            self._rule_changed, self._check_running, self._pods.list, self._write_log, ledger,
             assume_success=assume_success,
         )  # fmt: skip
         self.assumptions = assumptions or AssumptionRecord()

@@ -46,7 +46,8 @@ from apiserver.nodes.simulated.container_logs import container_names
 from apiserver.nodes.simulated.evictions import HARD_GRACE_S, RESOURCES, Eviction, is_critical
 from apiserver.nodes.simulated.run_log import split_lines
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
-from kvcluster.support.faults.rules import MAX_NEAREST, FaultRules
+from kvcluster.support.faults.ledger import Ledger
+from kvcluster.support.faults.rules import MAX_NEAREST
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.user_files import read_file
 
@@ -299,7 +300,7 @@ class PodRules:
         check: Called before a rule is added. It may raise.
         list_pods: Returns the pods that are bound to nodes.
         write_log: Appends lines to the logs of the selected containers.
-        faults: The cluster's faults, with which unused rules are reported. With None, all rules are optional.
+        ledger: The ledger of the cluster, in which each rule waits for its first hit.
         assume_success: Whether a pod that runs to completion succeeds if its outcome is unknown.
 
     Attributes:
@@ -312,7 +313,7 @@ class PodRules:
         check: Callable[[], None],
         list_pods: Callable[[], Iterable[Object]],
         write_log: Callable[[PodSelection, Sequence[str]], Awaitable[None]],
-        faults: FaultRules | None,
+        ledger: Ledger,
         *,
         assume_success: bool = True,
     ) -> None:
@@ -322,7 +323,7 @@ class PodRules:
         self._check = check
         self.list_pods = list_pods
         self.write_log = write_log
-        self._faults = faults
+        self._ledger = ledger
         self._rules: list[PodRule] = []
         self._callbacks: list[PodRule] = []
         self._victims: dict[PodRule, set[str]] = {}  # after a rule's first eviction: the UIDs of the pods that are left
@@ -332,8 +333,8 @@ class PodRules:
         self._check()
         rule = PodRule(method, pods, action, self)
         self._list_of(rule).append(rule)
-        if self._faults is not None and not optional:
-            self._faults.expect_hit(rule)
+        if not optional:
+            self._ledger.expect_hit(rule)
         self._on_change(rule)
         return rule
 
@@ -348,8 +349,7 @@ class PodRules:
     def record_hits(self, pod: Object) -> None:
         """Notes which rules affect a pod. Call it when a pod on a working node, or a rule for that pod, changes."""
         for rule in self.active:
-            faults = rule.original.owner._faults
-            if faults is not None and rule.original in faults.unchecked and _affects(rule, pod):
+            if rule.original in rule.original.owner._ledger.unchecked and _affects(rule, pod):
                 self._record_hit(rule)
 
     def on_evicted(self, pod: Object, eviction: Eviction) -> None:
@@ -385,14 +385,11 @@ class PodRules:
         return rule.method != "evict" or not is_critical(pod)
 
     def _record_hit(self, rule: PodRule) -> None:
-        faults = rule.original.owner._faults
-        if faults is not None:
-            faults.unchecked.pop(rule.original, None)  # a copy in another thread may have done so meanwhile
+        rule.original.owner._ledger.settle(rule.original)
 
     def check_used(self, rule: PodRule) -> None:
         """Raises UnusedFaultError, once, if a rule that is not optional has affected no pod."""
-        if self._faults is not None:
-            self._faults.check_rule(rule)
+        self._ledger.check_rule(rule)
 
     @property
     def active(self) -> tuple[PodRule, ...]:

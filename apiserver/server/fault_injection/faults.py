@@ -306,7 +306,7 @@ class ApiFaults:
     def clear(self) -> None:
         """Ends all fault rules. Delayed and hanging requests are then served. See `LocalCluster.end_faults`."""
         self.rules.stop_all()
-        self.rules.check_ended()
+        self.rules.ledger.check_ended()
 
     def close(self) -> None:
         """Ends all rules without a check, because the server stops. The waiting requests get status 503."""

@@ -12,6 +12,7 @@ from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.outages import RestartableServer
 from apiserver.server.fault_injection.request_log import RequestLog
 from apiserver.server.http import Interceptor, Request, Response, Serve, authenticate_early
+from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.timing.timers import TimerClock
 
@@ -38,6 +39,7 @@ class ApiFaultInjector:
         clock: The clock for timestamps in the request log, and for delays.
         seed: The random seed for faults with a probability.
         before_request: Awaited before each request.
+        ledger: The ledger of the server's cluster. By default, the faults get one of their own.
 
     Attributes:
         requests: The request log.
@@ -52,9 +54,10 @@ class ApiFaultInjector:
         clock: TimerClock,
         seed: int = 0,
         before_request: Callable[[Request], Awaitable[None]] | None = None,
+        ledger: Ledger | None = None,
     ) -> None:
         self.requests = RequestLog(server.registry, clock)
-        self.faults = ApiFaults(server, clock, FaultRules(self.requests.buffer, seed))
+        self.faults = ApiFaults(server, clock, FaultRules(ledger or Ledger(), self.requests.buffer, seed))
         self.inspector: Inspector | None = None
         self.on_client_request: Callable[[str, Request], None] | None = None
         self._server = server

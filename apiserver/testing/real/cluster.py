@@ -12,6 +12,7 @@ from apiserver.testing.local import LocalCluster
 from apiserver.testing.local_async import AsyncLocalCluster
 from apiserver.testing.real.namespace import RealNamespace, format_skip_reason
 from kvcluster.support.faults.checks import Checks
+from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.process.callers import BlockingCaller, ThreadCaller
 from kvcluster.support.process.loop_thread import LoopThread
 
@@ -22,7 +23,7 @@ class AsyncRealCluster(AsyncKubeCluster):
     def __init__(self, namespace: RealNamespace, thread: LoopThread) -> None:
         self._namespace = namespace
         self._caller = ThreadCaller(thread)
-        self._checks = Checks(thread, find_rules=lambda: None)
+        self._checks = Checks(thread, Ledger())
         self._environment = ClientEnvironment(namespace)
         namespace.lifecycle.steps.append(self._environment.close)
 

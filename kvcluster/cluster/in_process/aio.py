@@ -56,7 +56,7 @@ from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.faults.checks import Checks
 from kvcluster.support.faults.handles import AsyncFault
-from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.process.callers import AsyncCaller, DirectCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
@@ -159,9 +159,10 @@ class AsyncCluster(ClusterMethods[int]):
         self._exits = Tasks(on_failure=lambda error: None)  # the next tick of a member that still runs tries again
         """The stops of the members that failed, or that a client removed."""
         self._members = LocalMembers(rng, clock, server, self._tick, self._exit_soon)
+        self._ledger = Ledger()
         self._request_faults: RequestFaults | None = None
         if intercept_requests:
-            self._request_faults = RequestFaults(self._members, clock or LoopClock(), seed or 0)
+            self._request_faults = RequestFaults(self._members, self._ledger, clock or LoopClock(), seed or 0)
         for id in ids:
             config = MemberConfig(id=id, members=records, **shared_fields)
             # No snapshots are encoded while a member runs. The state for a restart is written when it is stopped.
@@ -175,7 +176,7 @@ class AsyncCluster(ClusterMethods[int]):
         self._shortcuts = Shortcuts(self._faults.open_client)
         self._snapshots = Snapshots(self, self._members, self._clients, self._gc_tuner, self._restoring)
         self._caller = DirectCaller()
-        self._checks = Checks(None, lambda: self._fault_rules)
+        self._checks = Checks(None, self._ledger)
         self._lifecycle = Lifecycle(
             "the cluster", [self._stop_members, self._stop_listeners, self._release], stop_timeout_s
         )
@@ -408,11 +409,6 @@ class AsyncCluster(ClusterMethods[int]):
         if self._request_faults is None:
             raise RuntimeError("this cluster neither logs requests nor fails them; pass intercept_requests=True")
         return self._request_faults
-
-    @property
-    def _fault_rules(self) -> FaultRules | None:
-        """The rules of the faults of requests, or None."""
-        return None if self._request_faults is None else self._request_faults.rules
 
     @property
     def requests(self) -> AsyncRequests:

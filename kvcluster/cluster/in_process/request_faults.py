@@ -28,6 +28,7 @@ from kvcluster.cluster.in_process.request_matching import FaultMatch, KeyRange, 
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.errors import EtcdError, RequestTimeoutError, StoppedError
 from kvcluster.server.queued_call import QueuedCall
+from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import FaultRule, FaultRules, RequestRule, check_delay, split_frequency
 from kvcluster.support.timing.timers import TimerClock
 from kvcluster.wire import codes
@@ -48,11 +49,11 @@ class RequestFaults:
     If several faults match a request, the oldest applies first.
     """
 
-    def __init__(self, members: LocalMembers, clock: TimerClock, seed: int) -> None:
+    def __init__(self, members: LocalMembers, ledger: Ledger, clock: TimerClock, seed: int) -> None:
         self._interceptor = Interceptor(members)
         members.intercept = self._interceptor.wrap
         self.log = self._interceptor.log
-        self.rules = FaultRules(self.log.buffer, seed, SPARED)
+        self.rules = FaultRules(ledger, self.log.buffer, seed, SPARED)
         self._members = members
         self._clock = clock
         self._silenced: dict[ServerWatchStream, SilentCall] = {}
@@ -219,7 +220,7 @@ class RequestFaults:
         self.rules.stop_all()
         for rule in ending:
             await rule.wait_late_effects()
-        self.rules.check()
+        self.rules.ledger.check_rules()
 
     def reject_all(self) -> None:
         """Ends all rules without a check, and fails the requests that they hold, because the members are about to stop."""
@@ -231,7 +232,7 @@ class RequestFaults:
     @contextmanager
     def restoring(self) -> Iterator[None]:
         """Encloses a restore: ends the rules before it, and afterwards clears the log and reports unused faults."""
-        with self.rules.checking():
+        with self.rules.ledger.checking_rules():
             self.reject_all()
             yield
             self.log.clear()

@@ -1,9 +1,10 @@
 """The rule engine of fault injection, which the store and the API server share. It knows no protocol.
 
-rules        how often and for how long a fault applies, and the check that it had an effect
+rules        how often and for how long a fault applies
+ledger       the faults that have had no effect yet, and the failures of the simulation
 request_log  keeps the latest requests, and finds those that come nearest to a selection
 handles      the handles of a rule and of a request log, asynchronous and blocking
-checks       what the end of a test checks: unused faults, forgotten calls and failed callbacks
+checks       what the end of a test checks: the ledger, forgotten calls and failed callbacks
 
 Each server brings its own requests, selections and effects: kvcluster/cluster/in_process/request_faults.py and
 apiserver/server/fault_injection/.

@@ -1,4 +1,4 @@
-"""What the end of a test, or of a cluster's `with` block, checks: unused faults, forgotten calls and failed callbacks.
+"""What the end of a test, or of a cluster's `with` block, checks: its ledger, forgotten calls and failed callbacks.
 
 kvcluster/testing/unused_faults.py has the pytest hooks that use it.
 """
@@ -10,7 +10,7 @@ import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from kvcluster.support.faults.rules import FaultRules
+from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.process.failed_checks import FailedChecks
 from kvcluster.support.process.lifecycle import Lifecycle
 from kvcluster.support.process.loop_thread import LoopThread
@@ -22,18 +22,18 @@ class Checks:
 
     Args:
         thread: The thread of the cluster, or None if the cluster runs in the caller's event loop.
-        find_rules: Returns the fault rules, or None if no fault can have been injected. It runs in the cluster's loop.
-        take_warnings: Returns the warnings for a test that has passed, and forgets them. It runs there too.
+        ledger: The ledger of the cluster.
+        take_warnings: Returns the warnings for a test that has passed, and forgets them. It runs in the cluster's loop.
     """
 
     def __init__(
         self,
         thread: LoopThread | None,
-        find_rules: Callable[[], FaultRules | None],
+        ledger: Ledger,
         take_warnings: Callable[[], list[Warning]] = list,
     ) -> None:
         self.thread = thread
-        self._find_rules = find_rules
+        self._ledger = ledger
         self._take_warnings = take_warnings
         self._own_unstarted_calls = UnstartedCalls()
         self._own_failed_checks = FailedChecks()
@@ -55,21 +55,29 @@ class Checks:
         if self.thread is not None or "PYTEST_CURRENT_TEST" in os.environ:
             self.failed_checks.collect_bugs()
 
+    def begin_test(self) -> None:
+        """Ends the effect of `waive`, because the next test begins."""
+        self.failed_checks.expect()
+        self._ledger.expect_failures()
+
     def check_faults(self) -> None:
         """Raises UnusedFaultError if a fault has had no effect so far."""
-        self._run_in_loop(self._check_rules)
-
-    def _check_rules(self) -> None:
-        if (rules := self._find_rules()) is not None:
-            rules.check()
+        self._run_in_loop(self._ledger.check_rules)
 
     def waive_faults(self) -> None:
         """Makes the present faults optional."""
-        self._run_in_loop(self._waive_rules)
+        self._run_in_loop(self._ledger.waive)
 
-    def _waive_rules(self) -> None:
-        if (rules := self._find_rules()) is not None:
-            rules.waive()
+    def check_simulation(self) -> None:
+        """Raises SimulationError if the simulation has failed since the last check."""
+        self._run_in_loop(self._ledger.check_simulation)
+
+    def add_notes_to(self, error: BaseException) -> None:
+        """Adds what may have caused the error of a test, such as the timeout of a wait, as notes to that error."""
+        self.failed_checks.add_to(error)
+        # This does not wait for the cluster's loop, which a callback may block. At worst, a new failure is missed.
+        if report := self._ledger.take_failures():
+            error.add_note(f"Before this error, {report}")
 
     def issue_warnings(self) -> None:
         """Issues the warnings for a test that has passed."""
@@ -82,6 +90,7 @@ class Checks:
         """Forgets everything that would be reported, because the test has failed or was skipped."""
         self.unstarted_calls.take_messages()
         self.failed_checks.waive()
+        self._ledger.waive_failures()
         self.waive_faults()
         self._run_in_loop(self._take_warnings)
 
@@ -107,12 +116,13 @@ class Checks:
 
         Raises:
             UnusedFaultError: The block has ended normally, but a fault has had no effect.
+            SimulationError: The block has ended normally, but the simulation has failed during a test.
             AssertionError: The block has ended normally, but the result of a call was never entered or awaited, or a
                 check has failed in a callback.
         """
         if isinstance(error, BaseException):
             # A fault is probably unused only because the block has ended early.
-            self.failed_checks.add_to(error)
+            self.add_notes_to(error)
             self.failed_checks.waive()  # a callback that fails again during the stop must not replace the error
             yield
             return
@@ -125,7 +135,8 @@ class Checks:
             try:
                 self.failed_checks.check()
                 self.unstarted_calls.check()
-                self._check_rules()
+                self._ledger.check_simulation()
+                self._ledger.check_rules()
             except BaseException:
                 self.failed_checks.waive()
                 raise

@@ -6,20 +6,20 @@
     rule = faults.delay(5)                              # until rule.end() or faults.clear()
 
 A fault without a hit proves nothing about the code under test, so it raises UnusedFaultError, once: when the test ends
-it, or at the next `FaultRules.check`. A block that exits with an exception raises nothing else; its rule is left for
-`check`, in case the test expects that exception.
+it, or at the next check of the cluster's ledger (ledger.py). A block that exits with an exception raises nothing else; its
+rule is left for that check, in case the test expects the exception.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from random import Random
-from typing import Any, Generic, Protocol, Self, TypedDict, TypeVar
+from typing import Any, Generic, Self, TypedDict, TypeVar
 
-from kvcluster.support.errors import UnusedFaultError
+from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.request_log import LogEntry, Matcher, RequestBuffer
 from kvcluster.support.timing.timers import TimerClock
 
@@ -50,73 +50,26 @@ class FaultFrequency(FaultOptions, total=False):
     """Applies the fault to each matching request with this probability, above 0 and up to 1. It implies `optional`."""
 
 
-class CheckedRule(Protocol):
-    """A rule that must have an effect: a FaultRule, or a rule for simulated pods."""
-
-    is_over: bool
-
-    def explain(self) -> str:
-        """Says that the rule has had no effect, and what the reason may be."""
-
-
 class FaultRules:
     """The fault rules of one cluster.
 
     Args:
+        ledger: The ledger of the cluster, in which each rule waits for its first hit.
         log: The cluster's requests, among which the error of an unused fault finds the nearest.
         seed: The random seed for faults with a `probability`.
         note: A sentence for that error if the log is empty.
 
     Attributes:
         active: The rules that have not ended, oldest first.
-        unchecked: The rules that still need a hit, whether they have ended or not.
-        are_optional: Whether all new rules are optional.
     """
 
-    def __init__(self, log: RequestBuffer[Any], seed: int = 0, note: str = "") -> None:
+    def __init__(self, ledger: Ledger, log: RequestBuffer[Any], seed: int = 0, note: str = "") -> None:
+        self.ledger = ledger
         self.log = log
         self.note = note
         self.random = Random(seed)
         self.active: dict[FaultRule[Any], None] = {}
-        self.unchecked: dict[CheckedRule, None] = {}
-        self.are_optional = False
         self._seed = seed
-
-    def expect_hit(self, rule: CheckedRule) -> None:
-        """Makes the next check fail unless the rule is waived until then, which its first hit does."""
-        if not self.are_optional:
-            self.unchecked[rule] = None
-
-    def check_rule(self, rule: CheckedRule) -> None:
-        """Raises UnusedFaultError, once, if this rule still needs a hit."""
-        if rule in self.unchecked:
-            del self.unchecked[rule]
-            _raise_unused([rule.explain()])
-
-    def check(self) -> None:
-        """Raises UnusedFaultError if a rule has had no hit so far. Afterwards, the present rules need none."""
-        messages = [rule.explain() for rule in self.unchecked]
-        self.waive()
-        _raise_unused(messages)
-
-    def check_ended(self) -> None:
-        """Like `check`, but only for the rules that have ended. The others may still get a hit."""
-        ended = [rule for rule in self.unchecked if rule.is_over]
-        for rule in ended:
-            del self.unchecked[rule]
-        _raise_unused([rule.explain() for rule in ended])
-
-    def waive(self, except_for: Container[CheckedRule] = ()) -> None:
-        """Makes the present rules optional, for example because their test has failed for another reason."""
-        self.unchecked = {rule: None for rule in self.unchecked if rule in except_for}
-
-    @contextmanager
-    def checking(self) -> Iterator[None]:
-        """Like `check`, but raises the error after the block, which may end the rules and clear the log."""
-        messages = [rule.explain() for rule in self.unchecked]
-        self.waive()
-        yield
-        _raise_unused(messages)
 
     def stop_all(self) -> None:
         """Ends all rules without a check. Delayed and hanging requests are then served."""
@@ -176,12 +129,12 @@ class FaultRule(Generic[Selection]):
         self._was_hit = asyncio.Event()
         rules.active[self] = None
         if not optional:
-            rules.expect_hit(self)
+            rules.ledger.expect_hit(self)
 
     def start_with(self, trigger: FaultRule[Any]) -> None:
         """Adopts the rule for the request that starts this fault. They end together, and are checked as one."""
         self._trigger = trigger
-        if trigger not in self._rules.unchecked:
+        if trigger not in self._rules.ledger.unchecked:
             self.waive()
         trigger.waive()
 
@@ -194,7 +147,7 @@ class FaultRule(Generic[Selection]):
 
     def waive(self) -> None:
         """Makes the rule optional."""
-        self._rules.unchecked.pop(self, None)
+        self._rules.ledger.settle(self)
 
     async def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
         """Waits until the rule has been applied, for example until a request hangs. See `Fault.wait`."""
@@ -213,7 +166,7 @@ class FaultRule(Generic[Selection]):
             UnusedFaultError: The fault has had no effect, and is not optional.
         """
         self.stop()
-        self._rules.check_rule(self)
+        self._rules.ledger.check_rule(self)
 
     async def wait_late_effects(self) -> None:
         """Waits for what the end of the rule has caused, so that the next statement of a test sees it."""
@@ -380,11 +333,6 @@ def split_frequency(arguments: Any) -> tuple[dict[str, Any], dict[str, Any]]:
     """Splits the keyword arguments of a fault into the fields of `FaultFrequency`, and those that select requests."""
     match = dict(arguments)
     return {name: match.pop(name) for name in FaultFrequency.__annotations__ if name in match}, match
-
-
-def _raise_unused(messages: Sequence[str]) -> None:
-    if messages:
-        raise UnusedFaultError("\n".join([*messages, "Pass optional=True if a fault need not have an effect."]))
 
 
 def _release(future: asyncio.Future[None]) -> None:

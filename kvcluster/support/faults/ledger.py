@@ -1,0 +1,149 @@
+"""The ledger of a cluster: the reasons why a test that has passed may not have tested its subject.
+
+docs/faults.md has the four cases. A fault that cannot act raises in the call that injects it, and a guess of the
+simulation is a warning (checks.py). The ledger keeps the other two cases until they are checked:
+
+    a fault that could act, but has not      expect_hit … settle      UnusedFaultError, when the fault ends
+    a failure of the simulation              record_failure           SimulationError, when the test ends
+
+Each error is raised once. The ledger outlives a restore, so that a restore hides no failure of the simulation.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Container, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Protocol
+
+from kvcluster.support.errors import SimulationError, UnusedFaultError
+
+log = logging.getLogger(__name__)
+
+MAX_FAILURES = 10
+"""The number of different failures of the simulation that an error shows, so that it fits on a screen. It counts the rest."""
+
+
+class CheckedRule(Protocol):
+    """Something that must have an effect, such as a FaultRule or a rule for simulated pods."""
+
+    is_over: bool
+
+    def explain(self) -> str:
+        """Says that the rule has had no effect, and what the reason may be."""
+
+
+class Ledger:
+    """The faults of one cluster that still need a hit, and the failures of its simulation. Use it in the cluster's loop.
+
+    Args:
+        is_strict: Whether a failure of the simulation fails the test. Otherwise it is only logged.
+
+    Attributes:
+        unchecked: The rules that still need a hit, oldest first, whether they have ended or not.
+        are_optional: Whether all new rules are optional.
+    """
+
+    def __init__(self, *, is_strict: bool = True) -> None:
+        self.unchecked: dict[CheckedRule, None] = {}
+        self.are_optional = False
+        self._is_strict = is_strict
+        self._are_failures_waived = False
+        self._failures: dict[str, None] = {}
+        self._further_failures = 0
+
+    # -- faults that need a hit -----------------------------------------------------------------------------------------
+
+    def expect_hit(self, rule: CheckedRule) -> None:
+        """Makes the next check fail unless `settle` is called for the rule until then."""
+        if not self.are_optional:
+            self.unchecked[rule] = None
+
+    def settle(self, rule: CheckedRule) -> None:
+        """Notes that a rule has had its effect, or needs none. Call it where the effect happens, and not on a match."""
+        self.unchecked.pop(rule, None)
+
+    def waive(self, except_for: Container[CheckedRule] = ()) -> None:
+        """Makes the present rules optional, for example because their test has failed for another reason."""
+        self.unchecked = {rule: None for rule in self.unchecked if rule in except_for}
+
+    def check_rule(self, rule: CheckedRule) -> None:
+        """Raises UnusedFaultError if this rule still needs a hit."""
+        if rule in self.unchecked:
+            _raise_unused(self._take_messages([rule]))
+
+    def check_ended(self) -> None:
+        """Raises UnusedFaultError if a rule has ended without a hit. The other rules may still get one."""
+        ended = [rule for rule in self.unchecked if rule.is_over]
+        _raise_unused(self._take_messages(ended))
+
+    def check_rules(self) -> None:
+        """Raises UnusedFaultError if a rule has had no hit so far. Afterwards, the present rules need none."""
+        _raise_unused(self._take_messages(list(self.unchecked)))
+
+    @contextmanager
+    def checking_rules(self) -> Iterator[None]:
+        """Like `check_rules`, but raises the error after the block, which may end the rules and clear the request log."""
+        messages = self._take_messages(list(self.unchecked))
+        yield
+        _raise_unused(messages)
+
+    def _take_messages(self, rules: Sequence[CheckedRule]) -> list[str]:
+        for rule in rules:
+            self.settle(rule)
+        return [rule.explain() for rule in rules]
+
+    # -- failures of the simulation -------------------------------------------------------------------------------------
+
+    def record_failure(self, message: str) -> None:
+        """Notes that the simulation has not done what Kubernetes does, so that a client has seen an artifact.
+
+        Args:
+            message: Names the request or the object, and the rule or the correction that would serve it.
+        """
+        if message in self._failures:  # a client that retries would fill the log
+            return
+        log.warning("%s", message)
+        if len(self._failures) < MAX_FAILURES:
+            self._failures[message] = None
+        else:
+            self._further_failures += 1
+
+    def take_failures(self) -> str:
+        """Returns a report of the failures that fail the test, or "" if there are none. It forgets all failures."""
+        lines = list(self._failures)
+        if self._further_failures:
+            lines.append(f"The log has {self._further_failures} further failures.")
+        self._failures = {}
+        self._further_failures = 0
+        if not lines or not self._is_strict or self._are_failures_waived:
+            return ""
+        return "\n".join(
+            [
+                "the simulation could not do what Kubernetes does, so the test may have taken another path:",
+                *(f"  {line}" for line in lines),
+                "Pass strict_simulation=False to the cluster, or to the marker kube, to allow this.",
+            ]
+        )
+
+    def waive_failures(self) -> None:
+        """Ignores failures until `expect_failures`, because their test has failed already."""
+        self._are_failures_waived = True
+
+    def expect_failures(self) -> None:
+        """Ends the effect of `waive_failures`, because the next test begins."""
+        if self._are_failures_waived:
+            self.take_failures()  # those of the failed test
+        self._are_failures_waived = False
+
+    def check_simulation(self) -> None:
+        """Raises SimulationError if the simulation has failed during a test. Outside a test, the log has to suffice."""
+        report = self.take_failures()
+        if report and "PYTEST_CURRENT_TEST" in os.environ:
+            raise SimulationError(report)
+
+
+def _raise_unused(messages: Sequence[str]) -> None:
+    if messages:
+        raise UnusedFaultError("\n".join([*messages, "Pass optional=True if a fault need not have an effect."]))

@@ -1,0 +1,70 @@
+"""Each public fault and rule passes if it has had an effect, and fails or is rejected if it has not (docs/faults.md).
+
+The methods are read from their classes, so a new one fails here until it has its cases, or is declared to be no fault.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from apiserver import Device, LocalCluster, Node, Pods
+from kvcluster import Cluster
+from kvcluster.errors import UnusedFaultError
+from tests.evidence import cases_pods, cases_requests, cases_store
+from tests.evidence.cases import CASES, Case, Outcome
+
+CLASSES = {cls.__name__: cls for cls in (LocalCluster, Pods, Node, Device, Cluster)}
+METHODS = [
+    method
+    for cls in CLASSES.values()
+    for name, method in inspect.getmembers(cls, inspect.isfunction)
+    if not name.startswith("_")
+]
+ALWAYS_ACT = cases_pods.ALWAYS_ACT | cases_requests.ALWAYS_ACT | cases_store.ALWAYS_ACT
+NOT_FAULTS = cases_pods.NOT_FAULTS | cases_requests.NOT_FAULTS | cases_store.NOT_FAULTS
+
+
+class Spy:
+    """Stands in for a method, and records its calls and the errors that they raise."""
+
+    def __init__(self, method: Callable[..., object], monkeypatch: pytest.MonkeyPatch) -> None:
+        self.calls = 0
+        self.errors: list[Exception] = []
+
+        def call(*arguments: Any, **options: Any) -> object:
+            self.calls += 1
+            try:
+                return method(*arguments, **options)
+            except Exception as error:
+                self.errors.append(error)
+                raise
+
+        class_name, _, name = method.__qualname__.partition(".")
+        monkeypatch.setattr(CLASSES[class_name], name, call)
+
+
+def run(case: Case) -> None:
+    (fixture,) = inspect.signature(case.scenario).parameters
+    cluster_class = {"kube": LocalCluster, "etcd": Cluster}[fixture]
+    with cluster_class(seed=1, **case.arguments) as cluster:
+        case.scenario(cluster)
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
+def test_a_fault_passes_only_with_an_effect(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
+    spy = Spy(case.method, monkeypatch)
+    if case.outcome is Outcome.PASSES:
+        run(case)
+    elif case.outcome is Outcome.IS_UNUSED:
+        with pytest.raises(UnusedFaultError, match=case.pattern) as unused:
+            run(case)
+        assert case.method.__name__ in str(unused.value), "another fault of the scenario was unused"
+    else:
+        with pytest.raises((ValueError, RuntimeError, LookupError), match=case.pattern) as rejection:
+            run(case)
+        assert rejection.value in spy.errors, "another call of the scenario has raised"
+    assert spy.calls, "the scenario does not call its method"

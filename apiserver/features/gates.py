@@ -120,6 +120,7 @@ GATES: dict[str, Gate] = {
         "CustomResourceDefinition.status.conditions.*.observedGeneration",
         is_missing=True,
     ),
+    "CrossNamespaceVolumeDataSource": Gate({"1.34": ALPHA}, rules="A PVC keeps a dataSourceRef that has a namespace."),
     "CSIServiceAccountTokenSecrets": Gate(
         {"1.35": BETA, "1.36": GA_LOCKED},
         fields="CSIDriver.spec.serviceAccountTokenInSecrets",
@@ -369,7 +370,6 @@ GATES: dict[str, Gate] = {
     "CRDValidationRatcheting": Gate({"1.34": GA_LOCKED}),
     "CRIListStreaming": Gate({"1.36": ALPHA}),
     "CronJobsScheduledAnnotation": Gate({"1.34": GA_LOCKED, "1.35": NO_GATE_ON}),
-    "CrossNamespaceVolumeDataSource": Gate({"1.34": ALPHA}),
     "CSIMigrationPortworx": Gate({"1.34": GA_LOCKED, "1.36": NO_GATE_ON}),
     "CustomCPUCFSQuotaPeriod": Gate({"1.34": ALPHA, "1.36": GA}),
     "CustomResourceFieldSelectors": Gate({"1.34": GA_LOCKED}),

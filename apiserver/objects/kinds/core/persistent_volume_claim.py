@@ -8,6 +8,7 @@ Upstream: pkg/apis/core/v1/defaults.go, pkg/apis/core/validation, pkg/registry/c
 from __future__ import annotations
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import (
@@ -74,8 +75,9 @@ def _align_sources(spec: Object, before: Object) -> None:
 
     Unless the stored spec `before` has a source, a dataSource that is neither a PVC nor a VolumeSnapshot is removed.
     """
-    if (spec.get("dataSourceRef") or {}).get("namespace") and "dataSourceRef" not in before:
-        del spec["dataSourceRef"]  # the feature CrossNamespaceVolumeDataSource is off by default
+    has_namespace = (spec.get("dataSourceRef") or {}).get("namespace")
+    if has_namespace and "dataSourceRef" not in before and not is_enabled("CrossNamespaceVolumeDataSource"):
+        del spec["dataSourceRef"]
     source, source_ref = spec.get("dataSource"), spec.get("dataSourceRef")
     if source is not None and source_ref is None:
         known = (("", "PersistentVolumeClaim"), ("snapshot.storage.k8s.io", "VolumeSnapshot"))

@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING
 
 from apiserver.cli.running import import_aiohttp, run_command, usage_errors
 from apiserver.cli.serve_flags import DEFAULT_PREFIX, ComponentOptions, ServeOptions
-from apiserver.config import check_observer, features_of
+from apiserver.config import check_observer
 from apiserver.errors import StatusError
 from apiserver.server import ApiServer, connect_to_store
+from apiserver.server.assembly.server import check_catalog
 from apiserver.server.http import Extension
 from kvcluster.cli.running import UsageError
 from kvcluster.client import Client as KvClient
@@ -76,7 +77,7 @@ def _with_prefix(kv: KvClient, prefix: str) -> KvClient:
 def _check_options(options: ServeOptions) -> None:
     """Raises UsageError for invalid options, before the store is contacted. An http:// URL would hide a missing file."""
     with usage_errors():
-        features_of(options.server)
+        check_catalog(options.server)
     if not options.etcd_servers:
         raise UsageError("--etcd-servers: specify at least one URL")
     files = {"cafile": options.etcd_cafile, "certfile": options.etcd_certfile, "keyfile": options.etcd_keyfile}
@@ -116,6 +117,10 @@ async def _serving_alone(options: ServeOptions, kv: KvClient) -> AsyncIterator[A
     server = ApiServer(options.config, kv)
     find_control = cache(partial(_build_control, options, server, kv))
     server.control = lambda request, serve: find_control()(request, serve)
+    if options.control_socket:
+        from apiserver.cluster.control import request_components
+
+        server.find_components = partial(request_components, options.control_socket)
     try:
         await server.start()
         yield server

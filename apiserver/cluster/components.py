@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 from apiserver.client import TimerClock
+from apiserver.cluster.triggers import CONTROLLERS, NODES, SCHEDULER
 from apiserver.errors import ORDINARY_ERRORS, UnusableHostError
 from kvcluster.support.process.failed_checks import callback_errors
 from kvcluster.support.process.tasks import Tasks, cancel_tasks
@@ -47,6 +48,7 @@ class Components:
         """The components that have not been needed yet. To a caller who kills or pauses one, they are running."""
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._killed: set[asyncio.Task[None]] = set()  # those that are still cleaning up
+        self._in_backoff: set[str] = set()
         self.running: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
         """An event for each component, set while it is not paused. The component's client transport waits for it."""
 
@@ -60,6 +62,15 @@ class Components:
         """Runs one more component. `rebuild` builds the instance for each restart."""
         self._builders[name] = rebuild
         self._run(name, component)
+
+    def find_alive(self) -> dict[str, str]:
+        """Returns "running" or "paused" for each component that has not failed or been killed. It wakes none."""
+        states = {}
+        for name in () if self.dormancy is None else self.dormancy.names:
+            states[name if name in (SCHEDULER, NODES) else CONTROLLERS] = "running"
+        for name in self._tasks.keys() - self._in_backoff:
+            states[name] = "running" if self.running[name].is_set() else "paused"
+        return states
 
     def _wake_all(self) -> None:
         if self.dormancy is not None:
@@ -108,14 +119,17 @@ class Components:
         prebuilt = [first]
 
         async def run() -> None:
+            self._in_backoff.discard(name)
             try:
                 with running_user_code():  # the constructors of controllers and plugins
                     component = prebuilt.pop() if prebuilt else self._builders[name]()
                 await component.run()
             except callback_errors():
+                self._in_backoff.add(name)
                 self._wake_all()  # a new instance is complete, so nothing must be added to it later
                 raise
 
+        self._in_backoff.discard(name)
         self.running[name].set()
         owner = Tasks(partial(self._on_failure, name), expected=(UnusableHostError, *ORDINARY_ERRORS))
         self._tasks[name] = owner.keep_running(run, name, clock=self._clock, fatal=(UnusableHostError,))

@@ -7,6 +7,8 @@
                                              mayBeSlow: whether that message rests only on timeouts;
                                              downComponents: such as ["component scheduler was killed"]
     GET  /kvcluster/assumptions              what the nodes have assumed (`Assumptions.to_json`)
+    GET  /kvcluster/components               {NAME: "running" or "paused"} for those that are alive; only the supervisor
+                                             of a multi-process cluster serves it, for the ComponentStatuses
     POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a store member, a node, or a device of
                                              a simulated node, such as "node-0/gpu-3". "leader" and "follower" are
                                              store members, and the response has the member's name
@@ -61,6 +63,8 @@ if TYPE_CHECKING:
 
 COMPONENTS = ("scheduler", "controllers")
 VERBS = ("kill", "pause", "start")
+SUPERVISOR_TIMEOUT_S = 10.0
+"""How long a ComponentStatus waits for the supervisor. kube-apiserver's probe waits as long for a TLS handshake."""
 _DOWN_STATES = {"kill": "was killed", "pause": "is paused"}
 _JSON = {"Content-Type": "application/json"}
 _URL = "http://cluster"
@@ -102,6 +106,8 @@ class Control(ABC):
                 if request.method != "GET":
                     raise method_not_allowed()
                 result = (await self.read_assumptions()).to_json()
+            case ["components"] if request.method == "GET":
+                result = self.find_alive()
             case ["advance"] if request.method == "POST":
                 arguments = decode_json(request.body or b"{}").obj
                 if not arguments:
@@ -133,6 +139,10 @@ class Control(ABC):
 
     async def read_assumptions(self) -> Assumptions:
         """Returns what the cluster's nodes have assumed. Raises NotFound if it does not manage the nodes."""
+        raise no_such_resource()
+
+    def find_alive(self) -> dict[str, str]:
+        """Returns "running" or "paused" for each component's process. Raises NotFound if it supervises no processes."""
         raise no_such_resource()
 
     @property
@@ -307,6 +317,17 @@ async def forward_request(socket: Path, request: Request, _: Serve | None = None
             return Response(response.status, _JSON, await response.read())
     except (aiohttp.ClientError, OSError) as error:
         raise service_unavailable(f"the process that runs this component does not respond: {error}") from None
+
+
+async def request_components(socket: Path) -> Mapping[str, str]:
+    """Returns `Control.find_alive` of the supervisor that listens on a Unix socket. Raises ServiceUnavailable."""
+    request = Request("GET", "/kvcluster/components", {}, {}, b"", LOOPBACK_USER)
+    try:
+        async with asyncio.timeout(SUPERVISOR_TIMEOUT_S):
+            response = await forward_request(socket, request)
+    except TimeoutError:
+        raise service_unavailable("the process that runs this component does not respond") from None
+    return decode_json(response.whole_body).obj
 
 
 @asynccontextmanager

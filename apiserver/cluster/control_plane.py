@@ -8,7 +8,7 @@ state needs no code that cleans it up (docs/decisions/0023-a-new-cluster-for-eac
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -65,6 +65,7 @@ class ControlPlane:
         self.server = ApiServer(front.server, kv, front.clock, listener=front.listener)
         self.records = Records(self.server.registry, kv, self._connect)
         self.server.control = self.records.with_fallback(lambda request, _: self.control.handle(request))
+        self.server.find_components = self._find_components
         self.supervisor = Components(front.clock, front.on_fail)
         self.builtin = BuiltinComponents(
             front.components, self.supervisor, self.server, front.clock, front.kubelet_socket, front.ledger
@@ -74,6 +75,9 @@ class ControlPlane:
         return Client(
             self.server.in_process_transport(), clock=self._front.clock, user_agent="kube-apiserver/kvcluster"
         )
+
+    async def _find_components(self) -> Mapping[str, str]:
+        return self.supervisor.find_alive()
 
     async def start(self, snapshot: ClusterSnapshot | None = None, *, logs_requests: bool) -> None:
         """Starts the server and the components, and takes the listener over. The store has the snapshot's keys.

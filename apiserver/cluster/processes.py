@@ -510,6 +510,16 @@ class ProcessControl(Control):
     async def read_assumptions(self) -> Assumptions:
         return await self._cluster.read_assumptions()
 
+    def find_alive(self) -> dict[str, str]:
+        """Looks at the processes, so that it also sees the effects of signals that the user has sent."""
+        states = {}
+        for name in COMPONENTS:
+            with suppress(LookupError):  # it has exited, or the cluster has no such component
+                pid = self._cluster.pid_of(name)
+                is_suspended = is_paused(pid) or self.list_stopped().get(name) == "pause"
+                states[name] = "paused" if is_suspended else "running"
+        return states
+
     def list_stopped(self) -> dict[str, str]:
         """Leaves out a paused component whose process the user has since continued, or killed so that it was restarted."""
         stopped = dict(super().list_stopped())

@@ -11,7 +11,7 @@ Upstream: component-base/featuregate.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Set
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import cache
@@ -59,15 +59,21 @@ class FeatureSet:
         self._override(overrides)
         self._check_dependencies()
 
-    def find_unsupported(self) -> list[str]:
-        """Returns the gates, as "Name=value", that were set to a value that is not fully supported here."""
-        return [f"{name}={str(self.enabled[name]).lower()}" for name in self.states if self._is_unsupported(name)]
+    def find_unsupported(self, served: Set[str] = frozenset()) -> list[str]:
+        """Returns the gates, as "Name=value", that were set to a value that is not fully supported here.
 
-    def _is_unsupported(self, name: str) -> bool:
+        `served` has the plural names of the served resources. A gate whose resources are served is supported.
+        """
+        names = [name for name in self.states if self._is_unsupported(name, served)]
+        return [f"{name}={str(self.enabled[name]).lower()}" for name in names]
+
+    def _is_unsupported(self, name: str, served: Set[str]) -> bool:
         gate, is_on = GATES[name], self.enabled[name]
         is_changed = is_on != self.states[name].is_on_by_default
         if gate.is_missing:
             return is_on and (is_changed or name in self.overrides)
+        if gate.resources and set(gate.resources.split()) <= served:
+            return False
         return is_changed and not (gate.can_be_enabled if is_on else gate.can_be_disabled)
 
     def _override(self, overrides: Mapping[str, bool]) -> None:

@@ -190,7 +190,7 @@ class LocalBackend:
             version: The Kubernetes version to serve, from "1.34" to "1.37", which is the default. A shorthand for
                 `server`, whose version it replaces if that is the default.
             feature_gates: The feature gates to set, such as {"HPAScaleToZero": True} (docs/versions.md).
-            runtime_config: The API versions and resources to disable, such as {"batch/v1/cronjobs": False}.
+            runtime_config: The API versions and resources to enable or disable, such as {"batch/v1/cronjobs": False}.
             time: The clock mode. "real" follows the wall clock, "manual" moves only with `advance`, and "auto" skips
                 waiting times. `AsyncLocalCluster` has only the real time of its caller's event loop.
             delays: With "realistic", effects take as long as in Kubernetes, such as 5 s for deleting a namespace, so that a

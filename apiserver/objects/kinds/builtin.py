@@ -58,6 +58,13 @@ def _load(resource: Resource) -> None:
     object.__setattr__(resource, "__class__", Resource)
 
 
+def load_resource(resource: Resource) -> Resource:
+    """Makes a built-in resource a plain Resource, which `dataclasses.replace` can copy, and returns it."""
+    if isinstance(resource, _UnloadedResource):
+        _load(resource)
+    return resource
+
+
 def _list_resources(kubernetes_version: str) -> tuple[Resource, ...]:
     resources: dict[str, Resource] = {}
     for name, kind in KINDS.items():

@@ -4,8 +4,8 @@
     apps/v1, v1                              one version of a group
     apps/v1/daemonsets                       one resource
 
-The most specific key wins. Alpha and beta versions are never served, so enabling one only gives a warning.
-A version unknown to the cluster's Kubernetes release is an error.
+The most specific key wins. A version unknown to the cluster's Kubernetes release is an error. Most alpha and beta
+versions are not served, and kube-apiserver ignores a misspelled resource; `find_unserved_apis` finds both.
 
 Upstream: apiserver/pkg/server/resourceconfig, pkg/controlplane/apiserver/options.
 """
@@ -16,13 +16,15 @@ import re
 from collections.abc import Iterable, Mapping
 
 from apiserver.features import GATES, FeatureSet, find_prereleases
+from apiserver.objects.kinds import beta_versions
 from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.index import KINDS
 from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.meta import join_api_version
 from kvcluster.support.configuration.go_flags import parse_bool
 from kvcluster.support.errors import ConfigError
 
 _STAGES = ("api/all", "api/ga", "api/beta", "api/alpha")
-_PRERELEASE = re.compile(r"v\d+(alpha|beta)\d+")
 
 
 def parse_runtime_config(settings: Iterable[str], catalog: Catalog, features: FeatureSet) -> dict[str, bool]:
@@ -59,13 +61,44 @@ def _check_key(key: str, catalog: Catalog, features: FeatureSet) -> None:
         raise ConfigError(f"invalid key {key}: {why}")
 
 
-def find_unserved_versions(config: Mapping[str, bool]) -> list[str]:
-    """Returns the settings that enable alpha or beta versions."""
-    return [
-        f"{key}=true"
-        for key, value in config.items()
-        if value and (key in ("api/all", "api/beta", "api/alpha") or _PRERELEASE.search(key))
-    ]
+def offer_beta_versions(catalog: Catalog, config: Mapping[str, bool], features: FeatureSet) -> Catalog:
+    """Adds the beta resources if a setting may enable them. Most servers have none, and so share one catalog."""
+    keys = ("api/all", "api/beta", f"{beta_versions.GROUP}/{beta_versions.VERSION}")
+    if features.enabled[beta_versions.GATE] and any(value and key.startswith(keys) for key, value in config.items()):
+        return beta_versions.add_beta_versions(catalog, features.version)
+    return catalog
+
+
+def find_unserved_stages(config: Mapping[str, bool]) -> list[str]:
+    """Returns the settings that enable all alpha or beta versions."""
+    return [f"{key}=true" for key, value in config.items() if value and key in ("api/all", "api/beta", "api/alpha")]
+
+
+def find_unserved_apis(config: Mapping[str, bool], catalog: Catalog, features: FeatureSet) -> dict[str, str]:
+    """Returns the settings that enable an API that `catalog` lacks, or that misspell a resource, each with the reason."""
+    unserved = {}
+    for key, is_enabled in config.items():
+        if key not in _STAGES and (reason := _explain_unserved(key, is_enabled, catalog, features)):
+            unserved[f"{key.removeprefix('/')}={str(is_enabled).lower()}"] = reason
+    return unserved
+
+
+def _explain_unserved(key: str, is_enabled: bool, catalog: Catalog, features: FeatureSet) -> str:
+    """Returns why a setting cannot have its effect; "" if it can."""
+    group, version, *plural = key.split("/")
+    if not catalog.serves(group, version):
+        if not is_enabled:
+            return ""
+        if (group, version) == (beta_versions.GROUP, beta_versions.VERSION):
+            return f"this API version is served only with the feature gate {beta_versions.GATE}=true"
+        return "kvcluster does not serve this API version"
+    if not plural or catalog.find(group, version, plural[0]):
+        return ""
+    api_version = join_api_version(group, version)
+    if f"{api_version} {plural[0]}" in KINDS:  # one configuration may be used with several Kubernetes versions
+        return f"Kubernetes {features.version} does not have this resource" if is_enabled else ""
+    plurals = [resource.plural for resource in catalog.resources(group, version)]
+    return f"{api_version} has no such resource, only {', '.join(plurals)}"
 
 
 def disable_resources(catalog: Catalog, config: Mapping[str, bool], features: FeatureSet) -> Catalog:
@@ -79,5 +112,6 @@ def disable_resources(catalog: Catalog, config: Mapping[str, bool], features: Fe
 
 def _is_enabled(resource: Resource, config: Mapping[str, bool]) -> bool:
     version = f"{resource.group}/{resource.version}"
-    keys = (f"{version}/{resource.plural}", version, "api/ga", "api/all")
-    return next((config[key] for key in keys if key in config), True)
+    is_beta = "beta" in resource.version
+    keys = (f"{version}/{resource.plural}", version, "api/beta" if is_beta else "api/ga", "api/all")
+    return next((config[key] for key in keys if key in config), not is_beta)

@@ -15,14 +15,25 @@ import orjson
 
 from apiserver.objects.meta.patches import merge_patch
 
+_POLICY_TYPES = "admissionregistration.v1."
+_BETA_POLICY_TYPES = "admissionregistration.v1beta1."
+
 
 def load_table(package: str, filename: str, key: str, version: str) -> dict[str, Any]:
     """Returns the table `key` from a package's data file, for a Kubernetes version such as "1.34"."""
     content = orjson.loads(files(package).joinpath(filename).read_bytes())
-    table: dict[str, Any] = content[key]
+    newest: dict[str, Any] = content[key]
+    table = newest
     if version in content["older"]:
         for older, patch in content["older"].items():
             table = merge_patch(table, patch)
             if older == version:
                 break
-    return table
+    return _derive_policy_types(newest) | table
+
+
+def _derive_policy_types(newest: dict[str, Any]) -> dict[str, Any]:
+    """Returns the types that kinds/beta_versions.py needs in every Kubernetes version: those of v1, and copies for v1beta1."""
+    types = {name: entry for name, entry in newest.items() if name.startswith(_POLICY_TYPES)}
+    copies: dict[str, Any] = orjson.loads(orjson.dumps(types).decode().replace(_POLICY_TYPES, _BETA_POLICY_TYPES))
+    return types | copies

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+import os
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import cache, lru_cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -22,7 +23,13 @@ from apiserver.features.delays import DELAY_TABLES
 from apiserver.objects.kinds.builtin import catalog_of
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.metrics import METRICS
-from apiserver.objects.kinds.runtime_config import disable_resources, find_unserved_versions, parse_runtime_config
+from apiserver.objects.kinds.runtime_config import (
+    disable_resources,
+    find_unserved_apis,
+    find_unserved_stages,
+    offer_beta_versions,
+    parse_runtime_config,
+)
 from apiserver.objects.meta import format_time
 from apiserver.server.aggregation import ApiAggregator
 from apiserver.server.allocation import ServiceAllocator, ServiceRanges
@@ -65,7 +72,7 @@ from apiserver.server.storage import compact_periodically
 from apiserver.server.subresources import Kubelets, kubelet_socket_path
 from apiserver.server.upstreams import ServiceAddresses
 from kvcluster.client import Client, TlsConfig
-from kvcluster.support.errors import STORE_ERRORS
+from kvcluster.support.errors import STORE_ERRORS, ConfigError
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 from kvcluster.support.timing.virtual_clock import VirtualClock
@@ -84,6 +91,11 @@ MAX_CATALOGS = 16
 Beyond it, the least recently used one is built again.
 """
 CONTROL_PATH = "/kvcluster/"
+UNSERVED_APIS_VARIABLE = "KVCLUSTER_ALLOW_UNSERVED_APIS"
+"""If this variable is "1", --runtime-config may name APIs that are not served.
+
+It is no flag, because the flags of a third party's test suite are in its source.
+"""
 
 
 class SavedServer(NamedTuple):
@@ -161,6 +173,8 @@ class ApiServer:
         self._aggregator: ApiAggregator | None = None
         self.control: Extension | None = None
         """The handler for requests below /kvcluster/, which inspect and control this server's cluster."""
+        self.find_components: Callable[[], Awaitable[Mapping[str, str]]] = _find_no_components
+        """Returns "running" or "paused" for "scheduler" and "controllers", if they are alive. Set it before `start`."""
         self.may_be_healthy = asyncio.Event()
         """The event that health checks wait for. A CLI command clears it while other components are starting."""
         self.may_be_healthy.set()
@@ -242,7 +256,7 @@ class ApiServer:
             kubelets = Kubelets(self.registry, config.kubelets, partial(self._access.kubelet_certificate, identity))
             self._pipeline = Pipeline(
                 self.registry, listener.address, self._check_store, self._access.auth, scheme=listener.scheme,
-                handlers=cache(partial(_build_handlers, kubelets, self.service_addresses)),
+                handlers=cache(partial(self._build_handlers, kubelets)),
                 in_flight=InFlightLimiter(config.max_requests_in_flight, config.max_mutating_in_flight),
                 interceptor=self._interceptor, auditor=self._auditor, extension=self._serve_extensions,
                 delegated=self._aggregator.delegated, cold_caches=self._cold_caches,
@@ -288,6 +302,13 @@ class ApiServer:
         tasks.keep_running(partial(self._repair.run, objects), "repair")
         # A restart during an outage could miss its end, and leave the caches dropped.
         tasks.start(self._pipeline.dropped_caches.run(self._kv), "following the quorum")
+
+    def _build_handlers(self, kubelets: Kubelets) -> Handlers:
+        from apiserver.server.subresources.component_statuses import Probes
+        from apiserver.server.subresources.handlers import build_handlers
+
+        probes = Probes(self._check_store, self.find_components)
+        return build_handlers(kubelets, self.service_addresses, probes)
 
     async def _serve_extensions(self, request: Request, serve: Serve) -> Response | None:
         """Serves requests for aggregated API groups, and for the cluster's control endpoints."""
@@ -444,27 +465,42 @@ async def connect_to_store(endpoints: str | Sequence[str], tls: TlsConfig | None
     return await connect(endpoints, tls=tls, write_timeout_s=WRITE_TIMEOUT_S)
 
 
-def _build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
-    from apiserver.server.subresources.handlers import build_handlers
+async def _find_no_components() -> Mapping[str, str]:
+    return {}
 
-    return build_handlers(kubelets, addresses)
+
+def check_catalog(config: ApiServerConfig) -> None:
+    """Raises ConfigError for an invalid feature gate or runtime config, or for an API that is asked for and not served."""
+    *_, unserved = _select_resources(features_of(config), tuple(config.runtime_config))
+    if unserved and os.environ.get(UNSERVED_APIS_VARIABLE) != "1":
+        problems = "; ".join(f"{setting}: {reason}" for setting, reason in unserved.items())
+        raise ConfigError(
+            f"runtime-config {problems}. To start anyway, with a warning, set the environment variable "
+            f"{UNSERVED_APIS_VARIABLE}=1"
+        )
 
 
 def build_catalog(config: ApiServerConfig) -> Catalog:
     """Returns the built-in resources to serve, and warns about settings that have no effect. Raises ConfigError."""
-    catalog, unsupported = _select_resources(features_of(config), tuple(config.runtime_config))
-    if unsupported:
-        log.warning("these feature gates and APIs are not implemented: %s", unsupported)
+    check_catalog(config)
+    catalog, unsupported, unserved = _select_resources(features_of(config), tuple(config.runtime_config))
+    if unsupported or unserved:
+        log.warning("these feature gates and APIs are not implemented: %s", ", ".join([*unsupported, *unserved]))
     return catalog
 
 
 @lru_cache(MAX_CATALOGS)
-def _select_resources(features: FeatureSet, settings: tuple[str, ...]) -> tuple[Catalog, str]:
-    """Returns the catalog, and the settings that have no effect."""
+def _select_resources(
+    features: FeatureSet, settings: tuple[str, ...]
+) -> tuple[Catalog, Sequence[str], Mapping[str, str]]:
+    """Returns the catalog, the settings that only deserve a warning, and the result of `find_unserved_apis`."""
     catalog = catalog_of(features.version)
     runtime_config = parse_runtime_config(settings, catalog, features)
-    unsupported = [*features.find_unsupported(), *find_unserved_versions(runtime_config)]
-    return disable_resources(catalog, runtime_config, features), ", ".join(unsupported)
+    catalog = offer_beta_versions(catalog, runtime_config, features)
+    unserved = find_unserved_apis(runtime_config, catalog, features)
+    catalog = disable_resources(catalog, runtime_config, features)
+    gates = features.find_unsupported({resource.plural for resource in catalog.resources()})
+    return catalog, [*gates, *find_unserved_stages(runtime_config)], unserved
 
 
 @lru_cache(MAX_CATALOGS)

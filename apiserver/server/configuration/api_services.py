@@ -26,6 +26,7 @@ ON_START, ALWAYS = "onstart", "true"
 _CUSTOM_PRIORITY, _CUSTOM_VERSION_PRIORITY = 1000, 100
 _VERSION_PRIORITIES = {
     ("", "v1"): 1,
+    ("admissionregistration.k8s.io", "v1beta1"): 12,
     ("autoscaling", "v2"): 30,
     ("flowcontrol.apiserver.k8s.io", "v1"): 21,
     ("resource.k8s.io", "v1"): 21,

@@ -202,9 +202,10 @@ class ConfigurationWatches:
 
     def add(self, group: str, plural: str, on_change: OnChange, needed: bytes = b"") -> None:
         """Adds a ConfigurationWatch, unless the resource is not served. Call it before `start`."""
-        resource = self._registry.catalog.find(group, "v1", plural)
+        catalog = self._registry.catalog
+        resource = catalog.find(group, "v1", plural) or catalog.find(group, "v1beta1", plural)
         if resource is not None:
-            self._watches.append(ConfigurationWatch(self._registry, resource, on_change, needed))
+            self._watches.append(ConfigurationWatch(self._registry, resource.stored, on_change, needed))
 
     def add_admission(self, plural: str, configure: OnChange, delay_s: float = 0.0) -> None:
         """Adds a watch of objects that determine which writes admission plugins apply to.

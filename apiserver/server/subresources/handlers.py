@@ -17,15 +17,15 @@ from apiserver.server.subresources.kubelets import Kubelets
 from apiserver.server.upstreams import ServiceAddresses
 
 
-def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
+def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses, probes: component_statuses.Probes) -> Handlers:
     """Builds the handler table. `addresses` resolves Services."""
     return {
         **binding.HANDLERS,
-        **component_statuses.HANDLERS,
         **eviction.HANDLERS,
         **reviews.HANDLERS,
         **scale.HANDLERS,
         **service_account_tokens.HANDLERS,
+        **component_statuses.build_handlers(probes),
         **metrics.build_handlers(kubelets),
         **pod_streams.build_handlers(kubelets),
         **pod_logs.build_handlers(kubelets),

@@ -223,6 +223,13 @@ async def test_the_scheduler_can_load_a_third_party_plugin(tmp_path: Path):
         (("up", "--controllers", "nope"), 2, "'nope-controller' is not a controller"),
         (("up", "--devices", "nope"), 2, "neither a file nor a preset"),
         (("up", "--runtime-config", "nope/v1=true"), 2, "unknown api groups nope"),
+        (("up", "--runtime-config", "batch/v1/cronjob=false"), 2, "KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
+        (("up", "--runtime-config", "resource.k8s.io/v1beta2", "--processes"), 2, "KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
+        (
+            ("serve", "--etcd-servers=http://127.0.0.1:1", "--runtime-config=batch/v1beta1"),
+            2,
+            "does not serve this API",
+        ),
         (("up", "--enable-admission-plugins", "Nope"), 2, 'plugin "Nope" is unknown'),
         (("up", "--port", "65536"), 2, "--port"),
         (("up", "--store-port", "65536"), 2, "--store-port"),

@@ -332,6 +332,7 @@ def test_parallel_calls_write_one_directory_and_repair_it(tmp_path: Path):
         ("--kubernetes-version=1.20", "1.34"),
         ("--feature-gates=Colour=true", "Colour"),
         ("--runtime-config=apps/v1beta9=true", "apps/v1beta9 that has not been registered"),
+        ("--runtime-config=resource.k8s.io/v1beta2=true", "KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
         ("--enable-admission-plugins=Colour", 'plugin "Colour" is unknown'),
         ("1.34", "--kubernetes-version 1.34"),
         ("--version", "--kubernetes-version"),

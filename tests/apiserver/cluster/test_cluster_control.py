@@ -22,6 +22,12 @@ from tests.apiserver.changes import changed
 from tests.builders import pod
 from tests.waiting import WAIT_S
 
+SCHEDULER_MESSAGES = {
+    "kill": 'Get "https://127.0.0.1:10259/healthz": dial tcp 127.0.0.1:10259: connect: connection refused',
+    "pause": 'Get "https://127.0.0.1:10259/healthz": net/http: TLS handshake timeout',
+}
+"""The messages of the ComponentStatus in kube-apiserver 1.34.3, after SIGKILL and SIGSTOP."""
+
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[LocalCluster]:
@@ -149,6 +155,47 @@ async def test_a_cluster_whose_store_has_an_alarm_is_not_ready():
         assert (await client.transport.request("GET", "/readyz")).status == 200
 
 
+async def find_unhealthy(client: Client) -> dict[str, str]:
+    """Returns the message or the error of each ComponentStatus that is not healthy."""
+    statuses = (await client.raw("/api/v1/componentstatuses"))["items"]
+    assert len(statuses) == 3
+    conditions = {status["metadata"]["name"]: status["conditions"][0] for status in statuses}
+    return {name: each.get("message") or each["error"] for name, each in conditions.items() if each["status"] != "True"}
+
+
+@pytest.mark.parametrize("verb", ["kill", "pause"])
+async def test_component_statuses_follow_the_components(verb: str):
+    async with LocalBackend(nodes=1) as cluster:
+        client = cluster.client()
+        assert await find_unhealthy(client) == {}
+        await client.raw(f"/kvcluster/scheduler/{verb}", method="POST")
+        assert await find_unhealthy(client) == {"scheduler": SCHEDULER_MESSAGES[verb]}
+        await client.raw(f"/kvcluster/controllers/{verb}", method="POST")
+        await client.raw("/kvcluster/scheduler/start", method="POST")
+        assert list(await find_unhealthy(client)) == ["controller-manager"]
+        await client.raw("/kvcluster/controllers/start", method="POST")
+        assert await find_unhealthy(client) == {}
+
+
+def test_dormant_components_are_healthy_and_statuses_can_be_selected(kube: LocalCluster):
+    statuses = kube.list("componentstatuses")
+    assert [status["conditions"][0]["status"] for status in statuses] == ["True"] * 3
+    with urlopen(f"{kube.url}/api/v1/componentstatuses?fieldSelector=metadata.name=etcd-0", timeout=WAIT_S) as response:
+        assert [status["metadata"]["name"] for status in json.load(response)["items"]] == ["etcd-0"]
+
+
+async def test_missing_components_and_a_paused_store_are_unhealthy(monkeypatch: pytest.MonkeyPatch):
+    async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
+        client = cluster.client()
+        assert list(await find_unhealthy(client)) == ["scheduler", "controller-manager"]
+        await client.raw("/kvcluster/m0/pause", method="POST")
+        with monkeypatch.context() as patch:
+            patch.setattr("apiserver.server.assembly.server.STORE_CHECK_S", 0.01)
+            assert (await find_unhealthy(client))["etcd-0"] == "context deadline exceeded"
+        await client.raw("/kvcluster/m0/start", method="POST")
+        assert "etcd-0" not in await find_unhealthy(client)
+
+
 async def test_the_members_of_another_store_are_shown():
     async with kvcluster.AsyncCluster(members=3) as store:
         urls = [await store.listen(member) for member in range(3)]
@@ -171,9 +218,11 @@ async def test_processes_stay_killed_until_they_are_started(tmp_path: Path):
         await changed(client, "nodes", "node-0", is_ready)
         for verb in ("kill", "pause"):
             await change("scheduler", verb)
+            assert await find_unhealthy(client) == {"scheduler": SCHEDULER_MESSAGES[verb]}
             await client.create("pods", pod(verb))
             await change("scheduler", "start")
             await changed(client, "pods", verb, is_ready)
+            assert await find_unhealthy(client) == {}
         with pytest.raises(StatusError, match="scheduler is running"):
             await change("scheduler", "start")
         await change("node-0", "kill")

@@ -66,6 +66,17 @@ async def test_the_backoff_doubles_and_the_fifth_failure_is_final(clock, eventua
 
 
 @pytest.mark.logs_errors("scheduler failed")
+async def test_a_component_is_not_alive_during_its_backoff(clock, eventually):
+    component = FailingComponent(clock, works_s=60.0)
+    supervisor = components.Components(clock, on_fail=print)
+    supervisor.start({"scheduler": lambda: component})
+    await eventually(lambda: supervisor.find_alive() == {}, step_s=0.5)
+    await eventually(lambda: supervisor.find_alive() == {"scheduler": "running"}, step_s=0.5)
+    assert len(component.starts_s) == 2
+    await supervisor.stop()
+
+
+@pytest.mark.logs_errors("scheduler failed")
 async def test_a_component_that_worked_for_a_minute_is_always_restarted(clock, eventually):
     component = FailingComponent(clock, works_s=60.0)
     supervisor = components.Components(clock, on_fail=print)

@@ -17,6 +17,8 @@ from apiserver.testing.local_backend import LocalBackend
 from kvcluster.errors import ConfigError
 from tests.apiserver.server.parity.api import Api
 
+BETA = "admissionregistration.k8s.io/v1beta1"
+
 
 @asynccontextmanager
 async def api_with(**settings: Any) -> AsyncIterator[Api]:
@@ -82,6 +84,12 @@ def test_a_gate_wins_over_the_value_for_its_stage():
         ("apps=true", "runtime-config invalid key apps"),
         ("apps/v1=maybe", "invalid value of apps/v1"),
         ("apps/v1/Deployments=false", "always lowercase plural"),
+        ("resource.k8s.io/v1beta2", r"v1beta2=true: kvcluster does not serve this .*KVCLUSTER_ALLOW_UNSERVED_APIS=1"),
+        ("api/all=true,resource.k8s.io/v1alpha3/devicetaintrules=true", "does not serve this API version"),
+        ("batch/v1/cronjob=false", "batch/v1/cronjob=false: batch/v1 has no such resource, only cronjobs, jobs"),
+        ("api/v1/pod=true", "v1/pod=true: v1 has no such resource"),
+        ("apps/v1/jobs=false", "apps/v1 has no such resource"),
+        ("admissionregistration.k8s.io/v1beta1/validatingadmissionpolicies", "has no such resource"),
         ("api/all=false", "invalid key with only api/all=false"),
     ],
 )
@@ -91,7 +99,58 @@ async def test_an_invalid_runtime_config_is_an_error(setting: str, message: str)
             pass
 
 
-async def test_one_warning_names_the_settings_that_are_not_implemented(caplog: pytest.LogCaptureFixture):
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("resource.k8s.io/v1/devicetaintrules=true", r"Kubernetes 1\.34 does not have this resource"),
+        (BETA, "served only with the feature gate MutatingAdmissionPolicy=true"),
+    ],
+)
+async def test_an_api_of_another_version_or_gate_cannot_be_enabled(setting: str, message: str):
+    with pytest.raises(ConfigError, match=message):
+        async with api_with(version="1.34", runtime_config=setting):
+            pass
+
+
+async def test_settings_that_have_their_effect_give_no_error_and_no_warning(caplog: pytest.LogCaptureFixture):
+    settings = (
+        "api/ga=true,api/beta=false,api/legacy=true,api/v1=true,v1/pods=true,apps/v1,batch/v1/cronjobs=false,"
+        "resource.k8s.io/v1beta2=false,resource.k8s.io/v1beta1/deviceclasses=false,resource.k8s.io/v1/devicetaintrules=false"
+    )
+    async with api_with(version="1.34", runtime_config=settings):
+        assert caplog.messages == []
+
+
+@pytest.mark.parametrize("stage", ["api/all", "api/beta", "api/alpha"])
+async def test_enabling_a_whole_stage_only_gives_a_warning(stage: str, caplog: pytest.LogCaptureFixture):
+    async with api_with(runtime_config={stage: True}):
+        assert caplog.messages == [f"these feature gates and APIs are not implemented: {stage}=true"]
+
+
+@pytest.mark.parametrize(("version", "v1_code"), [("1.34", 404), ("1.37", 200)])
+async def test_mutating_policies_are_served_as_v1beta1(version: str, v1_code: int, caplog: pytest.LogCaptureFixture):
+    rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["configmaps"]}
+    mutation = {"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": 'Object{data: {"a": "b"}}'}}
+    spec = {"reinvocationPolicy": "Never", "matchConstraints": {"resourceRules": [rule]}, "mutations": [mutation]}
+    metadata = {"metadata": {"name": "p"}}
+    async with api_with(version=version, feature_gates="MutatingAdmissionPolicy=true", runtime_config=BETA) as api:
+        policies = f"/apis/{BETA}/mutatingadmissionpolicies"
+        assert (await api.call("POST", policies, metadata)).code == 422
+        assert (await api.must("POST", policies, {**metadata, "spec": spec}))["apiVersion"] == BETA
+        await api.must(
+            "POST", f"/apis/{BETA}/mutatingadmissionpolicybindings", {**metadata, "spec": {"policyName": "p"}}
+        )
+        assert (await api.must("POST", "/api/v1/namespaces/default/configmaps", metadata))["data"] == {"a": "b"}
+        assert (await api.call("GET", policies.replace("v1beta1", "v1") + "/p")).code == v1_code
+        schemas = (await api.must("GET", f"/openapi/v3/apis/{BETA}"))["components"]["schemas"]
+        assert "io.k8s.api.admissionregistration.v1beta1.MutatingAdmissionPolicySpec" in schemas
+    assert caplog.messages == []
+
+
+async def test_one_warning_names_the_settings_that_are_not_implemented(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setenv("KVCLUSTER_ALLOW_UNSERVED_APIS", "1")
     gates = {"ContainerStopSignals": True, "ImageVolume": True, "WatchList": True, "MutatingAdmissionPolicy": True}
     async with api_with(version="1.34", feature_gates=gates, runtime_config="resource.k8s.io/v1beta2,apps/v1=true"):
         (warning,) = caplog.messages
@@ -120,6 +179,7 @@ async def test_disabled_resources_are_not_served():
             "/apis/batch/v1/cronjobs",
             "/apis/autoscaling/v2",
             "/api/v1/services",
+            f"/apis/{BETA}",
             "/apis/admissionregistration.k8s.io/v1/mutatingadmissionpolicies",
         ):
             assert (await api.call("GET", path)).code == 404, path

@@ -368,6 +368,14 @@ class ApiServerConfig(NamedTuple):
     max_events: Annotated[int, Flag("Maximum number of events to keep; beyond it the oldest are deleted.", min=1)] = (
         50_000
     )
+    max_logged_requests: Annotated[
+        int, Flag("With --test-api: number of requests that the request log keeps.", min=1)
+    ] = 10_000
+    """The number of requests that `kube.requests` keeps. A larger log also keeps more bodies, about 3 KiB per request."""
+    max_log_lines: Annotated[
+        int, Flag("With --test-api: number of lines that the log of a simulated container keeps.", min=1)
+    ] = 10_000
+    """The number of lines that a simulated container's log keeps. A longer log may also be larger, about 1 KiB per line."""
     audit: AuditConfig = AuditConfig()
     kubelets: KubeletConfig = KubeletConfig()
     advertise_address: Annotated[

@@ -9,7 +9,13 @@ Upstream: api/v3rpc/rpctypes of etcd 3.5.
 
 from __future__ import annotations
 
-from kvcluster.support.errors import ConfigError, KvClusterError, UnusedFaultError, WrongLoopError
+from kvcluster.support.errors import (
+    ConfigError,
+    IncompleteRecordError,
+    KvClusterError,
+    UnusedFaultError,
+    WrongLoopError,
+)
 
 __all__ = [
     "AuthFailedError",
@@ -28,6 +34,7 @@ __all__ = [
     "EmptyKeyError",
     "EtcdError",
     "FutureRevisionError",
+    "IncompleteRecordError",
     "InternalError",
     "InvalidAuthManagementError",
     "InvalidAuthTokenError",

@@ -35,6 +35,7 @@ _API_SERVER = {
     "Services": "service-cluster-ip-range service-node-port-range advertise-address endpoint-reconciler-type",
     "Limits and retention": """
         max-requests-inflight max-mutating-requests-inflight event-ttl max-events etcd-compaction-interval
+        max-logged-requests max-log-lines
     """,
     "Audit log": "audit-log-path audit-policy-file audit-log-maxsize audit-log-maxbackup audit-log-maxage",
     "Connections to kubelets": """

@@ -20,7 +20,7 @@ from apiserver.client.resources import ResourceLike, path_of, suggest_remedy
 from apiserver.client.responses import WatchStream, build_status_error, decode_body, read_retry_after_s
 from apiserver.client.transport import LineStream, Pairs, Transport
 from apiserver.errors import StatusError
-from apiserver.objects.meta import Object
+from apiserver.objects.meta import Object, format_time
 from kvcluster.support.configuration.argument_types import check_choice, checked
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
@@ -616,6 +616,7 @@ class Client:
         follow: bool = False,
         previous: bool = False,
         tail: int | None = None,
+        since: float | None = None,
         timestamps: bool = False,
     ) -> AsyncGenerator[str, None]:
         """Reads a container's log. Call `aclose()` on the generator to stop early.
@@ -628,6 +629,7 @@ class Client:
                 only through TCP keepalive.
             previous: Reads the log from before the container's last restart.
             tail: Starts with this many of the last lines. Defaults to all lines.
+            since: Omits the lines before this time, in seconds since the epoch. It is rounded down to whole seconds.
             timestamps: Prefixes each line with its timestamp.
 
         Yields:
@@ -639,6 +641,7 @@ class Client:
             previous="true" if previous else "",
             timestamps="true" if timestamps else "",
             tailLines="" if tail is None else str(tail),
+            sinceTime="" if since is None else format_time(since),
         )
         stream = await self._stream(path_of("pods", namespace, name, "log"), query)
         try:

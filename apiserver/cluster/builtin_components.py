@@ -120,10 +120,11 @@ class ComponentState(NamedTuple):
         node_specs = None if self.node_specs is None else [*self.node_specs, *new_nodes]
         assumptions = self.assumptions.merge(after.assumptions.since(before.assumptions))
         log_lines = dict(self.log_lines)
-        for run, lines in after.log_lines.items():
-            old_lines = set(before.log_lines.get(run, ()))
-            if new_lines := [line for line in lines if line not in old_lines]:
-                log_lines[run] = [*log_lines.get(run, ()), *new_lines]
+        for run, saved in after.log_lines.items():
+            old_lines = set(before.log_lines[run].lines) if run in before.log_lines else set()
+            if new_lines := [line for line in saved.lines if line not in old_lines]:
+                own_lines = log_lines[run].lines if run in log_lines else ()
+                log_lines[run] = saved._replace(lines=[*own_lines, *new_lines])
         dormant = self.dormant & after.dormant
         return self._replace(node_specs=node_specs, dormant=dormant, assumptions=assumptions, log_lines=log_lines)
 
@@ -288,7 +289,9 @@ class BuiltinComponents:
         """Returns the server's request log and faults. The first call attaches them to the server."""
         if self.fault_injector is None:
             seed = self.settings.seed or 0
-            self.fault_injector = ApiFaultInjector(self.server, self.clock, seed, self._before_request, self.ledger)
+            self.fault_injector = ApiFaultInjector(
+                self.server, self.clock, seed, self._before_request, self.ledger, self.server.config.max_logged_requests
+            )
             self.fault_injector.on_client_request = self.on_client_request
         return self.fault_injector
 
@@ -376,6 +379,7 @@ class BuiltinComponents:
             version=features.version,
             feature_gates=features.overrides,
             delays=self.server.config.delays,
+            max_log_lines=self.server.config.max_log_lines,
             gate=self.gate,
             assume_success=self.settings.assume_success,
             assumptions=self.assumptions,

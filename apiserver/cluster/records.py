@@ -1,6 +1,7 @@
 """Serves the API server's record of past writes: object history and authors.
 
 GET /kvcluster/history?object=pod/web    the changes of an object (history.py); `namespace` defaults to "default"
+                                         {"changes": […], "gap": a sentence if changes were compacted}
 GET /kvcluster/authors?after=1234        the authors of the recent writes after a store revision (authors.py):
                                          {"first": 17, "writes": {"1235": {"time": SECONDS, "user": …,
                                          "user_agent": …, "manager": …}}}
@@ -13,17 +14,25 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from apiserver.client import Client, discover, split_reference
+from apiserver.cluster.change_index import ChangeIndex
 from apiserver.errors import bad_request, method_not_allowed
 from apiserver.features import using_features
 from apiserver.objects.meta import encode
 from apiserver.server.http import Extension, Request, Response, Serve
 from apiserver.server.registry import Registry
 from kvcluster.client import Client as KvClient
+from kvcluster.support.gaps import Gap, build_gap_error, check_since
 
 if TYPE_CHECKING:
     from apiserver.diagnosis.history import History
 
 PREFIX = "/kvcluster/"
+KEEP_HISTORY = (
+    "turn compaction off with ApiServerConfig(compaction_interval_s=0), "
+    "which is --etcd-compaction-interval=0 of `apiserver up`"
+)
+INDEX_TIMEOUT_S = 5.0
+"""How long a history waits for the index of changes, which normally lags behind the store by milliseconds."""
 
 
 class Records:
@@ -34,17 +43,51 @@ class Records:
         self._store = store
         self._connect = connect
         self._begin = 0
+        self._begin_s = 0.0
+        self._index = ChangeIndex(registry.clock)  # it stays empty until `begin`, which only a test's cluster calls
 
     async def begin(self) -> None:
         """Starts the history at the current revision."""
+        if not self._begin:
+            self._registry.observe_changes(self._index.add, on_lost=self._index.miss_changes)
+            self._index.start(self._registry.observed_revision)
+        self._begin_s = self._registry.clock.now_s()
         self._begin = (await self._store.get(b"\0")).revision
 
-    async def history(self, reference: str = "", namespace: str = "default") -> History:
+    async def history(self, reference: str = "", namespace: str = "default", since: float | None = None) -> History:
         """Returns the history of an object such as "pods/web-0"; with "", of all objects but Events and Leases.
 
-        Raises ValueError for an unknown resource.
+        Raises ValueError for an unknown resource, and IncompleteRecordError if changes could be missing.
         """
-        from apiserver.diagnosis.history import build_history, read_events  # noqa: PLC0415 - few tests ask for it
+        check_since(since)
+        after = self._begin if since is None else self._find_revision_before(since)
+        history, gap = await self._read(reference, namespace, after)
+        if history.gap:
+            raise build_gap_error(f"{history.gap} of {reference or 'objects'}", gap.until_s, KEEP_HISTORY)
+        return history
+
+    async def kept_history(self, reference: str = "", namespace: str = "default") -> History:
+        """Like `history`, but for a report: the result shows its gap."""
+        history, _ = await self._read(reference, namespace, self._begin)
+        return history
+
+    def _find_revision_before(self, since: float) -> int:
+        """Returns the revision of the last change before a time. Raises IncompleteRecordError if it is unknown."""
+        if since <= self._begin_s:
+            return self._begin
+        revision = self._index.find_revision_before(since)
+        if revision is None:
+            loss = "the times of the earlier changes are no longer known"
+            raise build_gap_error(loss, self._index.incomplete_until_s, "omit since=")
+        # The index learns of a write a moment after its author does, who may have read the clock in between.
+        for written, (written_s, _) in self._registry.writers.writes_after(revision):
+            if written_s < since:
+                revision = max(revision, written)
+        return max(revision, self._begin)
+
+    async def _read(self, reference: str, namespace: str, after: int) -> tuple[History, Gap]:
+        """Returns the changes after a revision that the store still has, and those that it has compacted."""
+        from apiserver.diagnosis.history import build_history, read_events, select_keys  # noqa: PLC0415 - few tests ask for it
 
         registry, storage_key = self._registry, b""
         if reference:
@@ -54,9 +97,21 @@ class Records:
             served = registry.catalog.find(*resource.name)
             assert served is not None
             storage_key = "/".join(filter(None, (served.storage_prefix, scope, name))).encode()
-        events = await read_events(self._store, self._begin, storage_key)
+        events, compacted = await read_events(self._store, after, storage_key)
         with using_features(registry.features):
-            return build_history(events, registry.writers, registry.catalog, storage_key)
+            history = build_history(events, registry.writers, registry.catalog, storage_key)
+        if compacted == after:
+            return history, Gap()
+
+        # The store was compacted, but possibly no change of these objects was affected.
+        is_current = await registry.wait_until_observed(compacted, INDEX_TIMEOUT_S)
+        gap = self._index.count(after, compacted, select_keys(registry.catalog, storage_key))
+        if not is_current or not self._index.is_complete_after(after):
+            history.gap = "a compaction of the store may have dropped earlier changes"
+            gap = gap._replace(until_s=max(gap.until_s, self._index.incomplete_until_s))
+        elif gap.size:
+            history.gap = f"a compaction of the store dropped {gap.size} of the earlier changes"
+        return history, gap
 
     def authors(self, after: int) -> dict[str, Any]:
         writers = self._registry.writers
@@ -85,8 +140,8 @@ class Records:
                 if endpoint == "authors":
                     result = self.authors(int(query.get("after", 0)))
                 else:
-                    history = await self.history(query["object"], query.get("namespace", "default"))
-                    result = {"changes": [change._asdict() for change in history]}
+                    history = await self.kept_history(query["object"], query.get("namespace", "default"))
+                    result = {"changes": [change._asdict() for change in history], "gap": history.gap}
             except (KeyError, ValueError) as error:
                 raise bad_request(f"expected ?object=pod/web or ?after=1234: {error}") from None
             return Response(200, {"Content-Type": "application/json"}, encode(result))

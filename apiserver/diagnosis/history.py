@@ -12,14 +12,14 @@
 The store keeps old versions of objects for 5 to 10 minutes, until their compaction, or less if there are many
 (server/storage/compaction.py). So a history costs nothing until it is read, and also contains direct writes to the store. The
 server remembers the authors of the newest changes. For older changes, the author and the time (in whole seconds) come
-from managedFields (authors.py).
+from managedFields (authors.py). cluster/records.py finds out what a compaction has taken from a history.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from apiserver.client import Client as ApiClient
@@ -87,8 +87,16 @@ class History(list[HistoryEntry]):
         authors = {change.by for change in history}
     """
 
+    gap = ""
+    """Says which changes are missing. It is empty in a result of `kube.history`, which raises instead."""
+
     def __str__(self) -> str:
-        return "\n".join(line for lines in self._by_object().values() for line in lines) or "nothing has changed"
+        return self._join([line for lines in self._by_object().values() for line in lines])
+
+    def _join(self, lines: list[str]) -> str:
+        if self.gap:
+            lines = [f"… {self.gap}", *lines]
+        return "\n".join(lines) or "nothing has changed"
 
     def _by_object(self) -> dict[str, list[str]]:
         """Returns the lines for each object. Objects are ordered by their first change."""
@@ -125,7 +133,7 @@ class History(list[HistoryEntry]):
             allowed = max(remaining // sharing, MIN_LINES)
             block = blocks[name]
             lines += block if len(block) <= allowed else [name, "  …", *block[2 - allowed :]]
-        return "\n".join(lines) or "nothing has changed"
+        return self._join(lines)
 
 
 def _find_mention(change_object: str, text: str) -> int:
@@ -139,34 +147,56 @@ def _indent(changes: Iterable[HistoryEntry]) -> Iterator[str]:
     return (f"  {line}" for change in changes for line in str(change).split("\n"))
 
 
-async def read_events(store: Client, after: int, only: bytes = b"") -> list[Event]:
-    """Returns all writes after a revision, or after the last compaction if that is later. `only` selects one key."""
+async def read_events(store: Client, after: int, only: bytes = b"") -> tuple[list[Event], int]:
+    """Reads all writes after a revision, or after the last compaction if that is later. `only` selects one key.
+
+    Returns the writes, and the revision after which they are complete.
+    """
     newest = (await store.get(b"\0")).revision
     events: list[Event] = []
     while after < newest:
-        watcher = await store.watch(only or b"\0", b"" if only else b"\0", start_revision=after + 1, prev_kv=True)
+        # A watch can start at the revision of a compaction, but the event of that revision has lost its previous value.
+        # Starting one revision early makes the store report that compaction too.
+        watcher = await store.watch(only or b"\0", b"" if only else b"\0", start_revision=max(after, 1), prev_kv=True)
         try:
             await watcher.request_progress()
             async for batch in watcher:
-                events += batch.events
+                events += [event for event in batch.events if event.kv.mod_revision > after]
                 # A remote store responds to a progress request only when it is retried, so the newest event also
                 # completes the read.
                 if (batch.events[-1].kv.mod_revision if batch.events else batch.revision) >= newest:
-                    return events
+                    return events, after
         except CompactedError as error:
-            after = error.compact_revision
+            events, after = [], error.compact_revision
         finally:
             await watcher.close()
-    return events
+    return events, after
+
+
+def select_keys(catalog: Catalog, only: bytes = b"") -> Callable[[bytes], bool]:
+    """Returns a function that says whether a key belongs to a history. The arguments are those of `build_history`."""
+    resources = _index_resources(catalog)
+
+    def covers(key: bytes) -> bool:
+        if only:
+            return key == only
+        resource, _, _ = _parse_key(key, resources)
+        return resource is not None and resource.plural not in HIGH_CHURN_RESOURCES
+
+    return covers
+
+
+def _index_resources(catalog: Catalog) -> dict[str, Resource]:
+    return {resource.stored.storage_prefix: resource.stored for resource in catalog.resources()}
 
 
 def build_history(events: Iterable[Event], writers: Writers, catalog: Catalog, only: bytes = b"") -> History:
     """Builds the history of the object with the key `only`; by default, of all objects except Events and Leases."""
-    resources = {resource.stored.storage_prefix: resource.stored for resource in catalog.resources()}
+    resources, covers = _index_resources(catalog), select_keys(catalog, only)
     history = History()
     for event in events:
         resource, namespace, name = _parse_key(event.kv.key, resources)
-        if resource is None or (event.kv.key != only if only else resource.plural in HIGH_CHURN_RESOURCES):
+        if resource is None or not covers(event.kv.key):
             continue
         before, now = event.prev_kv, None if event.is_delete else event.kv
         write = writers.find(event.kv.mod_revision)
@@ -222,7 +252,11 @@ async def fetch_history(client: ApiClient, resource: ResourceName, name: str, na
     query = {"object": f"{resource.plural}/{name}", "namespace": namespace or "default"}
     response = await query_server(client, "/kvcluster/history", **query)
     history = History(HistoryEntry(**change) for change in response.get("changes", ()))
-    return history or build_last_changes(await client.get(resource, name, namespace), resource.plural)
+    if not history:
+        history = build_last_changes(await client.get(resource, name, namespace), resource.plural)
+    if not history or history[0].action != "created":  # otherwise only an earlier object of this name can be missing
+        history.gap = response.get("gap", "")
+    return history
 
 
 def build_last_changes(obj: Object, plural: str) -> History:

@@ -138,7 +138,7 @@ def _describe(kube: LocalCluster, context: str) -> str:
     """
     from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - only a failed test needs it
 
-    changes = kube.history().about(context, MAX_CHANGES)
+    changes = thread_of(kube).run(backend_of(kube).read_kept_history).about(context, MAX_CHANGES)
     requests = kube.requests.tail(MAX_REQUESTS)
     report = ""
     has_requests = "\n" in requests  # a table with rows has several lines

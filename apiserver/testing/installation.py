@@ -18,6 +18,7 @@ from apiserver.client import Client, ManifestError, Manifests, Object, load_mani
 from apiserver.testing import cert_manager
 from apiserver.testing.objects import PREREQUISITES, ObjectCommands
 from apiserver.testing.packages import OLM_ADVICE
+from kvcluster.support.gaps import Gap
 
 BINDINGS = ("RoleBinding", "ClusterRoleBinding")
 CALLERS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration", "APIService")
@@ -37,6 +38,7 @@ class InstallingCommands(ObjectCommands):
         timeout_hint: As for `ObjectCommands`.
         settle: Lets the controllers process what has been written.
         on_note: Receives a sentence about each deviation from the manifests.
+        find_log_gap: Returns the lines that the current or previous log of a pod's container has dropped.
     """
 
     def __init__(
@@ -46,10 +48,15 @@ class InstallingCommands(ObjectCommands):
         timeout_hint: str,
         settle: Callable[[], Awaitable[None]],
         on_note: Callable[[str], None],
+        find_log_gap: Callable[[Object, str, bool], Gap],
     ) -> None:
         super().__init__(client, "test", timeout_hint=timeout_hint)
         self._settle = settle
         self._on_note = on_note
+        self._find_gap_in_fleet = find_log_gap
+
+    def _find_log_gap(self, pod: Object, container: str, previous: bool) -> Gap:
+        return self._find_gap_in_fleet(pod, container, previous)
 
     async def install(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
         objects = load_manifests(await self._render_packages(manifests, namespace), allow_empty=False)

@@ -368,7 +368,15 @@ class KubeCluster(ABC):
         return self._caller.call(self.aio.list, resource, namespace=namespace, label_selector=label_selector)
 
     @checked
-    def logs(self, reference: str, *, container: str = "", previous: bool = False, namespace: str = "default") -> str:
+    def logs(
+        self,
+        reference: str,
+        *,
+        container: str = "",
+        previous: bool = False,
+        namespace: str = "default",
+        since: float | None = None,
+    ) -> str:
         """Reads the log of a container, like `kubectl logs`. For simulated pods, `kube.pods(…).on_logs` supplies it.
 
         Args:
@@ -376,16 +384,20 @@ class KubeCluster(ABC):
             container: The container's name. The default is the pod's default container, or else its first one.
             previous: Whether to read the log from before the container's last restart.
             namespace: The object's namespace.
+            since: Selects the lines from this time on. Get it from `now_s`. Kubernetes rounds it down to whole seconds.
 
         Returns:
             The log so far, with a line break after each line.
 
         Raises:
+            IncompleteRecordError: The log of a simulated container dropped some of these lines.
             LookupError: The workload has no pods.
             StatusError: The object or the container does not exist, or the container has not started.
             ValueError: The reference is malformed, or names neither a pod nor a workload.
         """
-        return self._caller.call(self.aio.logs, reference, container=container, previous=previous, namespace=namespace)
+        return self._caller.call(
+            self.aio.logs, reference, container=container, previous=previous, namespace=namespace, since=since
+        )
 
     @checked
     def events(self, reference: str = "", *, namespace: str | None = None) -> builtins.list[Object]:

@@ -216,13 +216,21 @@ class AsyncKubeCluster(ABC):
 
     @in_cluster_loop
     async def logs(
-        self, reference: str, *, container: str = "", previous: bool = False, namespace: str = "default"
+        self,
+        reference: str,
+        *,
+        container: str = "",
+        previous: bool = False,
+        namespace: str = "default",
+        since: float | None = None,
     ) -> str:
         """Reads the log of a container, like `kubectl logs`. For simulated pods, `kube.pods(…).on_logs` supplies it.
 
         See `KubeCluster.logs`.
         """
-        return await self._backend.objects.logs(reference, container=container, previous=previous, namespace=namespace)
+        return await self._backend.objects.logs(
+            reference, container=container, previous=previous, namespace=namespace, since=since
+        )
 
     @in_cluster_loop
     async def events(self, reference: str = "", *, namespace: str | None = None) -> builtins.list[Object]:

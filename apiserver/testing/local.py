@@ -131,22 +131,24 @@ class LocalCluster(KubeCluster):
         self._caller.call(self.aio.service, name, url)
 
     @checked
-    def history(self, reference: str = "", *, namespace: str = "default") -> History:
-        """Returns the changes since the start or the last `restore`, with their times and authors.
+    def history(self, reference: str = "", *, namespace: str = "default", since: float | None = None) -> History:
+        """Returns the changes since the start, or the last `restore` or `set_baseline`, with their times and authors.
 
         Use it to find out which controller changed a field.
 
         Args:
             reference: One object, such as "pods/web-0". The default is all objects except Events and Leases.
             namespace: The namespace of that object.
+            since: Selects the changes at this time or later. Get it from `now_s`.
 
         Returns:
             The changes, oldest first. Printing the result shows a diff for each change.
 
         Raises:
+            IncompleteRecordError: A compaction of the store dropped some of these changes.
             ValueError: The resource is unknown.
         """
-        return self._caller.call(self.aio.history, reference, namespace=namespace)
+        return self._caller.call(self.aio.history, reference, namespace=namespace, since=since)
 
     # -- simulated nodes and pods ---------------------------------------------------------------------------------------
 

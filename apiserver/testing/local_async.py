@@ -172,12 +172,12 @@ class AsyncLocalCluster(AsyncKubeCluster):
         self._backend.service(name, url)
 
     @in_cluster_loop
-    async def history(self, reference: str = "", *, namespace: str = "default") -> History:
-        """Returns the changes since the start or the last `restore`, with their times and authors.
+    async def history(self, reference: str = "", *, namespace: str = "default", since: float | None = None) -> History:
+        """Returns the changes since the start, or the last `restore` or `set_baseline`, with their times and authors.
 
         See `LocalCluster.history`.
         """
-        return await self._backend.history(reference, namespace=namespace)
+        return await self._backend.history(reference, namespace=namespace, since=since)
 
     # -- operators ------------------------------------------------------------------------------------------------------
 

@@ -81,6 +81,7 @@ from kvcluster.support.configuration.argument_types import check_choices, checke
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import FaultRule
+from kvcluster.support.gaps import Gap
 from kvcluster.support.process.fake_files import check_real_files
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, finish, run_stop_steps
 from kvcluster.support.process.tasks import finish_all
@@ -276,6 +277,8 @@ class LocalBackend:
         # All arguments are validated now, so that a mistake is reported at the line that has made it.
         if nodes < 0:
             raise ValueError(f"nodes must be at least 0, not {nodes}")
+        if min(server.max_logged_requests, server.max_log_lines) < 1:
+            raise ValueError("server.max_logged_requests and server.max_log_lines must be at least 1")
         check_observer(server, has_simulated_nodes=runtime == "simulated" and nodes > 0)
         self._applied = load_applied(apply)
         reject_bundles(install)
@@ -908,8 +911,13 @@ class LocalBackend:
                 timeout_hint=timeout_hint,
                 settle=self.settle_briefly,
                 on_note=self._note,
+                find_log_gap=self._find_log_gap,
             )
         return self._commands[plane]
+
+    def _find_log_gap(self, pod: Object, container: str, previous: bool) -> Gap:
+        fleet = self._started_plane.builtin.fleet
+        return Gap() if fleet is None else fleet.find_log_gap(pod, container, previous=previous)
 
     def _note(self, sentence: str) -> None:
         if sentence not in self.notes:
@@ -926,12 +934,16 @@ class LocalBackend:
         """Makes the API server send its requests for a Service to a URL. See `LocalCluster.service`."""
         self.service_addresses.set_override(name, url)
 
-    async def history(self, reference: str = "", *, namespace: str = "default") -> History:
-        """Returns the changes since the start or the last `restore`, with their times and authors.
+    async def history(self, reference: str = "", *, namespace: str = "default", since: float | None = None) -> History:
+        """Returns the changes since the start, or the last `restore` or `set_baseline`, with their times and authors.
 
         See `LocalCluster.history`.
         """
-        return await self._started_plane.records.history(reference, namespace)
+        return await self._started_plane.records.history(reference, namespace, since)
+
+    async def read_kept_history(self) -> History:
+        """Returns the changes of all objects for a report, which shows a gap instead of raising."""
+        return await self._started_plane.records.kept_history()
 
     # -- snapshots -----------------------------------------------------------------------------------------------------
 

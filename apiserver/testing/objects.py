@@ -27,10 +27,11 @@ from apiserver.errors import StatusError, ignoring
 from apiserver.objects.meta import encode_yaml
 from apiserver.testing.object_waits import ObjectWait, outage_timeout
 from apiserver.testing.packages import has_chart, reject_bundles, render_charts
-from apiserver.testing.pod_logs import find_newest_pod, read_log
+from apiserver.testing.pod_logs import check_log_gap, find_default_container, find_newest_pod, read_log
 from apiserver.testing.served_resources import ServedResources, ignoring_absence
 from apiserver.testing.states import Until, check_wait_target
 from apiserver.testing.webhooks import WebhookEndpoint, prepare_webhooks
+from kvcluster.support.gaps import Gap, check_since
 
 WAIT_S = 30.0
 """The default timeout of waits, which is that of `kubectl wait`. Then they raise TimeoutError."""
@@ -277,15 +278,29 @@ class ObjectCommands:
         return await self._resources.retry_if_stale(read)
 
     async def logs(
-        self, reference: str, *, container: str = "", previous: bool = False, namespace: str = "default"
+        self,
+        reference: str,
+        *,
+        container: str = "",
+        previous: bool = False,
+        namespace: str = "default",
+        since: float | None = None,
     ) -> str:
         """Reads the log of a container, like `kubectl logs`. For simulated pods, `kube.pods(…).on_logs` supplies it.
 
         See `KubeCluster.logs`.
         """
+        check_since(since)
         obj = await self._run_on(reference if "/" in reference else f"pod/{reference}", namespace, self._read)
         pod = obj if obj["kind"] == "Pod" else await find_newest_pod(self._client, obj)
-        return await read_log(self._client, pod, container, previous=previous)
+        container = container or find_default_container(pod)
+        log = await read_log(self._client, pod, container, previous=previous, since=since)
+        check_log_gap(self._find_log_gap(pod, container, previous), pod, container, since)
+        return log
+
+    def _find_log_gap(self, pod: Object, container: str, previous: bool) -> Gap:
+        """Returns the lines that a container's log has dropped. The Kubernetes API does not reveal them."""
+        return Gap()
 
     async def events(self, reference: str = "", *, namespace: str | None = None) -> builtins.list[Object]:
         """Lists Events, like `kubectl events`. Controllers record an Event a moment after the change that it reports.

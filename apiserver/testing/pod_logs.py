@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import math
+
 from apiserver.client import Client, Object, is_deleting
 from apiserver.objects.meta import label_selector_of
+from kvcluster.support.gaps import Gap, build_gap_error
 
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 
@@ -25,12 +28,24 @@ async def find_newest_pod(client: Client, workload: Object) -> Object:
     return max(pods, key=lambda pod: (not is_deleting(pod), pod["metadata"]["creationTimestamp"]))
 
 
-async def read_log(client: Client, pod: Object, container: str, *, previous: bool) -> str:
-    """Returns the log of a container; "" stands for the default container. Raises StatusError."""
+def find_default_container(pod: Object) -> str:
+    """Returns the name of the container whose log is read if none is named."""
+    names: list[str] = [spec["name"] for spec in pod["spec"]["containers"]]
+    default: str = (pod["metadata"].get("annotations") or {}).get(DEFAULT_CONTAINER, "")
+    return default if default in names else names[0]
+
+
+async def read_log(client: Client, pod: Object, container: str, *, previous: bool, since: float | None) -> str:
+    """Returns the log of a container. Raises StatusError."""
     metadata = pod["metadata"]
-    if not container:
-        names = [spec["name"] for spec in pod["spec"]["containers"]]
-        default = (metadata.get("annotations") or {}).get(DEFAULT_CONTAINER, "")
-        container = default if default in names else names[0]
-    lines = client.logs(metadata["name"], metadata["namespace"], container=container, previous=previous)
+    lines = client.logs(metadata["name"], metadata["namespace"], container=container, previous=previous, since=since)
     return "".join([f"{line}\n" async for line in lines])
+
+
+def check_log_gap(gap: Gap, pod: Object, container: str, since: float | None) -> None:
+    """Raises IncompleteRecordError if `read_log` would have returned some of the dropped lines."""
+    if gap.affects(None if since is None else math.floor(since)):  # the API has only whole seconds
+        end_of_second_s = math.floor(gap.until_s) + 0.999_999
+        loss = f"the log of the container {container} in pod/{pod['metadata']['name']} dropped {gap.size} of its lines"
+        remedy = "raise ApiServerConfig(max_log_lines=…), which is --max-log-lines of `apiserver up`"
+        raise build_gap_error(loss, end_of_second_s, remedy)

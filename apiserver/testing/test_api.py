@@ -12,6 +12,7 @@
 Every method has a path. It accepts the Python method's arguments, and returns the result as JSON. A method that waits, such as
 `advance`, is cancelled when its client disconnects.
 The request that ends a fault without a hit is carried out, and gets status 409.
+A query whose result could depend on what a record has dropped gets status 410.
 Rules and snapshots get an id: GET and DELETE /rules/1, POST /rules/1/wait, POST /restore {"snapshot": "2"}.
 
 Advancing the clock and failing a node are operations of the control API (cluster/control.py), to which this server passes
@@ -28,7 +29,7 @@ import inspect
 import itertools
 import json
 import logging
-from collections.abc import AsyncIterator, Awaitable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any
@@ -46,7 +47,7 @@ from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.node_handles import AsyncNode
 from apiserver.testing.webhooks import WebhookEndpoint
 from kvcluster.support.configuration.arguments import list_arguments
-from kvcluster.support.errors import UnusedFaultError
+from kvcluster.support.errors import IncompleteRecordError, UnusedFaultError
 from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.rules import FaultRule
 from kvcluster.support.process.callers import DirectCaller
@@ -65,6 +66,7 @@ READ_ONLY = (["filter"], ["count"])
 IN_PROCESS_METHODS = ("client", "dashboard", "env", "run_operator", "start", "stop")
 """The methods of a cluster that are not served, because they or their results belong to the process of a test."""
 STATUSES: dict[type[Exception], int] = {
+    IncompleteRecordError: 410,
     LookupError: 404,
     ValueError: 400,
     TimeoutError: 504,
@@ -121,7 +123,7 @@ class ApiHandler:
         body = await request.read()
         if body and request.content_type != "application/json":
             raise StatusError(415, "UnsupportedMediaType", "the arguments must be sent as application/json", {})
-        arguments = json.loads(body) if body else dict(request.query)
+        arguments = json.loads(body) if body else _read_query(request.query)
         if not isinstance(arguments, dict):
             raise ValueError('the arguments must be an object, such as {"minutes": 6}')
         if not path and request.method == "GET":
@@ -216,28 +218,43 @@ class ApiHandler:
         return result if result is None or isinstance(result, dict | str | int | float) else str(result)
 
 
+def _read_query(query: Mapping[str, str]) -> dict[str, Any]:
+    """Returns the arguments in a URL. All are strings, except for `since`. Raises ValueError."""
+    arguments: dict[str, Any] = dict(query)
+    if "since" in query:
+        try:
+            arguments["since"] = float(query["since"])
+        except ValueError:
+            raise ValueError(f"since {query['since']!r}: expected a number from /now_s") from None
+    return arguments
+
+
 def _describe_rule(id: str, rule: FaultRule[Any] | PodRule) -> dict[str, Any]:
     description: dict[str, Any] = {"id": id, "is_over": rule.is_over}
     return {**description, "hits": rule.hits} if isinstance(rule, FaultRule) else description
 
 
 def _describe_request(request: LoggedRequest) -> dict[str, Any]:
-    """Returns the fields of a LoggedRequest. `body` is decoded, or None if it is absent or no longer retained."""
+    """Returns the fields of a LoggedRequest. `body` is decoded, or None if it is absent or was dropped."""
     fields = (
         "number", "time_s", "duration_s", "verb", "group", "resource", "subresource", "namespace", "name", "method", "path",
         "query", "user", "user_agent", "status", "faults",
     )  # fmt: skip
+    body, is_body_dropped = None, False
     try:
         body = request.json()
-    except (LookupError, ValueError):
-        body = None
-    return {**{field: getattr(request, field) for field in fields}, "body": body}
+    except LookupError:
+        is_body_dropped = True
+    except ValueError:
+        pass  # most requests have no body
+    return {**{field: getattr(request, field) for field in fields}, "body": body, "is_body_dropped": is_body_dropped}
 
 
 @asynccontextmanager
 async def serve_test_api(cluster: LocalBackend) -> AsyncIterator[str]:
     """Serves the test API inside the block, and yields its URL. The current state becomes the baseline for `reset`."""
     await cluster.set_baseline()
+    _ = cluster.fault_injector  # without a virtual clock, the request log would begin only with its first query
     methods = ApiHandler(cluster)
     server = web.Server(methods.handle, access_log=None, handler_cancellation=True)
     listener = await asyncio.get_running_loop().create_server(server, HOST, 0, backlog=BACKLOG)

@@ -30,6 +30,13 @@ class WrongLoopError(KvClusterError, RuntimeError):
     message = "this object belongs to another event loop; use it in the loop (the asyncio.run) that it was created in"
 
 
+class IncompleteRecordError(KvClusterError):
+    """A bounded record, such as a request log, dropped entries on which the result of a query could depend.
+
+    The message says how to narrow the query, and how to raise the limit.
+    """
+
+
 class UnusedFaultError(AssertionError):
     """An injected fault has had no effect, so its test proves nothing. The message shows the nearest requests.
 

@@ -49,6 +49,6 @@ def _describe(etcd: Cluster, context: str) -> str:
     except STORE_ERRORS as error:  # it has no leader, for example
         lines = [f"The keys cannot be read: {error}"]
     with suppress(RuntimeError):  # intercept_requests=False
-        if len(etcd.requests):
+        if etcd.requests:
             lines += ["Last requests:", etcd.requests.tail(MAX_REQUESTS)]
     return "\n".join(lines)

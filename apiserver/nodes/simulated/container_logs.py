@@ -28,9 +28,10 @@ from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE
 from apiserver.nodes.simulated.behaviors import Behavior, explain_unknown_outcome
 from apiserver.nodes.simulated.callbacks import LogCall, LogFunction
 from apiserver.nodes.simulated.command_outcomes import COMMAND, NO_INPUTS, Inputs, predict_output
-from apiserver.nodes.simulated.run_log import LogLine, RunLog, Writer
+from apiserver.nodes.simulated.run_log import MAX_LINES, LogLine, RunLog, Writer
 from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
 from apiserver.objects.meta import parse_time
+from kvcluster.support.gaps import Gap
 from kvcluster.support.process.tasks import cancel_tasks
 
 LOGS = "nodes.kvcluster/logs"
@@ -51,7 +52,14 @@ class RunId(NamedTuple):
     started_at: str
 
 
-WrittenLines = Mapping[RunId, Sequence[LogLine]]
+class SavedLines(NamedTuple):
+    """What a test has written to the log of one run: the lines that are kept, and those that were dropped."""
+
+    lines: Sequence[LogLine] = ()
+    gap: Gap = Gap()
+
+
+WrittenLines = Mapping[RunId, SavedLines]
 """The lines of PodSelection.write_log. A snapshot needs nothing else, because all other lines can be built again."""
 
 
@@ -84,20 +92,23 @@ class ContainerLogs:
         clock: TimerClock,
         find_behaviors: Callable[[Object], Mapping[str, Behavior]],
         find_inputs: Callable[[Object], Mapping[str, Inputs]] = lambda pod: {},
+        max_lines: int = MAX_LINES,
     ) -> None:
+        self._max_lines = max_lines
         self._find_inputs = find_inputs
         self._clock = clock
         self._find_behaviors = find_behaviors
         self._containers: OrderedDict[tuple[str, str], _Container] = OrderedDict()  # by pod UID and name
-        self._restored: dict[RunId, Sequence[LogLine]] = {}  # for the logs that have not been built yet
+        self._restored: dict[RunId, SavedLines] = {}  # for the logs that have not been built yet
 
     def save(self) -> WrittenLines:
         """Returns the lines that a test has written, for `restore` in another fleet."""
         saved = dict(self._restored)
         for container in self._containers.values():
             for run_id, run in container.runs.items():
-                if lines := [line for line in run.log.lines if line.writer is Writer.TEST]:
-                    saved[run_id] = lines
+                lines = [line for line in run.log.lines if line.writer is Writer.TEST]
+                if lines or run.log.test_gap.size:
+                    saved[run_id] = SavedLines(lines, run.log.test_gap)
         return saved
 
     def restore(self, saved: WrittenLines) -> None:
@@ -142,12 +153,9 @@ class ContainerLogs:
 
         The first request for a run starts that call. Raises RejectedError if the log cannot be read.
         """
-        status = check_started(pod, container, previous=previous)
-        run_ids = list(_list_runs(pod, container))
-        # If a container waits for its next start, its last run is both the current and the previous one.
-        if previous:
-            run_ids = run_ids[:1] if status["lastState"]["terminated"].get("startedAt") else []
-        run = self._find_run(pod, container, run_ids[-1]) if run_ids else None
+        check_started(pod, container, previous=previous)
+        run_id = _choose_run(pod, container, previous=previous)
+        run = None if run_id is None else self._find_run(pod, container, run_id)
         if run is None:  # The status has no start time, as for a container that the runtime has lost.
             empty = RunLog()
             empty.finish(self._clock.now_s())
@@ -160,6 +168,14 @@ class ContainerLogs:
             call = LogCall(callback, pod, container, run.log, self._clock)
             run.calls.append(call)
         return run.log, call
+
+    def find_gap(self, pod: Object, container: str, *, previous: bool) -> Gap:
+        """Returns the lines that are missing from a log which a request has just read."""
+        known = self._containers.get((pod["metadata"]["uid"], container))
+        run_id = _choose_run(pod, container, previous=previous)
+        if known is None or run_id is None or run_id not in known.runs:
+            return Gap()
+        return known.runs[run_id].log.gap
 
     def write(self, pod: Object, container: str, lines: Sequence[str]) -> bool:
         """Appends lines to the log of a container if it is running. Returns whether it is."""
@@ -228,12 +244,15 @@ class ContainerLogs:
             previous_line_s = run.log.latest_s
 
     def _build_run(self, pod: Object, name: str, run_id: RunId, state: Object, *, after_s: float) -> _Run:
-        run = _Run(RunLog(after_s))
+        run = _Run(RunLog(after_s, self._max_lines))
         run.log.plan(self._lines_of_run(pod, name, state))
         self._copy_annotations(run, pod, name, parse_time(state["startedAt"]))
-        for line in self._restored.pop(run_id, ()):
+        if run_id in self._restored:
+            saved = self._restored.pop(run_id)
             run.log.has_test_lines = True
-            run.log.write([line.message], line.time_s, line.writer)
+            run.log.count_dropped(saved.gap, Writer.TEST)
+            for line in saved.lines:
+                run.log.write([line.message], line.time_s, line.writer)
         return run
 
     def _copy_annotations(self, run: _Run, pod: Object, name: str, time_s: float) -> None:
@@ -310,6 +329,18 @@ def _list_runs(pod: Object, container: str) -> dict[RunId, Object]:
         if run and run.get("startedAt"):
             runs[RunId(run.get("containerID") or status.get("containerID", ""), run["startedAt"])] = run
     return runs
+
+
+def _choose_run(pod: Object, container: str, *, previous: bool) -> RunId | None:
+    """Returns the run whose log a request gets; None if the status does not identify it."""
+    run_ids = list(_list_runs(pod, container))
+    if not run_ids:
+        return None
+    if not previous:
+        return run_ids[-1]
+    # If a container waits for its next start, its last run is both the current and the previous one.
+    last_state = (_find_status(pod, container) or {}).get("lastState") or {}
+    return run_ids[0] if (last_state.get("terminated") or {}).get("startedAt") else None
 
 
 def find_running(pod: Object, container: str) -> RunId | None:

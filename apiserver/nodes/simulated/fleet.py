@@ -53,6 +53,7 @@ from apiserver.nodes.simulated.pod_rules import PodRule, PodRules, PodSelection
 from apiserver.nodes.simulated.pod_run import RunContext
 from apiserver.nodes.simulated.pod_runs import PodRuns
 from apiserver.nodes.simulated.pod_sizes import PodSizes
+from apiserver.nodes.simulated.run_log import MAX_LINES
 from apiserver.objects.placement.port_conflicts import host_ports
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket
 from kvcluster.support.faults.ledger import Ledger
@@ -96,6 +97,7 @@ class Fleet:
         version: The Kubernetes version to behave like, which should be that of the API server.
         feature_gates: The feature gates that differ from the defaults of that version.
         delays: With "realistic", pods take a moment to start and to stop.
+        max_log_lines: The number of lines that the log of a container keeps.
         gate: Makes pods wait for the client under test. A fake cluster sets it for `delays="observed"`.
         assume_success: Whether a pod that runs to completion, such as that of a Job, succeeds if its outcome is
             unknown. Otherwise it fails.
@@ -124,6 +126,7 @@ class Fleet:
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
         delays: Delays = "fast",
+        max_log_lines: int = MAX_LINES,
         gate: StateGate | None = None,
         assume_success: bool = True,
         assumptions: AssumptionRecord | None = None,
@@ -161,7 +164,7 @@ class Fleet:
             self._informers, self._pods, self._sources, references, self._clock, self._nodes.allocatable_of,
             self._inputs_changed, self._nodes.failure.set,
         )  # fmt: skip
-        self._logs = ContainerLogs(self._clock, self._find_behaviors, self._inputs.find)
+        self._logs = ContainerLogs(self._clock, self._find_behaviors, self._inputs.find, max_log_lines)
         context = RunContext(
             client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
@@ -176,6 +179,7 @@ class Fleet:
         self._node_objects = nodes
         nodes.add_handler(on_add=self._node_added, on_update=self._node_updated)
         self.save_logs, self.restore_logs = self._logs.save, self._logs.restore
+        self.find_log_gap = self._logs.find_gap
         self._requests = KubeletRequests()
         self._socket = socket or KubeletSocket()
         self._closes_socket = socket is None

@@ -16,14 +16,15 @@ from typing import NamedTuple
 from apiserver.client import TimerClock
 from apiserver.nodes.reports.log_query import LogQuery
 from apiserver.objects.meta import format_micro_time
+from kvcluster.support.gaps import Gap
 
 MAX_LINES = 10_000
-"""The lines that are kept of one log; older ones are dropped, as by rotation.
+"""The default for the lines that are kept of one log; older ones are dropped, as by rotation.
 
 A container that writes forever must not fill the memory.
 """
 MAX_CHARACTERS = 10 * 1024 * 1024
-"""The same limit for long lines. It is the default of the kubelet's containerLogMaxSize."""
+"""The same limit for long lines. It is the default of the kubelet's containerLogMaxSize, and grows with a longer log."""
 TIME_STEP_S = 1e-6
 """The least time between two lines. A smaller step would vanish in clients that parse timestamps with `datetime`."""
 
@@ -64,9 +65,12 @@ class RunLog:
 
     Args:
         after_s: A time before the first line, such as that of the last line of the previous run.
+        max_lines: The number of lines that are kept.
 
     Attributes:
         lines: The lines that are kept.
+        gap: The lines that were dropped.
+        test_gap: Those of them that PodSelection.write_log wrote, which a restored cluster cannot build again.
         total: The number of lines that were ever appended.
         latest_s: The timestamp of the last line.
         finished_s: When the container has exited; inf while it runs.
@@ -76,8 +80,10 @@ class RunLog:
         has_test_lines: Whether a test has written to the log, which therefore cannot be built again from the pod.
     """
 
-    def __init__(self, after_s: float = 0.0) -> None:
+    def __init__(self, after_s: float = 0.0, max_lines: int = MAX_LINES) -> None:
         self.lines: deque[LogLine] = deque()
+        self.gap = Gap()
+        self.test_gap = Gap()
         self.total = 0
         self.latest_s = after_s
         self.finished_s = inf
@@ -85,6 +91,7 @@ class RunLog:
         self.readers = 0
         self.is_deleted = False
         self.has_test_lines = False
+        self._max_lines = max_lines
         self._characters = 0
         self._pending: deque[LogLine] = deque()  # the lines that the command has not written yet
         self._released: Counter[LogLine] = Counter()  # the lines that it has written, with their planned times
@@ -161,8 +168,17 @@ class RunLog:
         self.lines.append(line._replace(time_s=self.latest_s, is_continuation=is_continuation))
         self.total += 1
         self._characters += len(line.message)
-        while len(self.lines) > MAX_LINES or (self._characters > MAX_CHARACTERS and len(self.lines) > 1):
-            self._characters -= len(self.lines.popleft().message)
+        max_characters = MAX_CHARACTERS * max(self._max_lines, MAX_LINES) // MAX_LINES
+        while len(self.lines) > self._max_lines or (self._characters > max_characters and len(self.lines) > 1):
+            oldest = self.lines.popleft()
+            self._characters -= len(oldest.message)
+            self.count_dropped(Gap(1, oldest.time_s), oldest.writer)
+
+    def count_dropped(self, lines: Gap, writer: Writer) -> None:
+        """Records that the log does not have these lines."""
+        self.gap = self.gap.merge(lines)
+        if writer is Writer.TEST:
+            self.test_gap = self.test_gap.merge(lines)
 
     async def read(self, query: LogQuery, clock: TimerClock) -> AsyncIterator[bytes]:
         """Yields the existing lines; with `follow`, also new ones until the container exits or limit_bytes are sent."""

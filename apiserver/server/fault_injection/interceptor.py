@@ -13,6 +13,7 @@ from apiserver.server.fault_injection.outages import RestartableServer
 from apiserver.server.fault_injection.request_log import RequestLog
 from apiserver.server.http import Interceptor, Request, Response, Serve, authenticate_early
 from kvcluster.support.faults.ledger import Ledger
+from kvcluster.support.faults.request_log import MAX_REQUESTS
 from kvcluster.support.faults.rules import FaultRules
 from kvcluster.support.timing.timers import TimerClock
 
@@ -40,6 +41,7 @@ class ApiFaultInjector:
         seed: The random seed for faults with a probability.
         before_request: Awaited before each request.
         ledger: The ledger of the server's cluster. By default, the faults get one of their own.
+        max_logged_requests: The number of requests that the log keeps.
 
     Attributes:
         requests: The request log.
@@ -55,8 +57,9 @@ class ApiFaultInjector:
         seed: int = 0,
         before_request: Callable[[Request], Awaitable[None]] | None = None,
         ledger: Ledger | None = None,
+        max_logged_requests: int = MAX_REQUESTS,
     ) -> None:
-        self.requests = RequestLog(server.registry, clock)
+        self.requests = RequestLog(server.registry, clock, max_logged_requests)
         self.faults = ApiFaults(server, clock, FaultRules(ledger or Ledger(), self.requests.buffer, seed))
         self.inspector: Inspector | None = None
         self.on_client_request: Callable[[str, Request], None] | None = None

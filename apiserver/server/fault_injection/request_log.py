@@ -7,24 +7,36 @@
 
 A request is logged as soon as its response begins. A request without a response, because its client disconnected or it
 timed out, has status 0. Requests of the cluster's own scheduler, controllers and nodes do not evict those of other
-clients.
+clients. A query raises IncompleteRecordError if it could have selected a request that was evicted.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
-from typing import Any, Unpack
+from typing import Any, NamedTuple, Unpack
 
 from apiserver.features import FeatureSet, using_features
 from apiserver.objects.meta import format_local_time, format_micro_time
 from apiserver.server.fault_injection.contents import find_metadata, object_name
 from apiserver.server.fault_injection.matching import Match, RequestMatcher
-from apiserver.server.http import Request, Response, Serve, decode_content, is_builtin_component
+from apiserver.server.http import Request, RequestInfo, Response, Serve, decode_content, is_builtin_component
 from apiserver.server.registry import Registry
-from kvcluster.support.faults.request_log import BODY_DROPPED, MAX_REQUESTS, RequestBuffer, in_order, summarize_log
+from kvcluster.support.faults.request_log import BODY_DROPPED, MAX_REQUESTS, Query, RequestBuffer, summarize_log
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.clock import Clock
+
+SETTING = "ApiServerConfig(max_logged_requests=…), which is --max-logged-requests of `apiserver up`"
+
+
+class _Kind(NamedTuple):
+    """What a matcher reads of a request, without the name of its object."""
+
+    info: RequestInfo
+    user: str
+    user_agent: str
+    process: str
+    name: str = ""
 
 
 class LoggedRequest:
@@ -60,7 +72,7 @@ class LoggedRequest:
     __slots__ = (
         "number", "time_s", "duration_s", "status", "method", "path", "query", "user", "user_agent", "info", "faults",
         "verb", "group", "resource", "namespace", "subresource", "_body", "_media_type", "_response_body",
-        "_features", "process", "denial",
+        "_features", "process", "denial", "_names",
     )  # fmt: skip
 
     def __init__(
@@ -88,6 +100,7 @@ class LoggedRequest:
         self.faults = request.faults
         self._media_type = request.headers.get("content-type", "")
         self._body: bytes | None = request.body
+        self._names: tuple[str, str] | None = None
         # Keep the written object. This is cheap, because the watch cache usually holds the same bytes.
         is_write = response is not None and request.method != "GET" and response.status < 300
         self._response_body: bytes | None = response.body if is_write and response is not None else b""
@@ -96,17 +109,32 @@ class LoggedRequest:
     @property
     def name(self) -> str:
         """The name of the object. For a create, it is the name in the body, or the one that the server generated."""
-        return self._sent_name or (str(self.written.get("name", "")) if self.verb == "create" else "")
+        sent, generated = self._read_names()
+        return sent or generated
 
     @property
     def has_generated_name(self) -> bool:
         """Whether this is a create that leaves the name to the server. generateName is ignored if a name is set."""
-        return self.verb == "create" and not self._sent_name
+        sent, _ = self._read_names()
+        return self.verb == "create" and not sent
+
+    def _read_names(self) -> tuple[str, str]:
+        """Returns the name that the client sent, and the one that the server generated. They outlast the bodies."""
+        if self._names is None:
+            with using_features(self._features):
+                sent = object_name(self.info, self.query, self._body or b"", self._media_type)
+            generated = ""
+            if self.verb == "create" and not sent:
+                generated = str(self.kept_metadata.get("name", ""))
+            self._names = sent, generated
+        return self._names
 
     @property
-    def _sent_name(self) -> str:
-        with using_features(self._features):
-            return object_name(self.info, self.query, self._body or b"", self._media_type)
+    def kind(self) -> _Kind:
+        info = RequestInfo(
+            self.verb, self.group, self.info.version, self.resource, self.namespace, "", self.subresource
+        )
+        return _Kind(info, self.user, self.user_agent, self.process)
 
     @property
     def resource_path(self) -> str:
@@ -126,7 +154,18 @@ class LoggedRequest:
 
     @property
     def written(self) -> dict[str, Any]:
-        """The metadata of the object that a write returned; {} for other requests, or if the body was dropped."""
+        """The metadata of the object that a write returned; {} for other requests.
+
+        Raises:
+            LookupError: The body was dropped to save memory.
+        """
+        if self._response_body is None:
+            raise LookupError(BODY_DROPPED)
+        return self.kept_metadata
+
+    @property
+    def kept_metadata(self) -> dict[str, Any]:
+        """Like `written`, but {} if the body was dropped."""
         with using_features(self._features):
             return find_metadata(self._response_body) if self._response_body else {}
 
@@ -160,8 +199,12 @@ class LoggedRequest:
         return len(self._body or b"") + len(self._response_body or b"")
 
     def drop_bodies(self) -> None:
-        """Drops the bodies to save memory. Afterwards `body` and `json` raise LookupError."""
-        self._body = self._response_body = None
+        """Drops the bodies to save memory. Afterwards `body`, `json` and `written` raise LookupError, unless they are empty."""
+        self._read_names()
+        if self._body:
+            self._body = None
+        if self._response_body:
+            self._response_body = None
 
     @property
     def cells(self) -> tuple[str, ...]:
@@ -215,7 +258,7 @@ class RequestLog:
         self._clock = clock
         self._in_flight: dict[int, tuple[float, Request]] = {}  # by number, with the arrival time
         columns = ("TIME", "CLIENT", "API VERSION", "VERB", "RESOURCE", "NAME", "STATUS", "FAULT")
-        self.buffer = RequestBuffer(columns, size, self._find_in_flight)
+        self.buffer = RequestBuffer(columns, size, SETTING, self._find_in_flight)
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
         clock = self._clock
@@ -254,18 +297,27 @@ class RequestLog:
 
     def __iter__(self) -> Iterator[LoggedRequest]:
         """Iterates over the requests, oldest first, without those of the cluster's own components."""
-        return iter(in_order(self.buffer.of_clients))
+        return iter(self.buffer.list_of_clients())
 
     def __len__(self) -> int:
-        return len(self.buffer.of_clients)
+        return len(self.buffer.list_of_clients())
 
-    def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
+    def __bool__(self) -> bool:
+        return bool(self.buffer.of_clients)
+
+    def _build_query(self, since: float | None, match: Match) -> Query[LoggedRequest]:
+        matcher = RequestMatcher(self._registry.catalog, **match)
+        any_name = match.copy()
+        any_name["name"] = ""
+        return Query(matcher, RequestMatcher(self._registry.catalog, **any_name).covers_entry, since)
+
+    def filter(self, *, since: float | None = None, **match: Unpack[Match]) -> list[LoggedRequest]:
         """Finds logged requests. See `Requests.filter`."""
-        return self.buffer.find(RequestMatcher(self._registry.catalog, **match))
+        return self.buffer.find(self._build_query(since, match))
 
-    def count(self, **match: Unpack[Match]) -> int:
+    def count(self, *, since: float | None = None, **match: Unpack[Match]) -> int:
         """Counts logged requests. See `Requests.count`."""
-        return len(self.filter(**match))
+        return len(self.filter(since=since, **match))
 
     def __str__(self) -> str:
         return self.tail()
@@ -276,16 +328,17 @@ class RequestLog:
     @property
     def summary(self) -> str:
         """The number of requests, for `repr`. Unlike the methods, it can be read from any thread."""
-        return summarize_log(len(self))
+        return summarize_log(len(self.buffer.of_clients), self.buffer.gap.size)
 
-    def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
+    def tail(self, count: int = 20, *, since: float | None = None, **match: Unpack[Match]) -> str:
         """Formats the most recent requests as a table, for debugging. See `Requests.tail`."""
-        return self.buffer.tail(count, RequestMatcher(self._registry.catalog, **match))
+        return self.buffer.tail(count, self._build_query(since, match))
 
-    async def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
+    async def wait(
+        self, count: int = 1, timeout_s: float = 10.0, *, since: float | None = None, **match: Unpack[Match]
+    ) -> list[LoggedRequest]:
         """Waits until enough requests match. Requests from before the call count too. See `Requests.wait`."""
-        matcher = RequestMatcher(self._registry.catalog, **match)
-        return await self.buffer.wait(count, timeout_s, matcher, lambda: self.tail(5))
+        return await self.buffer.wait(count, timeout_s, self._build_query(since, match), lambda: self.tail(5))
 
     def clear(self) -> None:
         """Removes all requests from the log."""

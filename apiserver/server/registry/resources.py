@@ -385,7 +385,17 @@ class ServedResources:
 
         `on_lost` is called if it may have missed some.
         """
-        self._store_watch.on_events, self._store_watch.on_lost = observer, on_lost
+        self._store_watch.on_events.append(observer)
+        self._store_watch.on_lost.append(on_lost)
+
+    @property
+    def observed_revision(self) -> int | None:
+        """The revision after which a new observer gets all changes; None while the watch of the store is lost."""
+        return self._store_watch.revision if self._store_watch.is_open else None
+
+    async def wait_until_observed(self, revision: int, timeout_s: float) -> bool:
+        """Waits until the observers have got every change up to a revision. Returns False after the timeout."""
+        return await self._store_watch.wait_for_revision(revision, timeout_s)
 
     def find_stored(self, key: bytes) -> Resource | None:
         """Returns the resource to which a key of the store belongs."""

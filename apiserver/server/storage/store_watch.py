@@ -97,10 +97,10 @@ class StoreWatch:
         """Receives every version of an object, and compresses it when it is old."""
         self.replaced = GroupCompressor(0, share)
         """Receives replaced versions, and compresses them immediately."""
-        self.on_events: Callable[[list[Event]], None] | None = None
-        """Gets all changes, after the receivers."""
-        self.on_lost: Callable[[], None] | None = None
-        """Is called when the watch is lost, after which `on_events` may miss changes."""
+        self.on_events: list[Callable[[list[Event]], None]] = []
+        """Each gets all changes, after the receivers."""
+        self.on_lost: list[Callable[[], None]] = []
+        """Each is called when the watch is lost, after which `on_events` may miss changes."""
         self._receivers: dict[bytes, Receiver] = {}
         self._opened = asyncio.Event()
         self._tasks = Tasks(on_failure=self._fail)
@@ -226,8 +226,8 @@ class StoreWatch:
             touched[id(receiver)] = receiver
         for receiver in touched.values():
             receiver.flush()
-        if self.on_events is not None:
-            self.on_events(events)
+        for observer in self.on_events:
+            observer(events)
 
     def _advance(self, revision: int) -> None:
         if revision <= self.revision:
@@ -250,8 +250,8 @@ class StoreWatch:
         self.replaced.forget()
         self._cancel_progress_timer()
         self._wake_waiters()
-        if self.on_lost is not None:
-            self.on_lost()
+        for on_lost in self.on_lost:
+            on_lost()
 
     def _wake_waiters(self) -> None:
         """Wakes all waiting readers, which then check the state again."""

@@ -33,7 +33,7 @@ class ChangeFilter:
     def __call__(self, request: LoggedRequest) -> bool:
         if not is_write(request) or not 200 <= request.status < 300:
             return False
-        version = request.written.get("resourceVersion", "")
+        version = request.kept_metadata.get("resourceVersion", "")
         is_new = request.verb == "delete" or version not in self._versions
         self._versions.add(version)
         return is_new

@@ -57,6 +57,7 @@ from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.faults.checks import Checks
 from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.ledger import Ledger
+from kvcluster.support.faults.request_log import MAX_REQUESTS
 from kvcluster.support.process.callers import AsyncCaller, DirectCaller, in_cluster_loop, must_be_awaited
 from kvcluster.support.process.gc_tuning import MAX_YOUNG_EMBEDDED, GcTuner
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
@@ -113,6 +114,7 @@ class AsyncCluster(ClusterMethods[int]):
         request_timeout_s: float | None = None,
         tune_gc: bool = False,
         intercept_requests: bool = False,
+        max_logged_requests: int = MAX_REQUESTS,
         stop_timeout_s: float = STOP_TIMEOUT_S,
     ) -> None:
         """Configures the cluster without starting it.
@@ -136,6 +138,8 @@ class AsyncCluster(ClusterMethods[int]):
                 freed meanwhile.
             intercept_requests: Whether requests to the client ports are logged, and can have faults. For `Cluster`,
                 the default is True.
+            max_logged_requests: The number of requests that the log keeps. A larger log also keeps more bodies, about
+                3 KiB per request.
             stop_timeout_s: The deadline of the stop, in seconds. Then the stop releases the ports, and raises TimeoutError.
 
         Raises:
@@ -144,6 +148,8 @@ class AsyncCluster(ClusterMethods[int]):
         """
         if not 1 <= members <= MAX_MEMBERS:
             raise ConfigError(f"members must be from 1 to {MAX_MEMBERS}, not {members}")
+        if max_logged_requests < 1:
+            raise ConfigError(f"max_logged_requests must be at least 1, not {max_logged_requests}")
         check_server(server)
         shared_fields = build_member_fields(server, fast_elections, request_timeout_s)
         rng = Random(seed)
@@ -162,7 +168,9 @@ class AsyncCluster(ClusterMethods[int]):
         self._ledger = Ledger()
         self._request_faults: RequestFaults | None = None
         if intercept_requests:
-            self._request_faults = RequestFaults(self._members, self._ledger, clock or LoopClock(), seed or 0)
+            self._request_faults = RequestFaults(
+                self._members, self._ledger, clock or LoopClock(), seed or 0, max_logged_requests
+            )
         for id in ids:
             config = MemberConfig(id=id, members=records, **shared_fields)
             # No snapshots are encoded while a member runs. The state for a restart is written when it is stopped.
@@ -788,6 +796,11 @@ class AsyncCluster(ClusterMethods[int]):
     async def reset(self) -> None:
         """Restores the baseline: by default, the empty store after the start."""
         await self.snapshots.reset()
+
+    @in_cluster_loop
+    async def now_s(self) -> float:
+        """Returns the time of the cluster's clock, in seconds since the epoch."""
+        return (self._clock or LoopClock()).now_s()
 
     @in_cluster_loop
     async def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:

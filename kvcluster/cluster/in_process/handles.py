@@ -24,27 +24,29 @@ class AsyncRequests(AsyncLogHandle[LoggedRequest]):
     _find_log: Callable[[], RequestLog]
 
     @in_cluster_loop
-    async def count(self, **match: Unpack[Match]) -> int:
+    async def count(self, *, since: float | None = None, **match: Unpack[Match]) -> int:
         """Counts logged requests. See `Requests.count`."""
-        return self._find_log().count(**match)
+        return self._find_log().count(since=since, **match)
 
     @in_cluster_loop
-    async def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
+    async def filter(self, *, since: float | None = None, **match: Unpack[Match]) -> list[LoggedRequest]:
         """Finds logged requests. See `Requests.filter`."""
-        return self._find_log().filter(**match)
+        return self._find_log().filter(since=since, **match)
 
     @in_cluster_loop
-    async def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
+    async def wait(
+        self, count: int = 1, timeout_s: float = 10.0, *, since: float | None = None, **match: Unpack[Match]
+    ) -> list[LoggedRequest]:
         """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
 
         See `Requests.wait`.
         """
-        return await self._find_log().wait(count, timeout_s, **match)
+        return await self._find_log().wait(count, timeout_s, since=since, **match)
 
     @in_cluster_loop
-    async def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
+    async def tail(self, count: int = 20, *, since: float | None = None, **match: Unpack[Match]) -> str:
         """Formats the most recent requests as a table, for debugging. It shows no values. See `Requests.tail`."""
-        return self._find_log().tail(count, **match)
+        return self._find_log().tail(count, since=since, **match)
 
     @in_cluster_loop
     async def clear(self) -> None:
@@ -56,7 +58,8 @@ class Requests(LogHandle[LoggedRequest]):
     """The request log of the store, as returned by `etcd.requests`.
 
     Use it to assert which requests the code under test has sent. Iterating yields the requests, oldest first. Printing
-    shows the most recent ones as a table.
+    shows the most recent ones as a table. Once the log has dropped a request, iterating and `len` raise
+    IncompleteRecordError.
 
     Example:
 
@@ -67,59 +70,68 @@ class Requests(LogHandle[LoggedRequest]):
     _requests: AsyncRequests
 
     @checked
-    def count(self, **match: Unpack[Match]) -> int:
+    def count(self, *, since: float | None = None, **match: Unpack[Match]) -> int:
         """Counts logged requests.
 
         Args:
+            since: Selects the requests that arrived at this time or later. Get it from the cluster's `now_s`.
             **match: The `Match` fields, which select the requests.
 
         Returns:
             The number of matching requests.
 
         Raises:
+            IncompleteRecordError: The log dropped requests that could match.
             ValueError: The method, the member or the client is unknown.
         """
-        return self._caller.call(self._requests.count, **match)
+        return self._caller.call(self._requests.count, since=since, **match)
 
     @checked
-    def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
+    def filter(self, *, since: float | None = None, **match: Unpack[Match]) -> list[LoggedRequest]:
         """Finds logged requests.
 
         Args:
+            since: Selects the requests that arrived at this time or later. Get it from the cluster's `now_s`.
             **match: The `Match` fields, which select the requests.
 
         Returns:
             The matching requests, oldest first.
 
         Raises:
+            IncompleteRecordError: The log dropped requests that could match.
             ValueError: The method, the member or the client is unknown.
         """
-        return self._caller.call(self._requests.filter, **match)
+        return self._caller.call(self._requests.filter, since=since, **match)
 
     @checked
-    def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
+    def wait(
+        self, count: int = 1, timeout_s: float = 10.0, *, since: float | None = None, **match: Unpack[Match]
+    ) -> list[LoggedRequest]:
         """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
 
         Args:
             count: The number of requests to wait for.
             timeout_s: The timeout, in seconds of real time.
+            since: Selects the requests that arrived at this time or later. Get it from the cluster's `now_s`.
             **match: The `Match` fields, which select the requests.
 
         Returns:
-            All matching requests, oldest first.
+            All matching requests that the log has kept, oldest first.
 
         Raises:
+            IncompleteRecordError: The wait timed out, but the log dropped requests that could match.
             TimeoutError: Too few requests arrived. The message lists the most recent requests.
             ValueError: The method, the member or the client is unknown.
         """
-        return self._caller.call(self._requests.wait, count, timeout_s, **match)
+        return self._caller.call(self._requests.wait, count, timeout_s, since=since, **match)
 
     @checked
-    def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
+    def tail(self, count: int = 20, *, since: float | None = None, **match: Unpack[Match]) -> str:
         """Formats the most recent requests as a table, for debugging. It shows no values.
 
         Args:
             count: The maximum number of rows.
+            since: Selects the requests that arrived at this time or later. Get it from the cluster's `now_s`.
             **match: The `Match` fields, which select the requests.
 
         Returns:
@@ -128,7 +140,7 @@ class Requests(LogHandle[LoggedRequest]):
         Raises:
             ValueError: The method, the member or the client is unknown.
         """
-        return self._caller.call(self._requests.tail, count, **match)
+        return self._caller.call(self._requests.tail, count, since=since, **match)
 
     @checked
     def clear(self) -> None:

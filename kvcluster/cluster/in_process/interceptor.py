@@ -160,9 +160,9 @@ class Interceptor:
         tasks: The requests to which rules are being applied.
     """
 
-    def __init__(self, members: LocalMembers) -> None:
+    def __init__(self, members: LocalMembers, log: RequestLog) -> None:
         self._members = members
-        self.log = RequestLog(members)
+        self.log = log
         self.rules: tuple[StoreRule, ...] = ()
         self.stalls: dict[Driver, FaultRule[RequestMatcher]] = {}
         self.tasks = Tasks(on_failure=lambda error: None)  # `apply` fails its own request
@@ -174,7 +174,7 @@ class Interceptor:
             return method
         if method.kind != UNARY:
             return RpcMethod(method.kind, partial(_Stream, self, member, driver, name, method.handler), method.is_bulk)
-        log, serve, record = self.log, method.handler, self.log.arrivals.append
+        log, serve, record = self.log, method.handler, self.log.add_arrival
         max_bytes = -1 if name in (*LEASE_METHODS, "Authenticate") else MAX_ARRIVAL_BYTES
         auth = driver.member.auth
 
@@ -184,7 +184,7 @@ class Interceptor:
             if log.is_used or len(payload) > max_bytes:
                 self._handle_unary(self.log_request(member, driver, name, call, payload), driver, serve, payload)
             else:
-                record((member, name, call, payload))
+                record(member, name, call, payload)
                 serve(call, payload)
 
         return RpcMethod(UNARY, handle)

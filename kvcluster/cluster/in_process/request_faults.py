@@ -24,6 +24,7 @@ from kvcluster.cluster.in_process.interceptor import (
     find_status_of,
 )
 from kvcluster.cluster.in_process.members import LocalMembers
+from kvcluster.cluster.in_process.request_log import RequestLog
 from kvcluster.cluster.in_process.request_matching import FaultMatch, KeyRange, RequestMatcher, WatchMatch
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.errors import EtcdError, RequestTimeoutError, StoppedError
@@ -49,8 +50,10 @@ class RequestFaults:
     If several faults match a request, the oldest applies first.
     """
 
-    def __init__(self, members: LocalMembers, ledger: Ledger, clock: TimerClock, seed: int) -> None:
-        self._interceptor = Interceptor(members)
+    def __init__(
+        self, members: LocalMembers, ledger: Ledger, clock: TimerClock, seed: int, max_logged_requests: int
+    ) -> None:
+        self._interceptor = Interceptor(members, RequestLog(members, clock, max_logged_requests))
         members.intercept = self._interceptor.wrap
         self.log = self._interceptor.log
         self.rules = FaultRules(ledger, self.log.buffer, seed, SPARED)
@@ -191,7 +194,7 @@ class RequestFaults:
     def _hit_watch_streams(self, rule: FaultRule[RequestMatcher]) -> list[ServerWatchStream]:
         """Returns the open streams with a watch that matches a rule. Records the hits in the rule and in the log."""
         matcher = rule.matcher
-        logged = self.log.use().find(matcher)
+        logged = [entry for entry in self.log.use().of_clients if matcher.covers_entry(entry)]
         streams = []
         for member, stream in self._list_watch_streams():
             hits = sum(matcher.covers_keys([KeyRange(*keys)]) for keys in stream.ranges)

@@ -3,7 +3,7 @@
 A request is logged when it arrives. On a stream, each renewal of a lease and each creation of a watch is a request.
 
 The log must be complete when a test reads it at its end, but most tests never do. So until it is first used, a request
-only leaves a tuple in `arrivals`; entries are built from these on demand.
+only leaves a tuple in `_arrivals`; entries are built from these on demand.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Iterator, Sequence
-from typing import Any, Unpack
+from typing import Any, NamedTuple, Unpack
 
 from google.protobuf.message import DecodeError
 
@@ -29,15 +29,26 @@ from kvcluster.support.faults.request_log import (
     BODY_DROPPED,
     MAX_CONTENT_BYTES,
     MAX_REQUESTS,
+    Query,
     RequestBuffer,
     summarize_log,
 )
 from kvcluster.support.reprs import format_repr
+from kvcluster.support.timing.clock import Clock
 from kvcluster.wire import ServiceCall, codes
 
 COLUMNS = ("MEMBER", "CLIENT", "METHOD", "KEYS", "STATUS", "FAULT")
 MAX_ARRIVAL_BYTES = MAX_CONTENT_BYTES // MAX_REQUESTS
-"""The size of the largest request in `arrivals`. A larger one gets its entry at once, which counts its bytes."""
+"""The size of the largest request in `_arrivals`. A larger one gets its entry at once, which counts its bytes."""
+SETTING = "the cluster's argument max_logged_requests"
+
+
+class _Kind(NamedTuple):
+    """What a matcher reads of a request, without its keys."""
+
+    member: str
+    method: str
+    identity: ClientIdentity
 
 
 class LoggedRequest:
@@ -45,6 +56,7 @@ class LoggedRequest:
 
     Attributes:
         number: The sequence number, in order of arrival.
+        time_s: The time of arrival, in seconds since the epoch, by the cluster's clock.
         member: The name of the member that received the request.
         method: The name of the gRPC method, such as "Put".
         faults: The faults that were injected, such as "lose_response".
@@ -55,10 +67,11 @@ class LoggedRequest:
             print(request.keys, request.message.value, request.status)
     """
 
-    __slots__ = ("number", "member", "method", "faults", "call", "code", "_payload", "_ranges")
+    __slots__ = ("number", "time_s", "member", "method", "faults", "call", "code", "_payload", "_ranges")
 
-    def __init__(self, number: int, member: str, method: str, call: ServiceCall, payload: bytes) -> None:
+    def __init__(self, number: int, time_s: float, member: str, method: str, call: ServiceCall, payload: bytes) -> None:
         self.number = number
+        self.time_s = time_s
         self.member = member
         self.method = method
         self.faults: list[str] = []
@@ -88,6 +101,10 @@ class LoggedRequest:
     @property
     def identity(self) -> ClientIdentity:
         return identify(self.call)
+
+    @property
+    def kind(self) -> _Kind:
+        return _Kind(self.member, self.method, self.identity)
 
     @property
     def keys(self) -> list[str]:
@@ -141,28 +158,41 @@ class LoggedRequest:
 class RequestLog:
     """The requests that clients have sent to the ports of a cluster. Embedded clients and shortcuts are not logged."""
 
-    def __init__(self, members: LocalMembers) -> None:
+    def __init__(self, members: LocalMembers, clock: Clock, size: int) -> None:
         self._members = members
-        self.arrivals: deque[tuple[str, str, ServiceCall, bytes]] = deque(maxlen=MAX_REQUESTS)
+        self._clock = clock
+        self._arrivals: deque[tuple[float, str, str, ServiceCall, bytes]] = deque()
         self._taking = threading.Lock()  # `len`, `iter` and `str` may be called in another thread
         self.is_used = False
         """Whether a query or a fault needs an entry as soon as a request arrives."""
-        self.buffer: RequestBuffer[LoggedRequest] = RequestBuffer(COLUMNS)
+        self.buffer: RequestBuffer[LoggedRequest] = RequestBuffer(COLUMNS, size, SETTING)
+
+    def add_arrival(self, member: str, method: str, call: ServiceCall, payload: bytes) -> None:
+        """Logs a request without building its entry."""
+        self._arrivals.append((self._clock.now_s(), member, method, call, payload))
+        if len(self._arrivals) > self.buffer.size:
+            self._drop_arrival()
+
+    def _drop_arrival(self) -> None:
+        with self._taking:
+            if self._arrivals:  # another thread may have taken them
+                time_s, member, method, call, _ = self._arrivals.popleft()
+                self.buffer.count_dropped(_Kind(member, method, identify(call)), time_s)
 
     def add(self, member: str, method: str, call: ServiceCall, payload: bytes) -> LoggedRequest:
         self._take_arrivals()
-        return self._add(member, method, call, payload)
+        return self._add(self._clock.now_s(), member, method, call, payload)
 
-    def _add(self, member: str, method: str, call: ServiceCall, payload: bytes) -> LoggedRequest:
-        entry = LoggedRequest(self.buffer.next_number, member, method, call, payload)
+    def _add(self, time_s: float, member: str, method: str, call: ServiceCall, payload: bytes) -> LoggedRequest:
+        entry = LoggedRequest(self.buffer.next_number, time_s, member, method, call, payload)
         self.buffer.next_number += 1
         self.buffer.add(entry)
         return entry
 
     def _take_arrivals(self) -> None:
         with self._taking:
-            while self.arrivals:
-                self._add(*self.arrivals.popleft())
+            while self._arrivals:
+                self._add(*self._arrivals.popleft())
 
     def use(self) -> RequestBuffer[LoggedRequest]:
         """Returns all entries, and keeps them up to date from now on."""
@@ -172,10 +202,13 @@ class RequestLog:
 
     def __iter__(self) -> Iterator[LoggedRequest]:
         """Iterates over the requests, oldest first."""
-        return iter(list(self.use().of_clients))
+        return iter(self.use().list_of_clients())
 
     def __len__(self) -> int:
-        return len(self.use().of_clients)
+        return len(self.use().list_of_clients())
+
+    def __bool__(self) -> bool:
+        return bool(self.use().of_clients)
 
     def __str__(self) -> str:
         return self.tail()
@@ -186,30 +219,45 @@ class RequestLog:
     @property
     def summary(self) -> str:
         """The number of requests, for `repr`. Unlike `len`, it changes nothing."""
-        count = len(self.buffer.of_clients) + len(self.arrivals)
-        return summarize_log(min(count, MAX_REQUESTS))
+        count = len(self.buffer.of_clients) + len(self._arrivals)
+        kept = min(count, self.buffer.size)
+        return summarize_log(kept, self.buffer.gap.size + count - kept)
 
-    def filter(self, **match: Unpack[Match]) -> list[LoggedRequest]:
+    def _build_query(self, since: float | None, match: Match) -> Query[LoggedRequest]:
+        matcher = RequestMatcher(self._members, **match)
+
+        def covers_kind(kind: _Kind) -> bool:
+            return (
+                matcher.covers_method(kind.method)
+                and matcher.covers_member(kind.member)
+                and matcher.covers_client(kind.identity)
+            )
+
+        return Query(matcher, covers_kind, since)
+
+    def filter(self, *, since: float | None = None, **match: Unpack[Match]) -> list[LoggedRequest]:
         """Finds logged requests. See `Requests.filter`."""
-        return self.use().find(RequestMatcher(self._members, **match))
+        return self.use().find(self._build_query(since, match))
 
-    def count(self, **match: Unpack[Match]) -> int:
+    def count(self, *, since: float | None = None, **match: Unpack[Match]) -> int:
         """Counts logged requests. See `Requests.count`."""
-        return len(self.filter(**match))
+        return len(self.filter(since=since, **match))
 
-    def tail(self, count: int = 20, **match: Unpack[Match]) -> str:
+    def tail(self, count: int = 20, *, since: float | None = None, **match: Unpack[Match]) -> str:
         """Formats the most recent requests as a table, for debugging. It shows no values. See `Requests.tail`."""
-        return self.use().tail(count, RequestMatcher(self._members, **match))
+        return self.use().tail(count, self._build_query(since, match))
 
-    async def wait(self, count: int = 1, timeout_s: float = 10.0, **match: Unpack[Match]) -> list[LoggedRequest]:
+    async def wait(
+        self, count: int = 1, timeout_s: float = 10.0, *, since: float | None = None, **match: Unpack[Match]
+    ) -> list[LoggedRequest]:
         """Waits until enough requests have arrived; they need not be completed. Requests from before the call count too.
 
         See `Requests.wait`.
         """
-        return await self.use().wait(count, timeout_s, RequestMatcher(self._members, **match), lambda: self.tail(5))
+        return await self.use().wait(count, timeout_s, self._build_query(since, match), lambda: self.tail(5))
 
     def clear(self) -> None:
         """Removes all requests from the log."""
         with self._taking:
-            self.arrivals.clear()
+            self._arrivals.clear()
             self.buffer.clear()

@@ -148,6 +148,9 @@ class RequestMatcher:
             self._methods = self._methods.intersection(WRITE_METHODS)
             self._method = " or ".join(sorted(self._methods))
 
+    def covers_method(self, name: str) -> bool:
+        return name in self._methods
+
     def covers_member(self, name: str) -> bool:
         return not self._member or name == self._member
 

@@ -626,6 +626,11 @@ class Cluster:
         self._caller.call(self.aio.reset)
 
     @checked
+    def now_s(self) -> float:
+        """Returns the time of the cluster's clock, in seconds since the epoch."""
+        return self._caller.call(self.aio.now_s)
+
+    @checked
     def advance(self, seconds: float = 0, *, minutes: float = 0, hours: float = 0, days: float = 0) -> None:
         """Advances the cluster's clock by the sum of the arguments, so that leases and tokens expire.
 

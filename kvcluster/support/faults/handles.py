@@ -200,6 +200,8 @@ class Log(Protocol[Entry]):
 
     def __len__(self) -> int: ...
 
+    def __bool__(self) -> bool: ...
+
 
 class AsyncLogHandle(Generic[Entry]):
     """The special methods of the handle of a request log. They cannot be awaited, so they read the log from the caller's thread.
@@ -218,6 +220,9 @@ class AsyncLogHandle(Generic[Entry]):
 
     def __len__(self) -> int:
         return len(self._find_log())
+
+    def __bool__(self) -> bool:
+        return bool(self._find_log())
 
     def __str__(self) -> str:
         return str(self._find_log())
@@ -238,6 +243,9 @@ class LogHandle(Generic[Entry]):
 
     def __len__(self) -> int:
         return self._caller.read(len, self._requests)
+
+    def __bool__(self) -> bool:
+        return self._caller.read(bool, self._requests)
 
     def __str__(self) -> str:
         return self._caller.read(str, self._requests)

@@ -1,17 +1,22 @@
-"""The storage and the queries of a request log. Each server defines its entries and the matchers that select them."""
+"""The storage and the queries of a request log. Each server defines its entries and the matchers that select them.
+
+A full log drops its oldest request, but counts it under its *kind*: what a matcher reads of a request, except for the name
+of the object or the keys. So a test can still ask for deletions after a client has polled for an hour.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import re
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from typing import Generic, Protocol, TypeVar
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
+from kvcluster.support.gaps import Gap, build_gap_error, check_since
 from kvcluster.support.terminal import align
 
 MAX_REQUESTS = 10_000
-"""The number of requests to keep before the oldest is dropped.
+"""The default for the number of requests to keep before the oldest is dropped.
 
 A cluster's own components have a separate log of this size. It is meant to hold all requests of one test, while a query,
 which reads the whole log, stays fast.
@@ -19,16 +24,26 @@ which reads the whole log, stays fast.
 MAX_CONTENT_BYTES = 32 * 1024 * 1024
 """The total size of the bodies that are kept.
 
-Beyond it the oldest bodies are dropped. It allows 3 KiB for each of MAX_REQUESTS.
+Beyond it the oldest bodies are dropped. It allows 3 KiB for each of MAX_REQUESTS, and grows with a larger log.
 """
-BODY_DROPPED = f"the request log has dropped this body: it keeps {MAX_CONTENT_BYTES >> 20} MiB of bodies"
+MAX_KINDS = 10_000
+"""The kinds of dropped requests that are told apart. They take less memory than a full log.
+
+Requests of further kinds are only counted, and then any query could have selected them.
+"""
+BODY_DROPPED = "the request log dropped this body to save memory; a larger max_logged_requests keeps more bodies"
 
 
 class LogEntry(Protocol):
     """One request. `number` counts in order of arrival, and `faults` has the titles of the rules that applied to it."""
 
     number: int
+    time_s: float
     faults: list[str]
+
+    @property
+    def kind(self) -> Hashable:
+        """What the log remembers of the request after dropping it."""
 
     @property
     def cells(self) -> tuple[str, ...]:
@@ -59,6 +74,27 @@ class Matcher(Protocol[Matched]):
         """Returns a sentence for each reason why the request is not selected."""
 
 
+class Query(NamedTuple, Generic[Entry]):
+    """A question to a request log.
+
+    Attributes:
+        matcher: Selects the entries.
+        covers_kind: Returns whether the matcher could select a request of this `LogEntry.kind`.
+        since: The earliest time of arrival; None for all requests.
+    """
+
+    matcher: Matcher[Entry]
+    covers_kind: Callable[[Any], bool]
+    since: float | None = None
+
+    def select(self, entries: Iterable[Entry]) -> list[Entry]:
+        """Returns the matching entries, oldest first. Raises ValueError if `since` is not a time."""
+        check_since(self.since)
+        if self.since is not None:
+            entries = [entry for entry in entries if entry.time_s >= self.since]
+        return in_order(filter(self.matcher.covers_entry, entries))
+
+
 def describe_difference(asked: str, sent: str) -> str:
     return f"you asked for {asked}; the client sent {sent}"
 
@@ -74,11 +110,12 @@ def compile_pattern(pattern: str) -> Callable[[str], bool] | None:
 
 
 class RequestBuffer(Generic[Entry]):
-    """The latest requests to one cluster.
+    """The latest requests to one cluster, and the numbers of the requests that were dropped.
 
     Args:
         columns: The titles of the entries' `cells`.
         size: The number of requests that are kept.
+        setting: Tells a user how to set `size`, in errors.
         find_in_flight: Returns entries for the requests that have arrived, but are not added yet.
 
     Attributes:
@@ -87,25 +124,36 @@ class RequestBuffer(Generic[Entry]):
     """
 
     def __init__(
-        self, columns: Sequence[str], size: int = MAX_REQUESTS, find_in_flight: Callable[[], Iterable[Entry]] = tuple
+        self, columns: Sequence[str], size: int, setting: str, find_in_flight: Callable[[], Iterable[Entry]] = tuple
     ) -> None:
+        assert size >= 1
+        self.size = size
         self.next_number = 0
-        self.of_clients: deque[Entry] = deque(maxlen=size)
-        self._own: deque[Entry] = deque(maxlen=size)
+        self.of_clients: deque[Entry] = deque()
+        self._own: deque[Entry] = deque()
         self._columns = tuple(columns)
+        self._setting = setting
         self._find_in_flight = find_in_flight
         self._with_bodies: deque[Entry] = deque()
         self._kept_bytes = 0
+        self._max_bodies = 2 * max(size, MAX_REQUESTS)
+        self._max_bytes = MAX_CONTENT_BYTES * max(size, MAX_REQUESTS) // MAX_REQUESTS
+        self._dropped_of_clients: dict[Hashable, Gap] = {}  # by kind, or None beyond MAX_KINDS
+        self._dropped_own: dict[Hashable, Gap] = {}
         self._waiters: list[asyncio.Future[None]] = []
 
     def add(self, entry: Entry, is_own: bool = False) -> None:
         """Adds an entry. Those of the cluster's own components (`is_own`) do not evict those of other clients."""
-        (self._own if is_own else self.of_clients).append(entry)
+        entries = self._own if is_own else self.of_clients
+        if len(entries) == self.size:
+            self.count_dropped(entries[0].kind, entries[0].time_s, is_own)
+            entries.popleft()
+        entries.append(entry)
         size = entry.kept_bytes
         if size:
             self._with_bodies.append(entry)
             self._kept_bytes += size
-            while self._kept_bytes > MAX_CONTENT_BYTES or len(self._with_bodies) > 2 * MAX_REQUESTS:
+            while self._kept_bytes > self._max_bytes or len(self._with_bodies) > self._max_bodies:
                 oldest = self._with_bodies.popleft()
                 self._kept_bytes -= oldest.kept_bytes
                 oldest.drop_bodies()
@@ -113,29 +161,85 @@ class RequestBuffer(Generic[Entry]):
             if not (waiter := self._waiters.pop()).done():
                 waiter.set_result(None)
 
-    def find(self, matcher: Matcher[Entry]) -> list[Entry]:
-        """Returns the matching entries, oldest first."""
-        return in_order(entry for entry in (*self.of_clients, *self._own) if matcher.covers_entry(entry))
+    # ---- gaps ----
 
-    def tail(self, count: int, matcher: Matcher[Entry]) -> str:
-        """Formats the latest requests as a table, including those in flight."""
-        entries = (*self.of_clients, *self._own, *self._find_in_flight())
-        matching = in_order(entry for entry in entries if matcher.covers_entry(entry))
+    def count_dropped(self, kind: Hashable, time_s: float, is_own: bool = False) -> None:
+        """Records that the log does not keep a request."""
+        dropped = self._dropped_own if is_own else self._dropped_of_clients
+        if len(dropped) >= MAX_KINDS and kind not in dropped:
+            kind = None
+        size, until_s = dropped.get(kind) or Gap()
+        dropped[kind] = Gap(size + 1, max(until_s, time_s))
+
+    @property
+    def gap(self) -> Gap:
+        """The dropped requests, without those of the cluster's own components. Any thread may read it."""
+        gap = Gap()
+        for dropped in self._dropped_of_clients.copy().values():
+            gap = gap.merge(dropped)
+        return gap
+
+    def _find_gap(self, query: Query[Entry]) -> Gap:
+        """Returns the dropped requests of the kinds that a query could have selected."""
+        gap = Gap()
+        # These are copies, because another thread may be printing the log.
+        for kind, dropped in (*self._dropped_of_clients.copy().items(), *self._dropped_own.copy().items()):
+            if dropped.affects(query.since) and (kind is None or query.covers_kind(kind)):
+                gap = gap.merge(dropped)
+        return gap
+
+    def _check(self, gap: Gap, description: str) -> None:
+        """Raises IncompleteRecordError unless the gap is empty."""
+        if gap.size:
+            loss = f"the request log keeps {self.size} requests, and dropped {gap.size} that could match {description}"
+            remedy = f"select fewer kinds of requests, or call requests.clear() earlier, or raise {self._setting}"
+            raise build_gap_error(loss, gap.until_s, remedy) from None
+
+    def describe_gap(self) -> str:
+        """Returns a line about the dropped requests of clients; "" if there are none."""
+        return _describe_gap(self.gap)
+
+    # ---- queries ----
+
+    def list_of_clients(self) -> list[Entry]:
+        """Returns all requests except those of the cluster's own components, oldest first. Raises IncompleteRecordError."""
+        entries = in_order(self.of_clients)
+        self._check(self.gap, "any request")
+        return entries
+
+    def find(self, query: Query[Entry]) -> list[Entry]:
+        """Returns the matching entries, oldest first. Raises IncompleteRecordError."""
+        matching = query.select((*self.of_clients, *self._own))
+        self._check(self._find_gap(query), query.matcher.description)
+        return matching
+
+    def tail(self, count: int, query: Query[Entry]) -> str:
+        """Formats the latest requests as a table, including those in flight. A line above it shows the gap."""
+        matching = query.select((*self.of_clients, *self._own, *self._find_in_flight()))
         rows = [self._columns, *(entry.cells for entry in matching[max(len(matching) - count, 0) :])]
-        return "\n".join(align(rows))
+        table = "\n".join(align(rows))
+        if gap := _describe_gap(self._find_gap(query)):
+            return f"{gap}\n{table}"
+        return table
 
     async def wait(
-        self, count: int, timeout_s: float, matcher: Matcher[Entry], describe_latest: Callable[[], str]
+        self, count: int, timeout_s: float, query: Query[Entry], describe_latest: Callable[[], str]
     ) -> list[Entry]:
-        """Waits until `count` entries match, and returns all that do. Raises TimeoutError."""
+        """Waits until `count` entries match, and returns all that do.
+
+        Raises TimeoutError, or IncompleteRecordError instead if the missing requests could have been dropped.
+        """
         try:
             async with asyncio.timeout(timeout_s):
-                while len(matching := self.find(matcher)) < count:
+                while len(matching := query.select((*self.of_clients, *self._own))) < count:
                     self._waiters.append(asyncio.get_running_loop().create_future())
                     await self._waiters[-1]
         except TimeoutError:
+            gap, description = self._find_gap(query), query.matcher.description
+            if len(matching) + gap.size >= count:
+                self._check(gap, description)
             raise TimeoutError(
-                f"{len(matching)} of {count} requests arrived within {timeout_s:g} s ({matcher.description}). "
+                f"{len(matching)} of {count} requests arrived within {timeout_s:g} s ({description}). "
                 f"The latest requests of all clients:\n{describe_latest()}"
             ) from None
         return matching
@@ -155,10 +259,18 @@ class RequestBuffer(Generic[Entry]):
         self._own.clear()
         self._with_bodies.clear()
         self._kept_bytes = 0
+        self._dropped_of_clients.clear()
+        self._dropped_own.clear()
 
 
-def summarize_log(count: int) -> str:
+def _describe_gap(gap: Gap) -> str:
+    return f"… the request log dropped {gap.size} of the earlier requests" if gap.size else ""
+
+
+def summarize_log(count: int, dropped: int) -> str:
     """Returns the text for the `repr` of a request log. It names no request, because a key or a path may be secret."""
+    if dropped:
+        return f"{count + dropped} requests, {dropped} of them dropped; print() shows the last ones"
     if count == 0:
         return "no requests"
     if count == 1:

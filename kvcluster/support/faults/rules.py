@@ -199,6 +199,8 @@ class FaultRule(Generic[Selection]):
         ]
         no_requests = f"No client has sent a request. {self._rules.note}".rstrip()
         requests = f"The nearest requests:{''.join(nearest)}" if nearest else no_requests
+        if gap := self._rules.log.describe_gap():
+            requests += f"\n  {gap}"
         return f"the fault {self.title}({self.matcher.description}) {self._miss}. {requests}"
 
     def _explain_match(self, entry: LogEntry) -> str:

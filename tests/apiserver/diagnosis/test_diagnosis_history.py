@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from apiserver.client import Client
+from apiserver.client import Client, resource_name
 from apiserver.cluster.processes import SupervisedCluster
 from apiserver.diagnosis.differences import differences
-from apiserver.diagnosis.history import build_history, build_last_changes, read_events
+from apiserver.diagnosis.history import build_history, build_last_changes, fetch_history, read_events
 from apiserver.objects.kinds.builtin import catalog
 from apiserver.server.registry import Writers
 from apiserver.testing.local_backend import LocalBackend
@@ -82,12 +82,14 @@ async def test_the_history_names_who_has_deleted_a_collection(cluster: LocalBack
     assert [change.by for change in await cluster.history("cm/settings")] == ["my-operator", "cleaner"]
 
 
-async def test_compacted_changes_are_left_out(cluster: LocalBackend, operator: Client):
+async def test_the_command_shows_that_changes_were_compacted(cluster: LocalBackend, operator: Client):
     await operator.create("configmaps", config_map("settings", mode="old"))
     await operator.create("configmaps", config_map("later"))  # a compaction keeps the newest revision
     await cluster.store.faults.compact()
     await operator.patch("configmaps", "settings", {"data": {"mode": "new"}}, "default")
-    assert [change.action for change in await cluster.history("cm/settings")] == ["changed"]
+    history = await fetch_history(operator, resource_name("configmaps"), "settings", "default")
+    assert [change.action for change in history] == ["changed"]
+    assert str(history).startswith("… a compaction of the store dropped 1 of the earlier changes\n")
 
 
 async def test_values_of_secrets_are_hidden(cluster: LocalBackend, operator: Client):
@@ -149,7 +151,7 @@ async def test_of_changes_that_the_server_has_forgotten_the_object_names_the_aut
             "pods", "web", {"metadata": {"labels": {"app": "web"}}}, "default", field_manager="labeler"
         )
         key = b"/registry/pods/default/web"
-        events = await read_events(cluster.store.client(), 0, key)
+        events, _ = await read_events(cluster.store.client(), 0, key)
         history = build_history(events, Writers(SystemClock()), catalog, key)
     assert [(change.action, change.by, change.subresource) for change in history] == [
         ("created", "my-operator", ""), ("changed", "kube-scheduler", "binding"), ("changed", "kubelet node-0", "status"),

@@ -102,6 +102,10 @@ class RecordedRequest:
     body: Any = None
 
     @property
+    def kept_metadata(self) -> dict[str, Any]:
+        return self.written
+
+    @property
     def info(self) -> RecordedRequest:
         return self
 

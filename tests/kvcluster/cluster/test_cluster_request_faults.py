@@ -211,6 +211,33 @@ async def test_the_log_is_complete_when_it_is_first_read(etcd: Cluster, client: 
     ]
 
 
+@pytest.mark.etcd(time="manual", max_logged_requests=2)
+@pytest.mark.parametrize("is_read_early", [False, True])
+async def test_a_query_raises_if_it_could_select_a_dropped_request(
+    etcd: Cluster, client: RemoteClient, is_read_early: bool
+):
+    if is_read_early:
+        assert not etcd.requests
+    await client.put(b"a", b"")
+    await etcd.aio.advance(seconds=1)
+    since = etcd.now_s()
+    await client.put(b"b", b"")
+    await client.get(b"b")
+    assert "dropped" in repr(etcd.requests)
+    with pytest.raises(
+        errors.IncompleteRecordError, match=r"dropped 1 that could match method='Put'.*max_logged_requests"
+    ):
+        etcd.requests.count(method="Put")
+    with pytest.raises(errors.IncompleteRecordError):
+        len(etcd.requests)
+    assert etcd.requests.count(method="Put", since=since) == 1
+    assert etcd.requests.count(method="DeleteRange") == 0
+    assert len(etcd.requests.wait(method="Put")) == 1
+    assert str(etcd.requests).startswith("… the request log dropped")
+    await etcd.aio.reset()
+    assert len(etcd.requests) == 0
+
+
 async def test_a_prefix_selects_keys_in_ranges_transactions_and_leases(etcd: Cluster, client: RemoteClient):
     lease = await client.grant(10)
     await client.txn([Compare(b"compared", "version", "==", 0)], [PutOp(b"then", b"", lease.id)], [PutOp(b"else", b"")])

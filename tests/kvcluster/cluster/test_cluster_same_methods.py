@@ -13,7 +13,7 @@ from tests.waiting import WAIT_S
 
 NEED_THE_MEMBERS_IN_THIS_PROCESS = {
     "fail", "delay", "hang", "lose_response", "drop_watches", "end_faults", "requests", "snapshot", "restore", "reset",
-    "advance", "leader", "apply_late", "silence_watches", "stall_storage", "url_for",
+    "advance", "now_s", "leader", "apply_late", "silence_watches", "stall_storage", "url_for",
 }  # fmt: skip
 
 

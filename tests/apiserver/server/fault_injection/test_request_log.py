@@ -151,4 +151,4 @@ async def test_a_full_request_log_drops_its_oldest_entries(server: ApiServer, cl
     server.interceptor = request_log
     for resource in ("pods", "nodes", "secrets"):
         await client.list(resource)
-    assert [logged.resource for logged in request_log] == ["nodes", "secrets"]
+    assert [logged.resource for logged in await request_log.wait()] == ["nodes", "secrets"]

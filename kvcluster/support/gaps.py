@@ -1,0 +1,55 @@
+"""What a bounded record has dropped, and the error of a query whose result could depend on that.
+
+The request logs, the history of objects and the logs of containers share these rules:
+
+- A query takes `since`, a time of the cluster's clock. It selects what happened at that time or later.
+- A query raises IncompleteRecordError only if it could have selected something that was dropped.
+- Text for people, such as a table or a failure report, never raises. It shows the gap.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import NamedTuple
+
+from kvcluster.support.errors import IncompleteRecordError
+
+
+class Gap(NamedTuple):
+    """Entries that a record has dropped.
+
+    Attributes:
+        size: The number of entries.
+        until_s: The time of the latest one, in seconds since the epoch, by the cluster's clock.
+    """
+
+    size: int = 0
+    until_s: float = -math.inf
+
+    def merge(self, other: Gap) -> Gap:
+        return Gap(self.size + other.size, max(self.until_s, other.until_s))
+
+    def affects(self, since: float | None) -> bool:
+        """Returns whether a query from this time on would have selected a dropped entry. None selects all entries."""
+        return self.size > 0 and (since is None or since <= self.until_s)
+
+
+def check_since(since: float | None) -> None:
+    """Raises ValueError for a `since` that is a duration or a count. As a time, it would silently select everything."""
+    earliest_s = 365 * 86_400  # a year after the epoch
+    if since is not None and not earliest_s <= since < math.inf:
+        raise ValueError(f"since {since!r}: expected a time from the cluster's now_s(), in seconds since the epoch")
+
+
+def build_gap_error(loss: str, until_s: float, remedy: str) -> IncompleteRecordError:
+    """Returns the error of a query.
+
+    Args:
+        loss: Says what was dropped.
+        until_s: The time of the latest entry that was dropped.
+        remedy: Says how to keep more, as the end of a sentence.
+    """
+    return IncompleteRecordError(
+        f"{loss}, so the result could be wrong. Pass since=, a time from the cluster's now_s() that is later than "
+        f"{until_s:.6f} (a manual clock must be advanced first), or {remedy}"
+    )

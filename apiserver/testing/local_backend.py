@@ -778,7 +778,7 @@ class LocalBackend:
 
         nodes = self.nodes
         if not isinstance(nodes, Fleet):
-            raise RuntimeError("the cluster has no simulated nodes")
+            raise RuntimeError('the cluster has no simulated nodes; it needs nodes=1 or more, and runtime="simulated"')
         return nodes
 
     @property

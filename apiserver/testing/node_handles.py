@@ -205,8 +205,8 @@ class Pods:
     """A selection of existing and future simulated pods, as returned by `kube.pods`.
 
     Use it to script how the pods behave: they can start slowly, crash, run out of memory, and so on. Each method
-    but `write_log` returns a `Rule`. If several rules apply to a pod, the newest one wins. Durations are in seconds of the
-    cluster's clock, and exit codes range from 0 to 255.
+    but `write_log` returns a `Rule`. If several rules apply to a pod, the newest one wins, and the others have no
+    effect on it. Durations are in seconds of the cluster's clock, and exit codes range from 0 to 255.
 
     Example:
 
@@ -226,7 +226,7 @@ class Pods:
         """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating.
 
         Args:
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+            optional: Whether to allow that no pod is held. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule. The pods start when it ends.
@@ -239,8 +239,8 @@ class Pods:
         """Delays the start of the pods.
 
         Args:
-            seconds: The delay, in seconds of cluster time.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+            seconds: The delay, in seconds of cluster time. It shows in timestamps even if `time="auto"` skips it.
+            optional: Whether to allow that no start is delayed. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -257,7 +257,7 @@ class Pods:
 
         Args:
             message: The registry's error. By default, the image is not found.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+            optional: Whether to allow that no pull fails. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -272,7 +272,7 @@ class Pods:
         Use it to observe a Job in progress, whose pods otherwise complete after a second.
 
         Args:
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+            optional: Whether to allow that no container runs under it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -285,7 +285,7 @@ class Pods:
         """Keeps the containers running, but not ready, as if their readiness probes failed.
 
         Args:
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+            optional: Whether to allow that no running container is unready by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -301,7 +301,7 @@ class Pods:
 
         Args:
             exit_code: The exit code of the containers, from 0 to 255.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+            optional: Whether to allow that no container exits by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -317,7 +317,7 @@ class Pods:
         """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
 
         Args:
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+            optional: Whether to allow that no container exits by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -334,7 +334,7 @@ class Pods:
         Args:
             exit_code: The exit code of the containers, from 1 to 255.
             seconds: How long each container runs, from its start. One that has already run for longer exits at once.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+            optional: Whether to allow that no container exits by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -351,7 +351,7 @@ class Pods:
 
         Args:
             seconds: How long each container runs, from its start. One that has already run for longer exits at once.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+            optional: Whether to allow that no container runs under it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -371,7 +371,7 @@ class Pods:
         Args:
             exit_code: The exit code after SIGTERM, from 0 to 255.
             seconds: The time from SIGTERM to the exit, in seconds of cluster time.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+            optional: Whether to allow that no container gets SIGTERM. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
@@ -413,18 +413,20 @@ class Pods:
     def use(self, *, cpu: str = "", memory: str = "", together: bool = False, optional: bool = False) -> Rule:
         """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers.
 
+        Sidecars count as containers. An older rule still sets the resource that this one leaves out.
+
         Args:
             cpu: A quantity such as "250m". With "", the CPU usage is unchanged.
             memory: A quantity such as "64Mi". With "", the memory usage is unchanged.
             together: Treats the values as totals and splits them evenly among the containers, as behind a load
                 balancer.
-            optional: Whether the rule may affect no pod. Otherwise that raises `UnusedFaultError`.
+            optional: Whether to allow that no request for metrics gets its values. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
 
         Raises:
-            ValueError: A quantity is invalid.
+            ValueError: A quantity is invalid or negative, or neither is given.
         """
         rule = self._caller.call(self._pods.use, cpu=cpu, memory=memory, together=together, optional=optional)
         return Rule(self._caller, rule)
@@ -501,7 +503,7 @@ class Pods:
             lines: A string with one or more lines, or a list of such strings. The last newline is optional.
 
         Raises:
-            ValueError: No selected container is running. Wait for the pod first.
+            ValueError: There is no line, or no selected container is running. Wait for the pod first.
         """
         self._caller.call(self._pods.write_log, lines)
 
@@ -601,7 +603,8 @@ class Device:
                 pods that use the device. NVIDIA's driver only keeps new pods away: `gpu.nvidia.com/xid=79:NoSchedule`.
 
         Raises:
-            ValueError: The taint is malformed.
+            ValueError: The taint is malformed, the device was removed, or the feature gate DRADeviceTaints is off, as it
+                is by default before Kubernetes 1.36.
             StatusError: The API server rejects the taint.
         """
         self._caller.call(self._device.fail, taint)
@@ -611,12 +614,19 @@ class Device:
         """Prevents new allocations of the device, as if it were in use outside the cluster.
 
         Pods that already have the device keep it.
+
+        Raises:
+            ValueError: The device was removed, or the feature gate DRADeviceTaints is off.
         """
         self._caller.call(self._device.busy)
 
     @checked
     def remove(self) -> None:
-        """Removes the device from its pool. Pods that already have it keep running."""
+        """Removes the device from its pool. Pods that already have it keep running.
+
+        Raises:
+            ValueError: The device was removed already.
+        """
         self._caller.call(self._device.remove)
 
     @checked
@@ -784,6 +794,7 @@ class Node:
 
         Raises:
             ManifestError: The preset is unknown, or the manifests are invalid.
+            ValueError: All objects are for other nodes.
             StatusError: The API server rejects an object.
         """
         self._caller.call(self._node.devices, devices)

@@ -3,8 +3,442 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
-ALWAYS_ACT: dict[Callable[..., object], str] = {}
+from kubernetes import client, config
+from kubernetes.stream import stream
+
+from apiserver import Device, LocalCluster, Node, Pods
+from apiserver.client import Object
+from apiserver.objects.meta import parse_time
+from tests.evidence.cases import rejected, with_effect, without_effect
+
+ALWAYS_ACT: dict[Callable[..., object], str] = {
+    Node.cordon: "it marks the Node as unschedulable at once",
+    Node.drain: "it cordons the Node at once, and raises unless the pods are gone",
+    Node.fail: "it stops the kubelet at once, whichever controllers run",
+    Node.remove: "it deletes the Node at once",
+}
 """The faults that need no case without an effect, each with the reason."""
-NOT_FAULTS: set[Callable[..., object]] = set()
+NOT_FAULTS: set[Callable[..., object]] = {Device.recover, Node.device, Node.recover, Node.uncordon}
 """The other public methods of these classes: commands, queries, and the ends of faults."""
+
+ONE_NODE: dict[str, Any] = {"time": "manual", "nodes": 1}
+REALISTIC = {**ONE_NODE, "delays": "realistic"}
+GPUS = {**ONE_NODE, "devices": "h100"}
+SIDECAR = {"name": "side", "image": "nginx", "restartPolicy": "Always"}
+NEEDS_A_SECRET = {"name": "main", "image": "nginx", "envFrom": [{"secretRef": {"name": "missing"}}]}
+
+
+def launch(kube: LocalCluster, seconds: float = 5, **spec: Any) -> None:
+    """Creates the pod "task" on node-0, and lets time pass. By default, its container runs until it is stopped."""
+    defaults = {"nodeName": "node-0", "restartPolicy": "Never", "containers": [{"name": "main", "image": "nginx"}]}
+    kube.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "task"}, "spec": defaults | spec})
+    kube.advance(seconds)
+
+
+def read_container(kube: LocalCluster) -> Object:
+    return kube.get("pod/task")["status"]["containerStatuses"][0]
+
+
+def read_state(kube: LocalCluster) -> Object:
+    return read_container(kube)["state"]
+
+
+def read_usage(kube: LocalCluster) -> dict[str, Object]:
+    (metrics,) = kube.list("pods.metrics.k8s.io")
+    return {container["name"]: container["usage"] for container in metrics["containers"]}
+
+
+def read_devices(kube: LocalCluster) -> dict[str, Object]:
+    return {device["name"]: device for part in kube.list("resourceslices") for device in part["spec"]["devices"]}
+
+
+# -- the start ----------------------------------------------------------------------------------------------------------
+
+
+@with_effect(Pods.hold, **REALISTIC)
+def a_pod_is_held(kube):
+    kube.pods().hold()
+    launch(kube)
+    assert read_state(kube)["waiting"]["reason"] == "ContainerCreating"
+
+
+@without_effect(Pods.hold, "would have started without it", **REALISTIC)
+def the_pod_would_still_be_starting(kube):
+    kube.pods().hold()
+    launch(kube, seconds=1)
+
+
+@without_effect(Pods.hold, "container main is waiting .CreateContainerConfigError", **ONE_NODE)
+def the_pod_waits_for_something_else(kube):
+    launch(kube, containers=[NEEDS_A_SECRET])
+    kube.pods().hold()
+    kube.advance(5)
+
+
+@with_effect(Pods.slow_start, time="auto", nodes=1)
+def a_skipped_delay_shows_in_the_timestamps(kube):
+    kube.pods().slow_start(600)
+    launch(kube, seconds=0)
+    status = kube.wait("pod/task", "Ready")["status"]
+    assert parse_time(read_state(kube)["running"]["startedAt"]) - parse_time(status["startTime"]) >= 600
+
+
+@with_effect(Pods.slow_start, **ONE_NODE)
+def no_delay_releases_a_held_pod(kube):
+    kube.pods().hold()
+    launch(kube)
+    kube.pods(name="task").slow_start(0)
+    kube.advance(1)
+    assert "running" in read_state(kube)
+
+
+@without_effect(Pods.slow_start, "would have started earlier", **REALISTIC)
+def the_usual_start_takes_longer(kube):
+    kube.pods().slow_start(1)
+    launch(kube)
+
+
+@with_effect(Pods.image_pull_error, **ONE_NODE)
+def a_pull_fails(kube):
+    kube.pods().image_pull_error("denied")
+    launch(kube)
+    assert "denied" in read_state(kube)["waiting"]["message"]
+
+
+@without_effect(Pods.image_pull_error, "ContainerCreating", **ONE_NODE)
+def the_pod_never_gets_to_the_pull(kube):
+    kube.pods().image_pull_error()
+    kube.pods().hold()
+    launch(kube)
+
+
+# -- the run ------------------------------------------------------------------------------------------------------------
+
+
+@with_effect(Pods.keep_running, **ONE_NODE)
+def a_command_does_not_exit(kube):
+    kube.pods().keep_running()
+    launch(kube, containers=[{"name": "main", "image": "busybox", "command": ["true"]}])
+    assert "running" in read_state(kube)
+
+
+@with_effect(Pods.keep_running, **ONE_NODE)
+def the_container_is_running_already(kube):
+    launch(kube)
+    kube.pods().keep_running()
+    assert "running" in read_state(kube)
+
+
+@without_effect(Pods.keep_running, "CreateContainerConfigError", **ONE_NODE)
+def no_container_starts(kube):
+    kube.pods().keep_running()
+    launch(kube, containers=[NEEDS_A_SECRET])
+
+
+@with_effect(Pods.not_ready, **ONE_NODE)
+def readiness_is_withheld(kube):
+    launch(kube)
+    kube.pods().not_ready()
+    kube.advance(1)
+    assert not read_container(kube)["ready"]
+
+
+@without_effect(Pods.not_ready, "no working simulated node runs it", **ONE_NODE)
+def the_node_has_failed(kube):
+    launch(kube)
+    kube.node("node-0").fail()
+    kube.pods().not_ready()
+
+
+@without_effect(Pods.not_ready, "would be ready without it", **ONE_NODE)
+def the_container_crashes_before_it_is_ready(kube):
+    kube.pods().not_ready()
+    kube.pods().crash_loop()
+    launch(kube)
+
+
+@with_effect(Pods.use, **ONE_NODE)
+def a_sidecar_is_measured(kube):
+    kube.pods().use(cpu="1", memory="2Mi", together=True)
+    kube.pods(container="side").use(cpu="700m")
+    launch(kube, initContainers=[SIDECAR])
+    assert read_usage(kube) == {
+        "main": {"cpu": "500000000n", "memory": "1024Ki"},
+        "side": {"cpu": "700000000n", "memory": "1024Ki"},
+    }
+
+
+@without_effect(Pods.use, "a request for metrics", **ONE_NODE)
+def nobody_reads_the_metrics(kube):
+    kube.pods().use(cpu="1")
+    launch(kube)
+
+
+@without_effect(Pods.use, "The newer rule use for pods with name task hid it", **ONE_NODE)
+def a_newer_usage_hides_it(kube):
+    kube.pods().use(cpu="1")
+    kube.pods(name="task").use(cpu="2")
+    launch(kube)
+    read_usage(kube)
+
+
+@rejected(Pods.use, "needs cpu or memory", **ONE_NODE)
+def there_is_no_quantity(kube):
+    kube.pods().use(together=True)
+
+
+# -- the exit -----------------------------------------------------------------------------------------------------------
+
+
+@with_effect(Pods.finish, **ONE_NODE)
+def a_container_starts_under_it(kube):
+    kube.pods().finish(seconds=60)
+    launch(kube)
+    assert "running" in read_state(kube)
+
+
+@with_effect(Pods.finish, **ONE_NODE)
+def it_takes_over_from_a_newer_rule(kube):
+    kube.pods().finish()
+    with kube.pods().keep_running():
+        launch(kube)
+    kube.advance(1)
+    assert read_state(kube)["terminated"]["exitCode"] == 0
+
+
+@without_effect(Pods.finish, "The newer rule keep_running for all pods hid it", **ONE_NODE)
+def a_newer_rule_keeps_the_container_running(kube):
+    kube.pods().finish()
+    kube.pods().keep_running()
+    launch(kube)
+
+
+@with_effect(Pods.fail, **ONE_NODE)
+def a_container_fails(kube):
+    kube.pods().fail(exit_code=3, seconds=2)
+    launch(kube)
+    assert read_state(kube)["terminated"]["exitCode"] == 3
+
+
+@without_effect(Pods.fail, "container main has been running since", **ONE_NODE)
+def the_test_ends_first(kube):
+    kube.pods().fail(seconds=60)
+    launch(kube)
+
+
+@without_effect(Pods.fail, "default/task: it matched, but it was deleted", **ONE_NODE)
+def the_container_is_stopped_first(kube):
+    kube.pods().fail(seconds=60)
+    launch(kube)
+    kube.delete("pod/task")
+    kube.advance(60)
+
+
+@with_effect(Pods.crash_loop, **ONE_NODE)
+def a_container_crashes(kube):
+    kube.pods().crash_loop(exit_code=3)
+    launch(kube, restartPolicy="Always")
+    assert read_container(kube)["lastState"]["terminated"]["exitCode"] == 3
+
+
+@with_effect(Pods.crash_loop, **ONE_NODE)
+def the_end_of_a_hidden_rule_keeps_the_backoff(kube):
+    hidden = kube.pods().fail(optional=True)
+    kube.pods().crash_loop()
+    launch(kube, restartPolicy="Always")
+    restarts = read_container(kube)["restartCount"]
+    hidden.end()
+    kube.advance(1)
+    assert read_container(kube)["restartCount"] == restarts
+
+
+@without_effect(Pods.crash_loop, "applies to an init container only if", **ONE_NODE)
+def only_an_init_container_runs(kube):
+    kube.pods().crash_loop()
+    launch(kube, initContainers=[{"name": "wait", "image": "busybox", "command": ["sleep", "60"]}])
+
+
+@with_effect(Pods.out_of_memory, **ONE_NODE)
+def a_container_is_killed(kube):
+    kube.pods().out_of_memory()
+    launch(kube)
+    assert read_state(kube)["terminated"]["reason"] == "OOMKilled"
+
+
+@without_effect(Pods.out_of_memory, 'secret "missing" not found', **ONE_NODE)
+def the_pod_lacks_a_secret(kube):
+    kube.pods().out_of_memory()
+    launch(kube, containers=[NEEDS_A_SECRET])
+
+
+@without_effect(Pods.out_of_memory, "The newer rule finish for all pods hid it", **ONE_NODE)
+def a_newer_rule_that_has_ended_hid_it(kube):
+    kube.pods().out_of_memory()
+    with kube.pods().finish():
+        launch(kube)
+
+
+@with_effect(Pods.handle_term, **ONE_NODE)
+def a_container_gets_sigterm(kube):
+    kube.pods().handle_term(exit_code=7)
+    launch(kube, activeDeadlineSeconds=2)
+    assert read_state(kube)["terminated"]["exitCode"] == 7
+
+
+@without_effect(Pods.handle_term, "gets SIGTERM", **ONE_NODE)
+def nothing_stops_the_container(kube):
+    kube.pods().handle_term()
+    launch(kube)
+
+
+@with_effect(Pods.evict, **ONE_NODE)
+def a_pod_is_evicted(kube):
+    kube.pods().evict()
+    launch(kube)
+    assert kube.get("pod/task")["status"]["reason"] == "Evicted"
+
+
+@without_effect(Pods.evict, "it is system-critical", **ONE_NODE)
+def the_pod_is_critical(kube):
+    kube.pods().evict()
+    launch(kube, priorityClassName="system-node-critical")
+
+
+# -- logs and exec ------------------------------------------------------------------------------------------------------
+
+
+@with_effect(Pods.on_logs, **ONE_NODE)
+def a_client_reads_the_log(kube):
+    kube.pods().on_logs(lambda pod, container: "from the callback")
+    launch(kube)
+    assert "from the callback" in kube.logs("task")
+
+
+@without_effect(Pods.on_logs, "never called", **ONE_NODE)
+def nobody_reads_the_log(kube):
+    kube.pods().on_logs(lambda pod, container: "")
+    launch(kube)
+
+
+@with_effect(Pods.on_exec, **ONE_NODE)
+def a_client_runs_a_command(kube):
+    kube.pods().on_exec(lambda pod, container, command, stdin: "from the callback")
+    launch(kube)
+    with config.new_client_from_config(str(kube.kubeconfig_path)) as connection:
+        run_command = client.CoreV1Api(connection).connect_get_namespaced_pod_exec
+        assert stream(run_command, "task", "default", command=["backup"], stdout=True) == "from the callback"
+
+
+@without_effect(Pods.on_exec, "never called", **ONE_NODE)
+def nobody_runs_a_command(kube):
+    kube.pods().on_exec(lambda pod, container, command, stdin: "")
+    launch(kube)
+
+
+@with_effect(Pods.write_log, **ONE_NODE)
+def a_line_is_written(kube):
+    launch(kube)
+    kube.pods().write_log("from the test")
+    assert "from the test" in kube.logs("task")
+
+
+@rejected(Pods.write_log, "no selected container is running", **ONE_NODE)
+def no_container_is_running(kube):
+    launch(kube, containers=[NEEDS_A_SECRET])
+    kube.pods().write_log("lost")
+
+
+@rejected(Pods.write_log, "at least one line", **ONE_NODE)
+def there_is_no_line(kube):
+    kube.pods().write_log([])
+
+
+# -- nodes --------------------------------------------------------------------------------------------------------------
+
+
+@with_effect(Node.fail, **ONE_NODE)
+def a_node_becomes_unknown(kube):
+    kube.node("node-0").fail()
+    kube.advance(60)
+    kube.wait("node/node-0", "Ready=Unknown")
+
+
+@with_effect(Node.cordon, **ONE_NODE)
+def a_node_is_cordoned(kube):
+    kube.node("node-0").cordon()
+    assert kube.get("node/node-0")["spec"]["unschedulable"]
+
+
+@with_effect(Node.drain, nodes=1)
+def a_node_is_drained(kube):
+    spec = {"nodeName": "node-0", "containers": [{"name": "main", "image": "nginx"}]}
+    kube.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "task"}, "spec": spec})
+    kube.node("node-0").drain(force=True)
+    assert kube.list("pods") == []
+
+
+@with_effect(Node.remove, **ONE_NODE)
+def a_node_is_deleted(kube):
+    kube.node("node-0").remove()
+    assert kube.list("nodes") == []
+
+
+@with_effect(Node.devices, **GPUS)
+def a_node_loses_its_devices(kube):
+    kube.node("node-0").devices([])
+    assert read_devices(kube) == {}
+
+
+@rejected(Node.devices, "none of these objects applies to node-0", **ONE_NODE)
+def the_devices_are_for_another_node(kube):
+    spec = {"driver": "example.com", "nodeName": "node-1", "devices": [{"name": "fpga"}]}
+    kube.node("node-0").devices(
+        {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice", "metadata": {"name": "fpga"}, "spec": spec}
+    )
+
+
+# -- devices ------------------------------------------------------------------------------------------------------------
+
+
+@with_effect(Device.fail, **GPUS, version="1.34", feature_gates={"DRADeviceTaints": True})
+def a_device_is_tainted(kube):
+    kube.node("node-0").device("gpu-0").fail()
+    assert [taint["effect"] for taint in read_devices(kube)["gpu-0"]["taints"]] == ["NoExecute"]
+
+
+@rejected(Device.fail, "the feature gate DRADeviceTaints is off", **GPUS, version="1.34")
+def the_server_would_drop_the_taint(kube):
+    kube.node("node-0").device("gpu-0").fail()
+
+
+@rejected(Device.fail, "no longer publishes this device", **GPUS)
+def the_devices_were_replaced(kube):
+    gpu = kube.node("node-0").device("gpu-0")
+    kube.node("node-0").devices([])
+    gpu.fail()
+
+
+@with_effect(Device.busy, **GPUS)
+def a_device_is_reserved(kube):
+    kube.node("node-0").device("gpu-0").busy()
+    assert [taint["effect"] for taint in read_devices(kube)["gpu-0"]["taints"]] == ["NoSchedule"]
+
+
+@rejected(Device.busy, "the feature gate DRADeviceTaints is off", **GPUS, version="1.35")
+def the_gate_is_off(kube):
+    kube.node("node-0").device("gpu-0").busy()
+
+
+@with_effect(Device.remove, **GPUS, version="1.34")
+def a_device_vanishes(kube):
+    kube.node("node-0").device("gpu-0").remove()
+    assert "gpu-0" not in read_devices(kube)
+
+
+@rejected(Device.remove, "no longer publishes this device", **GPUS)
+def the_device_was_removed_already(kube):
+    gpu = kube.node("node-0").device("gpu-0")
+    gpu.remove()
+    gpu.remove()

@@ -70,6 +70,7 @@ class Behavior(NamedTuple):
         predictions: What its command, its probes and its hooks do. See also `_ignore_inputs_in_checks`.
         assumed: The outcome that `end` stands for if it is a guess; None if it is certain, or a rule or an annotation sets it.
         eviction: When the kubelet evicts its pod; None for never.
+        set_by: The keys of the rules that have set each field, oldest first. The last one hides the others.
     """
 
     end: Exit
@@ -82,6 +83,7 @@ class Behavior(NamedTuple):
     predictions: Predictions = MappingProxyType({})
     assumed: Outcome | None = None
     eviction: Eviction | None = None
+    set_by: Mapping[str, tuple[Hashable, ...]] = MappingProxyType({})
 
 
 class Override(NamedTuple):
@@ -180,7 +182,7 @@ def find_behaviors(
                 if "end" in rule.override.fields and name in knows_inputs:
                     knows_inputs.remove(name)
                     behaviors[name] = _ignore_inputs_in_checks(pod, name, behaviors[name])
-                behaviors[name] = behaviors[name]._replace(**_fields(rule))
+                behaviors[name] = _apply_rule(behaviors[name], rule)
     if unknown is not ENDLESS:
         deciding = _names_without_servers(spec["containers"])
         if deciding and not assume_success:
@@ -310,12 +312,15 @@ def _annotation_overrides(pod: Object) -> Iterator[ScopedOverride]:
         yield ScopedOverride((SIMULATE, name, exit_code_of(pod)), SIMULATIONS[name](pod))
 
 
-def _fields(rule: ScopedOverride) -> Mapping[str, Any]:
-    """Returns the Behavior fields that a rule changes. If several rules set the exit, the last one wins."""
+def _apply_rule(behavior: Behavior, rule: ScopedOverride) -> Behavior:
+    """Returns the behavior with the fields that a rule sets. If several rules set a field, the last one wins."""
     fields, is_once = rule.override
-    if "end" not in fields:
-        return fields
-    return {**fields, "once_for": rule.key if is_once else None, "assumptions": (), "assumed": None}
+    set_by = dict(behavior.set_by)
+    for field in fields:
+        set_by[field] = (*set_by.get(field, ()), rule.key)
+    if "end" in fields:
+        fields = {**fields, "once_for": rule.key if is_once else None, "assumptions": (), "assumed": None}
+    return behavior._replace(**fields, set_by=set_by)
 
 
 def validate_annotations(pod: Object) -> Iterator[str]:

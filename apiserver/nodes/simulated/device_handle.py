@@ -30,6 +30,7 @@ class DeviceHandle:
         key: Identifies the device.
         nodes: Publishes changes and reports them in ResourceClaims.
         on_change: Called with the node's name after the device's health has changed.
+        check: Called before each change. It may raise.
     """
 
     def __init__(
@@ -38,7 +39,10 @@ class DeviceHandle:
         key: Key,
         nodes: SimulatedNodes,
         on_change: Callable[[str], None],
+        check: Callable[[], None],
     ) -> None:
+        self._check = check
+        self._key = key
         self._node = node
         self._keys = node.devices.with_partitions(key)
         self._nodes = nodes
@@ -51,23 +55,49 @@ class DeviceHandle:
     async def fail(self, taint: str = "") -> None:
         """Makes the driver taint the device and report it as unhealthy. See `Device.fail`."""
         added = _parse_taint(taint or f"{self.driver}/unhealthy:NoExecute")
+        self._check_taints("fail")
         self._node.devices.taint(self._keys, added)
         await self._changed("Unhealthy", added["key"])
 
     async def busy(self) -> None:
         """Prevents new allocations of the device, as if it were in use outside the cluster. See `Device.busy`."""
+        self._check_taints("busy")
         self._node.devices.taint(self._keys, _parse_taint(f"{self.driver}/busy:NoSchedule"))
         await self._publish()
 
     async def remove(self) -> None:
         """Removes the device from its pool. Pods that already have it keep running."""
+        self._check_present("remove")
         self._node.devices.remove(self._keys)
         await self._changed("Unknown", "the device has vanished")
 
     async def recover(self) -> None:
         """Undoes `fail`, `busy` and `remove`: the device is healthy and allocatable again."""
+        self._check()
         self._node.devices.restore(self._keys)
         await self._changed("Healthy")
+
+    def _check_present(self, method: str) -> None:
+        """Raises ValueError unless the node still publishes the device."""
+        self._check()
+        if not self._node.present:
+            raise ValueError(f"{method} of {self.name} cannot act: the Node {self._node.name} was deleted")
+        if not self._node.devices.is_published(self._key):
+            raise ValueError(
+                f"{method} of {self.name} cannot act: {self._node.name} no longer publishes this device, "
+                "because it was removed or the node's devices were replaced"
+            )
+
+    def _check_taints(self, method: str) -> None:
+        """Raises ValueError unless a taint of the device would be stored. The server drops it silently without the gate."""
+        self._check_present(method)
+        features = self._nodes.features
+        if not features.enabled["DRADeviceTaints"]:
+            raise ValueError(
+                f"{method} of {self.name} taints the device, but the feature gate DRADeviceTaints is off in this cluster "
+                f'(Kubernetes {features.version}); pass feature_gates={{"DRADeviceTaints": True}} or '
+                "--feature-gates DRADeviceTaints=true, or remove the device instead"
+            )
 
     async def _changed(self, health: str, message: str = "") -> None:
         if health != "Healthy":

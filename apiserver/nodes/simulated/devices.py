@@ -215,6 +215,11 @@ class NodeDevices:
         """Sets the health of devices to Healthy, Unhealthy or Unknown."""
         self._health = self._health | {str(key): {"health": health, "message": message} for key in keys}
 
+    def is_published(self, key: Key) -> bool:
+        """Returns whether the node has the device, and it was not removed."""
+        keys = (_key(spec, device) for spec in self._specs for device in spec.get("devices") or ())
+        return key not in self._removed and key in keys
+
     def is_healthy(self, key: Key) -> bool:
         return str(key) not in self._health
 

@@ -152,7 +152,7 @@ class Fleet:
             ledger = Ledger()
             ledger.are_optional = True
         self.rules = PodRules(
-            self._rule_changed, self._check_running, self._pods.list, self._write_log, ledger,
+            self._rule_changed, self._check_running, self._pods.list, self._is_simulated, self._write_log, ledger,
             assume_success=assume_success,
         )  # fmt: skip
         self.assumptions = assumptions or AssumptionRecord()
@@ -168,7 +168,7 @@ class Fleet:
         context = RunContext(
             client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
-            nodes, self._inputs, self._logs.read_running, self.rules.on_evicted, gate,
+            nodes, self._inputs, self._logs.read_running, self.rules.record_effect, gate,
         )  # fmt: skip
         self._runs = PodRuns(
             context, Random(seed).random, self._find_behaviors, self._pods.owned_by, self._nodes.failure.set
@@ -337,6 +337,9 @@ class Fleet:
                     if not is_finished(pod):
                         self._runs.restore(pod, node)
 
+    def _is_simulated(self, pod: Object) -> bool:
+        return self._nodes.find(pod["spec"].get("nodeName") or "") is not None and not is_mirror(pod)
+
     def _pods_on(self, node: str) -> list[Object]:
         return self._pods.store.by_index(_NODE_INDEX, node)
 
@@ -389,7 +392,6 @@ class Fleet:
         node = self._nodes.find(pod["spec"].get("nodeName") or "")
         if node is None or is_mirror(pod):
             return
-        self.rules.record_hits(pod)
         self._logs.pod_changed(pod)
         self._requests.pod_changed(pod)
         self._inputs.pod_changed(pod)

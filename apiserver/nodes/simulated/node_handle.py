@@ -78,7 +78,7 @@ class NodeHandle:
     def device(self, name: str, driver: str = "") -> DeviceHandle:
         """Returns a handle to fail, remove or recover one device of the node. See `Node.device`."""
         key = self._node.devices.find(name, driver)
-        return DeviceHandle(self._node, key, self._nodes, self._on_health_change)
+        return DeviceHandle(self._node, key, self._nodes, self._on_health_change, self._check)
 
     async def drain(self, *, force: bool = False, timeout_s: float = 30.0) -> None:
         """Cordons the node, evicts its pods, and returns when they are gone. See `Node.drain`."""

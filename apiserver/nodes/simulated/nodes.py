@@ -143,7 +143,7 @@ class SimulatedNodes:
         self._capacity = capacity
         self._devices = devices
         self._renew = renew
-        self._features = features
+        self.features = features
         self._overwritten: set[str] = set()  # The nodes that must restore their status.
         self._driver = DeviceDriver(client, informers, self._pool_changed)
         self.failure = FirstFailure()
@@ -418,8 +418,10 @@ class SimulatedNodes:
             raise
 
     async def replace_devices(self, node: SimulatedNode, source: DeviceSource) -> None:
-        """Replaces the devices of a node, with their labels and resources. Raises StatusError."""
+        """Replaces the devices of a node, with their labels and resources. Raises StatusError and ValueError."""
         replacement = source.for_node(node.name, node.index)
+        if source and not (replacement.drivers or replacement.classes or replacement.labels or replacement.capacity):
+            raise ValueError(f"devices: none of these objects applies to {node.name}; they name other nodes")
         await dry_run_devices(self._client, replacement)
         await self._driver.remove(node.devices)
         before, node.devices = await self._build(node), replacement
@@ -433,5 +435,5 @@ class SimulatedNodes:
     async def _build(self, node: SimulatedNode) -> Object:
         """Builds the Node with its status."""
         spec = NodeSpec(node.name, node.index, node.labels, node.capacity, node.devices)
-        with using_features(self._features):  # a handle calls this in the task of a test
+        with using_features(self.features):  # a handle calls this in the task of a test
             return build_registered_node(spec, self._capacity, self.socket, self._clock.now_s())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import aclosing
-from functools import partial
+from functools import cache, partial
 from typing import Any
 
 from aiohttp import web
@@ -16,7 +16,7 @@ from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annot
 from apiserver.nodes.simulated.commands import REAL_PODS_HINT, BuildEnvironment, is_running, run_command
 from apiserver.nodes.simulated.container_logs import ContainerLogs
 from apiserver.nodes.simulated.kubelet_requests import KubeletRequest, KubeletRequests
-from apiserver.nodes.simulated.pod_rules import PodRules
+from apiserver.nodes.simulated.pod_rules import PodRule, PodRules
 from apiserver.nodes.streaming import send_text
 from apiserver.objects.meta import int_value, milli_value
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
@@ -83,34 +83,32 @@ class SimulatedPods:
         raise RejectedError(400, f"simulated pods have no containers to attach to; {REAL_PODS_HINT}")
 
     async def read_usage(self) -> PodUsage:
-        """Returns the usage of each container: from a rule, from the pod's annotations, or else from its requests."""
+        """Returns the usage of each container and sidecar: from a rule, from the pod's annotations, or else its requests."""
         running = [pod for pod in self._list_pods() if (pod.get("status") or {}).get("phase") == "Running"]
-        usage_by_rule: dict[Callable[..., Any], tuple[int | None, int | None]] = {}
 
-        def measure(pod: Object, container: Object) -> ContainerUsage:
-            usage, rule = _usage(pod, container), self._rules.find_callback("use", pod, container["name"])
-            if rule is None:
-                return usage
-            if rule not in usage_by_rule:
-                usage_by_rule[rule] = rule(running)
-            cpu_nanos, memory_bytes = usage_by_rule[rule]
-            return ContainerUsage(
-                usage.cpu_nanos if cpu_nanos is None else cpu_nanos,
-                usage.memory_bytes if memory_bytes is None else memory_bytes,
+        @cache
+        def count_shares(rule: PodRule) -> int:
+            if not rule.action.together:
+                return 1
+            containers = (container for pod in running if rule.pods.covers(pod) for container in _list_measured(pod))
+            return sum(rule.pods.container in ("", container["name"]) for container in containers)
+
+        usage: dict[tuple[str, str], dict[str, ContainerUsage]] = {}
+        for pod in running:
+            is_known = bool(
+                self._rules.assumes_usage or annotation_of(pod, CPU_USAGE) or annotation_of(pod, MEMORY_USAGE)
             )
-
-        return {
-            (pod["metadata"]["namespace"], pod["metadata"]["name"]): {
-                container["name"]: measure(pod, container) for container in pod["spec"]["containers"]
-            }
-            for pod in running
-            if self._has_usage(pod)
-        }
-
-    def _has_usage(self, pod: Object) -> bool:
-        if self._rules.assumes_usage or annotation_of(pod, CPU_USAGE) or annotation_of(pod, MEMORY_USAGE):
-            return True
-        return any(self._rules.find_callback("use", pod, container["name"]) for container in pod["spec"]["containers"])
+            containers = {}
+            for container in _list_measured(pod):
+                cpu_nanos, memory_bytes = _usage(pod, container)
+                if rule := self._rules.find_usage("cpu_nanos", pod, container["name"]):
+                    cpu_nanos, is_known = rule.action.cpu_nanos // count_shares(rule), True
+                if rule := self._rules.find_usage("memory_bytes", pod, container["name"]):
+                    memory_bytes, is_known = rule.action.memory_bytes // count_shares(rule), True
+                containers[container["name"]] = ContainerUsage(cpu_nanos, memory_bytes)
+            if is_known:
+                usage[pod["metadata"]["namespace"], pod["metadata"]["name"]] = containers
+        return usage
 
     async def forward_ports(self, request: web.BaseRequest, pod: Object) -> web.StreamResponse:
         raise RejectedError(400, f"simulated pods have no ports; {REAL_PODS_HINT}")
@@ -132,6 +130,13 @@ async def _serve_while_node_works(
             return serving.result()
     await request.node_recovery
     raise RejectedError(0, "the kubelet has restarted")
+
+
+def _list_measured(pod: Object) -> list[Object]:
+    """Returns the containers that run in a Running pod: the main ones and the sidecars."""
+    init_containers = pod["spec"].get("initContainers") or ()
+    sidecars = [container for container in init_containers if container.get("restartPolicy") == "Always"]
+    return [*pod["spec"]["containers"], *sidecars]
 
 
 def _usage(pod: Object, container: Object) -> ContainerUsage:

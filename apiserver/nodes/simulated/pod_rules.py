@@ -11,8 +11,8 @@ running container is not pulled again, and a terminated pod is not restarted. Th
 nodes.kvcluster/simulate has the same effect as a rule. Without rules and annotations, images and commands determine the
 behavior (behaviors.py).
 
-In a test, a rule that affects no pod raises UnusedFaultError, as every other fault does (kvcluster/support/faults/rules.py).
-So does a callback for logs or exec that is never called.
+In a test, a rule that affects no pod raises UnusedFaultError, as every other fault does (kvcluster/support/faults/ledger.py).
+A match is not enough: rule_effects.py says what counts for each rule.
 
 `use` sets the CPU and memory usage of pods. `on_logs` and `on_exec` serve requests with a callback. It runs in a
 separate thread, so it may block and use the cluster. `write_log` is no rule: it acts once, on running containers.
@@ -24,7 +24,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Literal, NamedTuple, Self
 
 from apiserver.client import Object, is_finished, key_of
 from apiserver.errors import StatusError
@@ -44,6 +44,7 @@ from apiserver.nodes.simulated.callbacks import ExecFunction, LogFunction
 from apiserver.nodes.simulated.command_outcomes import Exit, Inputs
 from apiserver.nodes.simulated.container_logs import container_names
 from apiserver.nodes.simulated.evictions import HARD_GRACE_S, RESOURCES, Eviction, is_critical
+from apiserver.nodes.simulated.rule_effects import NEEDS, Effect, describe_containers
 from apiserver.nodes.simulated.run_log import split_lines
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.support.faults.ledger import Ledger
@@ -55,11 +56,17 @@ RULES = (
     "crash_loop", "evict", "fail", "finish", "handle_term", "hold", "image_pull_error", "keep_running", "not_ready",
     "out_of_memory", "slow_start", "use",
 )  # fmt: skip
-START_RULES = ("hold", "image_pull_error", "slow_start")
-"""The rules that have no effect on a pod whose containers are running."""
 HANDLERS = ("on_exec", "on_logs")
 """The rules that have an effect only when a client's request calls their callback."""
 SELECTION = ("selector", "namespace", "name", "container")
+
+
+class Usage(NamedTuple):
+    """The action of the rule `use`. With None, it leaves a resource as it is. See `Pods.use` for `together`."""
+
+    cpu_nanos: int | None
+    memory_bytes: int | None
+    together: bool
 
 
 class PodRule:
@@ -69,9 +76,11 @@ class PodRule:
         is_over: Whether the rule has ended.
         method: The name of the method that added it.
         pods: The pods that it applies to.
-        action: An Override, or a callback for requests.
+        action: An Override, a Usage, or a callback for requests.
         owner: The rules of the fleet that has this rule. A restore changes it.
         original: The rule that the test has added: this one, unless it is a copy.
+        hidden_by: The last newer rule that has taken its place for a container, or None.
+        last_match: The key of the last pod on a working node that it has matched, or "".
     """
 
     def __init__(self, method: str, pods: PodSelection, action: Any, owner: PodRules) -> None:
@@ -81,6 +90,8 @@ class PodRule:
         self.action = action
         self.owner = owner
         self.original = self
+        self.hidden_by: PodRule | None = None
+        self.last_match = ""
 
     def __copy__(self) -> PodRule:
         """Returns a rule for `adopt` in another cluster. If it affects a pod there, this rule counts as used."""
@@ -104,34 +115,40 @@ class PodRule:
             self.owner.remove(self)
 
     def explain(self) -> str:
-        """Says that the rule has affected no pod, and shows some pods that exist."""
-        pods = sorted(self.owner.list_pods(), key=self.pods.covers, reverse=True)
-        lines = [f"the rule {self.method} for {self.pods} affected no pod."]
-        if self.method in HANDLERS and pods and self.pods.covers(pods[0]):
-            request = "run a command in" if self.method == "on_exec" else "read the log of"
-            return (
-                f"the handler of {self.method} for {self.pods} was never called: no client has {request} "
-                f"{key_of(pods[0])} or another pod that matches, or a newer handler has served the requests."
-            )
-        if self.method == "evict" and pods and self.pods.covers(pods[0]):
-            return (
-                f"{lines[0]} {key_of(pods[0])} matches, but an eviction needs a container that has run for the rule's "
-                "seconds, on a working node, in a pod that is neither terminating nor system-critical. "
-                "An init container counts only if `container` names it."
-            )
-        if not pods:
-            return f"{lines[0]} No pod is on a node."
-        for pod in pods[:MAX_NEAREST]:
-            if self.pods.covers(pod):
-                phase = (pod.get("status") or {}).get("phase")
-                reason = (
-                    f"it matches, but it is {phase}; a rule does not undo a start or an exit, and needs a working node"
-                )
-            else:
+        """Says that the rule has affected no pod, what it needs, and what the nearest pods do instead."""
+        if self.method in HANDLERS:
+            headline = f"the handler of {self.method} for {self.pods} was never called."
+        else:
+            headline = f"the rule {self.method} for {self.pods} affected no pod."
+        lines = [f"{headline} It needs {NEEDS[self.method].description}."]
+        if self.hidden_by is not None:
+            lines.append(f"  The newer rule {self.hidden_by.method} for {self.hidden_by.pods} hid it.")
+        pods = list(self.owner.list_pods())
+        matching = [pod for pod in pods if self.pods.covers(pod)]
+        if matching:
+            lines += [f"  {key_of(pod)}: it matches, but {self._describe(pod)}" for pod in matching[:MAX_NEAREST]]
+        elif self.last_match:
+            lines.append(f"  {self.last_match}: it matched, but it was deleted or relabeled")
+        elif not pods:
+            lines.append("  No pod is on a node.")
+        else:
+            for pod in pods[:MAX_NEAREST]:
                 labels = ",".join(f"{name}={value}" for name, value in (pod["metadata"].get("labels") or {}).items())
-                reason = f"it has the labels {labels or '(none)'}, and the containers {','.join(container_names(pod))}"
-            lines.append(f"  {key_of(pod)}: {reason}")
+                containers = ",".join(container_names(pod))
+                lines.append(
+                    f"  {key_of(pod)}: it has the labels {labels or '(none)'}, and the containers {containers}"
+                )
         return "\n".join(lines)
+
+    def _describe(self, pod: Object) -> str:
+        if not self.owner.is_simulated(pod):
+            return f"no working simulated node runs it (it is on {pod['spec']['nodeName']})"
+        if self.method == "evict" and is_critical(pod):
+            return "it is system-critical"
+        description = describe_containers(pod, self.pods.container)
+        if isinstance(self.action, Override) and not self.pods.container and pod["spec"].get("initContainers"):
+            description += "; a rule applies to an init container only if `container` names it"
+        return description
 
     def __enter__(self) -> Self:
         return self
@@ -262,20 +279,13 @@ class PodSelection:
 
     def use(self, *, cpu: str = "", memory: str = "", together: bool = False, optional: bool = False) -> PodRule:
         """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers. See `Pods.use`."""
+        if not (cpu or memory):
+            raise ValueError('use needs cpu or memory, such as cpu="250m"')
         cpu_nanos = milli_value(cpu) * 1_000_000 if cpu else None
         memory_bytes = int_value(memory) if memory else None
-
-        def measure(running: Iterable[Object]) -> tuple[int | None, int | None]:
-            count = 1
-            if together:
-                sizes = (1 if self.container else len(pod["spec"]["containers"]) for pod in running if self.covers(pod))
-                count = max(sum(sizes), 1)
-            return (
-                None if cpu_nanos is None else cpu_nanos // count,
-                None if memory_bytes is None else memory_bytes // count,
-            )
-
-        return self._rules.add("use", self, measure, optional=optional)
+        if (cpu_nanos or 0) < 0 or (memory_bytes or 0) < 0:
+            raise ValueError(f"cpu {cpu!r}, memory {memory!r}: a usage must not be negative")
+        return self._rules.add("use", self, Usage(cpu_nanos, memory_bytes, together), optional=optional)
 
     def on_logs(self, function: LogFunction, *, optional: bool = False) -> PodRule:
         """Supplies the logs of the containers from a callback, which runs in a separate thread. See `Pods.on_logs`."""
@@ -289,7 +299,10 @@ class PodSelection:
 
     async def write_log(self, lines: str | Sequence[str]) -> None:
         """Appends lines to the logs of the containers that are running. See `Pods.write_log`."""
-        await self._rules.write_log(self, split_lines(lines))
+        split = split_lines(lines)
+        if not split:
+            raise ValueError("write_log needs at least one line")
+        await self._rules.write_log(self, split)
 
 
 class PodRules:
@@ -299,6 +312,7 @@ class PodRules:
         on_change: Called when a rule is added or ends.
         check: Called before a rule is added. It may raise.
         list_pods: Returns the pods that are bound to nodes.
+        is_simulated: Returns whether a working node of the fleet runs a pod.
         write_log: Appends lines to the logs of the selected containers.
         ledger: The ledger of the cluster, in which each rule waits for its first hit.
         assume_success: Whether a pod that runs to completion succeeds if its outcome is unknown.
@@ -312,6 +326,7 @@ class PodRules:
         on_change: Callable[[PodRule], None],
         check: Callable[[], None],
         list_pods: Callable[[], Iterable[Object]],
+        is_simulated: Callable[[Object], bool],
         write_log: Callable[[PodSelection, Sequence[str]], Awaitable[None]],
         ledger: Ledger,
         *,
@@ -322,13 +337,16 @@ class PodRules:
         self._on_change = on_change
         self._check = check
         self.list_pods = list_pods
+        self.is_simulated = is_simulated
         self.write_log = write_log
         self._ledger = ledger
         self._rules: list[PodRule] = []
         self._callbacks: list[PodRule] = []
         self._victims: dict[PodRule, set[str]] = {}  # after a rule's first eviction: the UIDs of the pods that are left
 
-    def add(self, method: str, pods: PodSelection, action: Override | Callable[..., Any], *, optional: bool) -> PodRule:
+    def add(
+        self, method: str, pods: PodSelection, action: Override | Usage | Callable[..., Any], *, optional: bool
+    ) -> PodRule:
         """Adds a rule that overrides the behavior of containers, or has a callback. `method` is that of PodSelection."""
         self._check()
         rule = PodRule(method, pods, action, self)
@@ -346,26 +364,26 @@ class PodRules:
     def _list_of(self, rule: PodRule) -> list[PodRule]:
         return self._rules if isinstance(rule.action, Override) else self._callbacks
 
-    def record_hits(self, pod: Object) -> None:
-        """Notes which rules affect a pod. Call it when a pod on a working node, or a rule for that pod, changes."""
-        for rule in self.active:
-            if rule.original in rule.original.owner._ledger.unchecked and _affects(rule, pod):
+    def record_effect(self, effect: Effect, behavior: Behavior) -> None:
+        """Gives a hit to the rule that has caused an effect on a container with this behavior, if there is one."""
+        for field, rules in behavior.set_by.items():
+            rule = rules[-1]
+            if not isinstance(rule, PodRule):  # an annotation
+                continue
+            need = NEEDS[rule.method]
+            if need.field == field and effect in need.effects:
                 self._record_hit(rule)
+                if effect is Effect.IS_EVICTED:
+                    self._choose_victims(rule)
 
-    def on_evicted(self, pod: Object, eviction: Eviction) -> None:
-        """Notes that the eviction of a pod has begun.
+    def _choose_victims(self, rule: PodRule) -> None:
+        """From its first eviction on, a rule is only for the pods that are on nodes then, and it ends with the last of them.
 
-        From its first eviction on, a rule is only for the pods that are on nodes then, and it ends with the last of them.
         Otherwise a controller and the node would replace and evict pods in a hot loop.
         """
-        for rule in reversed(self._rules):
-            if rule.method != "evict" or rule.action.fields["eviction"] != eviction or not self._applies(rule, pod):
-                continue
-            self._record_hit(rule)
-            if rule not in self._victims:
-                victims = (other for other in self.list_pods() if self._applies(rule, other) and not is_finished(other))
-                self._victims[rule] = {victim["metadata"]["uid"] for victim in victims}
-            return
+        if rule not in self._victims and not rule.is_over:
+            victims = (pod for pod in self.list_pods() if self._applies(rule, pod) and not is_finished(pod))
+            self._victims[rule] = {victim["metadata"]["uid"] for victim in victims}
 
     def on_pod_ended(self, pod: Object) -> None:
         """Notes that a pod has a terminal phase, or is gone.
@@ -413,18 +431,50 @@ class PodRules:
 
         The rule counts as used from then on, so the caller must call the callback.
         """
-        for rule in reversed(self._callbacks):
-            if rule.method == method and rule.pods.container in ("", container) and rule.pods.covers(pod):
-                self._record_hit(rule)
-                return rule.action
-        return None
+        rules = self._find_for_request(method, pod, container)
+        return self._choose_newest(rules).action if rules else None
+
+    def find_usage(self, resource: Literal["cpu_nanos", "memory_bytes"], pod: Object, container: str) -> PodRule | None:
+        """Returns the newest rule `use` that sets this resource for the container, or None.
+
+        The rule counts as used from then on, so the caller must report its value.
+        """
+        rules = self._find_for_request("use", pod, container)
+        rules = [rule for rule in rules if getattr(rule.action, resource) is not None]
+        return self._choose_newest(rules) if rules else None
+
+    def _find_for_request(self, method: str, pod: Object, container: str) -> list[PodRule]:
+        return [
+            rule
+            for rule in self._callbacks
+            if rule.method == method and rule.pods.container in ("", container) and rule.pods.covers(pod)
+        ]
+
+    def _choose_newest(self, rules: Sequence[PodRule]) -> PodRule:
+        *older, newest = rules
+        for rule in older:
+            rule.hidden_by = newest
+        self._record_hit(newest)
+        return newest
 
     def find_behaviors(self, pod: Object, done: Container[object], inputs: Mapping[str, Inputs]) -> dict[str, Behavior]:
         """Returns the behavior of each container by name. See `behaviors.find_behaviors` for the arguments."""
-        rules = [
-            ScopedOverride(rule, rule.action, rule.pods.container) for rule in self._rules if self._applies(rule, pod)
-        ]
-        return find_behaviors(pod, rules, done, inputs, assume_success=self._assume_success)
+        rules = [rule for rule in self._rules if self._applies(rule, pod)]
+        overrides = [ScopedOverride(rule, rule.action, rule.pods.container) for rule in rules]
+        behaviors = find_behaviors(pod, overrides, done, inputs, assume_success=self._assume_success)
+        for rule in rules:
+            if rule in self._ledger.unchecked:
+                _note_match(rule, pod, behaviors)
+        return behaviors
+
+
+def _note_match(rule: PodRule, pod: Object, behaviors: Mapping[str, Behavior]) -> None:
+    """Keeps what `explain` needs, because the pod and the newer rules may be gone when the rule is checked."""
+    rule.last_match = key_of(pod)
+    for behavior in behaviors.values():
+        rules = behavior.set_by.get(NEEDS[rule.method].field, ())
+        if rule in rules[:-1] and isinstance(rules[-1], PodRule):
+            rule.hidden_by = rules[-1]
 
 
 def _check_seconds(seconds: float) -> None:
@@ -436,26 +486,6 @@ def _validate_exit_code(exit_code: int) -> int:
     if not 0 <= exit_code <= 255:
         raise ValueError(f"exit_code {exit_code}: it must be between 0 and 255")
     return exit_code
-
-
-def _affects(rule: PodRule, pod: Object) -> bool:
-    """Returns whether a rule can change what a pod on a working node does from now on."""
-    if rule.method in HANDLERS or not rule.pods.covers(pod):
-        return False
-    if rule.method == "evict":  # only the eviction itself counts
-        return False
-    if not isinstance(rule.action, Override):  # the rule `use`
-        return True
-    if is_finished(pod):
-        return False
-    if rule.method in START_RULES:
-        return not _are_containers_running(pod)
-    return True
-
-
-def _are_containers_running(pod: Object) -> bool:
-    statuses = (pod.get("status") or {}).get("containerStatuses") or ()
-    return bool(statuses) and all("running" in (status.get("state") or {}) for status in statuses)
 
 
 def add_rules(file: Path, select: Callable[..., PodSelection]) -> None:

@@ -71,12 +71,12 @@ from apiserver.nodes.simulated.command_outcomes import (
     predict_message,
 )
 from apiserver.nodes.simulated.container_inputs import ContainerInputs
-from apiserver.nodes.simulated.evictions import Eviction
 from apiserver.nodes.simulated.image_names import not_found
 from apiserver.nodes.simulated.node_images import NEVER_PULL, find_image_failure
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pacing import Pace, Stage, exits_before_ready, plan_stages
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
+from apiserver.nodes.simulated.rule_effects import Effect
 from apiserver.objects.meta import is_condition_true
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN, should_restart
 from kvcluster.support.process.tasks import Tasks
@@ -117,8 +117,8 @@ class RunContext(NamedTuple):
     inputs: ContainerInputs
     # Returns the log of a running container, given its pod and its name.
     read_log: Callable[[Object, str], bytes]
-    # Called when the eviction of a pod begins.
-    on_evicted: Callable[[Object, Eviction], None]
+    # Called when something that a rule may have caused happens to a container with this behavior.
+    on_effect: Callable[[Effect, Behavior], None]
     gate: StateGate | None = None
 
 
@@ -230,9 +230,12 @@ class PodRun:
         if is_same and behaviors == self._behaviors and not has_new_status and not self._is_held:
             return
         if behaviors != self._behaviors:
+            # A rule that only repeats what another one says, or that was hidden, must not cancel a backoff.
+            acts_differently = _without_rules(behaviors) != _without_rules(self._behaviors)
             self._behaviors = behaviors
-            self._update_post_start_hooks()
-            self.state_machine.retry()
+            if acts_differently:
+                self._update_post_start_hooks()
+                self.state_machine.retry()
             self._report_containers(self._now_s)
         self.settle()
 
@@ -341,6 +344,11 @@ class PodRun:
         return max(self._context.delays.pod_start_s, *(behavior.start_s for behavior in self._behaviors.values()))
 
     @property
+    def _usual_start_s(self) -> float:
+        """The time at which the containers would be created without rules and annotations."""
+        return self.state_machine.started_s + self._context.delays.pod_start_s
+
+    @property
     def _shows_every_state(self) -> bool:
         """Whether the pod has all states of a real one. Otherwise it only shows that containers run and exit."""
         return self._context.delays.pod_state_s > 0
@@ -360,8 +368,8 @@ class PodRun:
         if start_errors:
             self._exit_containers(start_errors, now_s)
             return True
-        evictions = [eviction for at_s, eviction in self._list_evictions() if at_s <= now_s]
-        if (is_paused or exits or probed or evictions) and not self._try_leave_state(now_s):
+        evicted = [behavior for at_s, behavior in self._list_evictions() if at_s <= now_s]
+        if (is_paused or exits or probed or evicted) and not self._try_leave_state(now_s):
             return False
         if exits:
             self._exit_containers(exits, now_s)
@@ -369,9 +377,11 @@ class PodRun:
         if probed:
             self._pass_probes(probed, now_s)
             return True
-        if evictions:
-            machine.evict(evictions[0].message, evictions[0].grace_s, now_s)
-            self._context.on_evicted(machine.pod, evictions[0])
+        if evicted:
+            eviction = evicted[0].eviction
+            assert eviction is not None
+            machine.evict(eviction.message, eviction.grace_s, now_s)
+            self._context.on_effect(Effect.IS_EVICTED, evicted[0])
             return True
         for name, tracker in machine.trackers.items():
             if not tracker.image and self._find_image_failure(name) is None:
@@ -387,10 +397,19 @@ class PodRun:
         if self._mount is not None and (machine.is_deleted or now_s >= machine.started_s + self._start_delay_s):
             mount, self._mount = self._mount, None
             self._prepare(mount, now_s)
+        elif self._mount is not None and now_s >= self._usual_start_s:
+            self._report_waiting()
         actions = machine.advance(now_s)
         for action in actions:
             self._execute(action, now_s)
         return bool(actions)
+
+    def _report_waiting(self) -> None:
+        """Reports the containers that keep the pod from starting. A shorter delay of another container has no effect."""
+        delay_s = self._start_delay_s
+        for behavior in self._behaviors.values():
+            if behavior.start_s == delay_s:
+                self._context.on_effect(Effect.WAITS, behavior)
 
     def _set_timers(self, now_s: float) -> None:
         for timer in self._timers:
@@ -416,6 +435,8 @@ class PodRun:
             return
         if self._mount is not None:
             yield Due(machine.started_s + self._start_delay_s)
+            if now_s < self._usual_start_s:  # A longer delay has an effect only from then on.
+                yield Due(self._usual_start_s)
         for at_s, _, _ in self._hooks:
             yield Due(at_s)
         for container in self._containers.values():
@@ -438,11 +459,17 @@ class PodRun:
     def _exit_of(self, container: Container) -> tuple[float, int, str]:
         """Returns the exit time, exit code and status reason of a running container."""
         end = self._behaviors[container.name].end
-        at_s = container.started_s + end.after_s
-        if at_s < inf and end.reason != START_ERROR.reason and self._is_starting(container):
-            at_s = inf
+        at_s = self._own_exit_s(container)
         stop_s, exit_code = self._stops.get(container.id, (inf, 0))
         return (at_s, end.exit_code, end.reason) if at_s <= stop_s else (stop_s, exit_code, "")
+
+    def _own_exit_s(self, container: Container) -> float:
+        """Returns the time at which a running container exits unless it is stopped."""
+        end = self._behaviors[container.name].end
+        at_s = container.started_s + end.after_s
+        if at_s < inf and end.reason != START_ERROR.reason and self._is_starting(container):
+            return inf
+        return at_s
 
     def _is_starting(self, container: Container) -> bool:
         """Returns whether a running container has a postStart hook or probes to pass before it may exit by itself."""
@@ -462,8 +489,8 @@ class PodRun:
         running = [container for container in self._containers.values() if container.state == "running"]
         return [container for container in running if self._exit_of(container)[0] <= now_s]
 
-    def _list_evictions(self) -> Iterator[tuple[float, Eviction]]:
-        """Yields the evictions that rules have set for the running containers, each after its time."""
+    def _list_evictions(self) -> Iterator[tuple[float, Behavior]]:
+        """Yields the time of the eviction and the behavior of each running container for which a rule has set one."""
         machine = self.state_machine
         if machine.is_terminating or machine.is_deleted:
             return
@@ -475,7 +502,7 @@ class PodRun:
                 and container.state == "running"
                 and not machine.trackers[container.name].post_start
             ):
-                yield container.started_s + eviction.after_s, eviction
+                yield container.started_s + eviction.after_s, self._behaviors[container.name]
 
     def _find_probed(self) -> list[Container]:
         """Returns the containers that can move on to their next stage."""
@@ -499,7 +526,9 @@ class PodRun:
         """Marks running containers as exited."""
         was_terminating = self.state_machine.is_terminating
         for container in containers:
-            _, exit_code, reason = self._exit_of(container)
+            at_s, exit_code, reason = self._exit_of(container)
+            if at_s == self._own_exit_s(container):
+                self._context.on_effect(Effect.EXITS, self._behaviors[container.name])
             self._stages.pop(container.id, None)
             if reason == START_ERROR.reason:
                 message = _describe_missing_program(self.state_machine.trackers[container.name].spec["command"])
@@ -548,6 +577,7 @@ class PodRun:
         for name, tracker in self.state_machine.trackers.items():
             if tracker.is_running and tracker.current is not None:
                 self._record_running(name)
+                self._context.on_effect(Effect.RUNS, self._behaviors[name])
                 stages = self._stages.get(tracker.current.id, ())
                 is_started = Stage.NOT_STARTED not in stages
                 if stages and self._exits_before_ready(name):
@@ -561,6 +591,8 @@ class PodRun:
                 ):
                     continue  # The state machine runs the probe and gets the error.
                 tracker.set_probe_results(is_started=is_started, is_ready=is_ready and not stages)
+                if not is_ready:
+                    self._context.on_effect(Effect.IS_UNREADY, self._behaviors[name])
                 if not is_ready and name not in self._unready:
                     failure = _find_exec_failure(tracker.spec, predictions, "readiness")
                     message = UNHEALTHY if failure is None else f"Readiness probe failed: {failure.message}"
@@ -681,6 +713,9 @@ class PodRun:
             return ActionFailure("", str(error))
         sandbox = Sandbox(uid, metadata["name"], metadata["namespace"], uid, address, True, now_s, action.attempt)
         self._sandboxes = [sandbox]
+        for behavior in self._behaviors.values():
+            if len(behavior.set_by.get("start_s", ())) > 1:
+                self._context.on_effect(Effect.IS_RELEASED, behavior)
         return None
 
     def _find_image_failure(self, name: str) -> ActionFailure | None:
@@ -693,6 +728,8 @@ class PodRun:
         failure = self._find_image_failure(action.name)
         image = self.state_machine.trackers[action.name].spec.get("image", "")
         assert failure is not None
+        if failure == self._behaviors[action.name].pull_failure:
+            self._context.on_effect(Effect.PULL_FAILS, self._behaviors[action.name])
         message = failure.message or not_found(image)
         if failure.reason == NEVER_PULL:
             self._record("Warning", NEVER_PULL, message, action.name)
@@ -744,6 +781,7 @@ class PodRun:
         self._record("Normal", "Pulled", message, name)
 
     def _stop(self, action: PodAction, now_s: float) -> None:
+        self._context.on_effect(Effect.GETS_SIGTERM, self._behaviors[action.name])
         end = self._behaviors[action.name].on_term
         after_s = end.after_s or self._jitter_s()
         exit_code = end.exit_code if after_s < action.time_s else KILLED
@@ -863,6 +901,10 @@ class PodRun:
     def _record(self, type: str, reason: str, message: str, container: str = "") -> None:
         path = self.state_machine.path_of(container) if container else ""
         self._context.recorder.event(self.state_machine.pod, type, reason, message, field_path=path)
+
+
+def _without_rules(behaviors: Mapping[str, Behavior]) -> dict[str, Behavior]:
+    return {name: behavior._replace(set_by={}) for name, behavior in behaviors.items()}
 
 
 def _check_expansion(pod: Object, container: Object) -> None:

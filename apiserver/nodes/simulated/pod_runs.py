@@ -11,6 +11,7 @@ from apiserver.nodes.reports.pod_conditions import is_overwritten, is_stale
 from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pod_run import STATUS_FIELDS, PodRun, RunContext
+from apiserver.nodes.simulated.rule_effects import Effect
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks
 
@@ -69,7 +70,7 @@ class PodRuns:
             else:
                 timer = self._context.clock.call_later(self._jitter_s(), self._start, uid, node)
             self._new[uid] = pod, timer
-        elif not self._is_steady(pod):
+        elif not self._keep_steady(pod):
             self.restore(pod, node)
 
     def _clock_for_rejection(self, pod: Object) -> TimerClock:
@@ -145,8 +146,8 @@ class PodRuns:
         if run.is_idle:
             self.stop(run.state_machine.pod)
 
-    def _is_steady(self, pod: Object) -> bool:
-        """Returns whether the pod is in a steady state, in which it does not change on its own."""
+    def _keep_steady(self, pod: Object) -> bool:
+        """Returns whether the pod is in a steady state, in which it does not change on its own, and reports its effects."""
         status, spec = pod.get("status") or {}, pod["spec"]
         if is_deleting(pod) or is_finished(pod):
             return not is_deleting(pod) and not is_finished_early(pod)
@@ -154,14 +155,22 @@ class PodRuns:
             return False
         behaviors = self._find_behaviors(pod, self._done.get(pod["metadata"]["uid"], ()))
         containers = [container_status for field in STATUS_FIELDS[:2] for container_status in status.get(field) or ()]
-        return all(
-            container_status["ready"] == behaviors[container_status["name"]].is_ready
-            and behaviors[container_status["name"]].end.after_s == inf
-            and behaviors[container_status["name"]].eviction is None
-            if "running" in container_status["state"]
-            else "terminated" in container_status["state"] and container_status["ready"]
-            for container_status in containers
-        )
+        running = []
+        for container_status in containers:
+            behavior = behaviors[container_status["name"]]
+            if "running" in container_status["state"]:
+                will_stop = behavior.end.after_s < inf or behavior.eviction is not None
+                if will_stop or container_status["ready"] != behavior.is_ready:
+                    return False
+                running.append(behavior)
+            elif "terminated" not in container_status["state"] or not container_status["ready"]:
+                return False
+        # A steady pod has no PodRun that could report the rules which keep it as it is.
+        for behavior in running:
+            self._context.on_effect(Effect.RUNS, behavior)
+            if not behavior.is_ready:
+                self._context.on_effect(Effect.IS_UNREADY, behavior)
+        return True
 
 
 def _has_started(pod: Object) -> bool:

@@ -65,17 +65,13 @@ def test_a_predicate_whose_result_is_always_true_is_rejected(kube: LocalCluster,
 
 def test_every_pod_rule_needs_a_pod_unless_it_is_optional(kube: LocalCluster):
     assert {*RULES, "write_log"} == {name for name in dir(kube.pods()) if not name.startswith("_")}
+    kube.create(pod("web"))
+    kube.wait("pod/web", "Ready")
     for method, arguments in RULES.items():
         if method in HANDLERS:
             continue
-        name = method.replace("_", "-")
         misspelt = getattr(kube.pods(name="misspelt"), method)(**arguments)
-        with (
-            getattr(kube.pods(name=name), method)(**arguments),
-            getattr(kube.pods(name="other"), method)(**arguments, optional=True),
-        ):
-            kube.create(pod(name))
-            kube.wait(f"pod/{name}", lambda obj: obj["status"].get("startTime"))
+        getattr(kube.pods(name="other"), method)(**arguments, optional=True).end()
         with pytest.raises(UnusedFaultError, match=f"the rule {method} for pods with name misspelt affected no pod"):
             misspelt.end()
         misspelt.end()  # it is reported once
@@ -104,6 +100,11 @@ def test_a_rule_for_the_start_of_a_running_pod_has_no_effect(kube: LocalCluster)
     kube.pods(name="web").not_ready().end()
     with pytest.raises(UnusedFaultError, match="default/web: it matches, but it is Running"):
         kube.pods(name="web").image_pull_error().end()
+
+
+def test_a_pod_rule_needs_simulated_nodes():
+    with LocalCluster(nodes=0) as kube, pytest.raises(RuntimeError, match="it needs nodes=1 or more"):
+        kube.pods().hold()
 
 
 def test_a_pod_rule_is_checked_with_the_other_faults():

@@ -131,13 +131,13 @@ def test_an_eviction_counts_only_for_the_rule_that_has_caused_it(kube: LocalClus
 def test_a_rule_that_evicts_nothing_is_reported(kube: LocalCluster, reason: str):
     kube.pods().finish(seconds=5 if reason == "exits first" else 1000)
     start(kube, restartPolicy="Never", priorityClassName="system-node-critical" if reason == "critical" else "")
-    with pytest.raises(UnusedFaultError, match="an eviction needs"), kube.pods().evict(seconds=10):
+    with pytest.raises(UnusedFaultError, match="It needs a container that has run"), kube.pods().evict(seconds=10):
         kube.advance(5 if reason == "not yet due" else 20)
 
 
 def test_a_pod_that_initializes_is_evicted_only_if_the_rule_names_its_init_container(kube: LocalCluster):
     kube.create(pod(initContainers=[{"name": "setup", "image": "busybox", "command": ["sleep", "100"]}]))
-    with pytest.raises(UnusedFaultError, match="An init container counts only if"), kube.pods().evict():
+    with pytest.raises(UnusedFaultError, match="to an init container only if"), kube.pods().evict():
         kube.advance(10)
     with kube.pods(container="setup").evict():
         kube.advance(10)

@@ -74,6 +74,8 @@ def simulate(kinds: dict[str, Kind], change: Change, delays: str) -> dict[str, l
             manifest["metadata"]["annotations"] = change.annotations
             kube.create(manifest)
         kube.advance(22)
+        if change.rule == "use":
+            kube.list("pods.metrics.k8s.io")  # only this gives the rule an effect
         for name, kind in kinds.items():
             if kind.delete_at:
                 kube.delete(f"pod/{name}", wait=False)

@@ -1,9 +1,9 @@
 """Fault injection for simulated pods: rules that make containers crash, hang, exit or produce output.
 
     web = fleet.pods("app=web")            # existing and future pods with these labels
-    rule = web.crash_loop()
+    rule = web.crash_loop(optional=True)   # optional, because this example has no pod
     rule.end()                             # the pods behave normally again
-    with web.not_ready():
+    with web.not_ready(optional=True):
         ...
 
 If several rules match a pod, the newest applies. A rule changes only what a kubelet could change: the image of a

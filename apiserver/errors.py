@@ -107,7 +107,7 @@ class PatchError(StatusError):
 
 
 class AssumedOutcomeWarning(UserWarning):
-    """A test has passed, but a simulated node has only assumed that one of its Jobs or other run-once pods succeeds.
+    """A test has passed, but a simulated node has only assumed that a run-once pod succeeds, or that a container fails.
 
     To avoid the warning, state the outcome with a pod rule such as `kube.pods(…).finish()`, or with the annotation
     `nodes.kvcluster/exit-code`. To make it an error, run `pytest -W error::apiserver.AssumedOutcomeWarning`.

@@ -113,6 +113,7 @@ class ClusterCopy:
             "socket_dir": None,
             "apply": (),
             "install": (),
+            "strict_simulation": False,  # `stop` passes the failures of the simulation on to the original
         }
         # The autoscaler first acts after 15 s, even without metrics: it writes a status, and applies `minReplicas`. So a run
         # that waits for a retry would differ from its references. It runs only for a test that asks for it.
@@ -130,6 +131,7 @@ class ClusterCopy:
             pod_rules=pod_rules,
         )
         self._enforces_rbac = enforces_rbac
+        self._original = original
         self.backend = backend_of(self._kube)
 
     def start(self) -> None:
@@ -167,6 +169,7 @@ class ClusterCopy:
 
     def stop(self) -> None:
         thread_of(self._kube).failed_checks = FailedChecks()  # the original cluster raises those of its copies
+        thread_of(self._original).run(backend_of(self._original).ledger.add_failures_of, self.backend.ledger)
         self._kube.stop()
 
     def submit(self, function: Callable[[], Awaitable[Result]]) -> Future[Result]:

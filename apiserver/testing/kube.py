@@ -92,7 +92,7 @@ class KubeCluster(ABC):
         """Stops the cluster, and ends each `env()` that has no `with` block.
 
         Does nothing if the cluster is not running, or in a process that was forked after its start. Unlike the end of a
-        `with` block, it does not check whether each fault has had an effect.
+        `with` block, it does not check whether each fault has had an effect, or whether the simulation has failed.
 
         Raises:
             AssertionError: A check has failed in a callback. The cluster has stopped nevertheless.

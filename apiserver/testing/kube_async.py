@@ -79,7 +79,7 @@ class AsyncKubeCluster(ABC):
         """Stops the cluster, and ends each `env()` that has no block. Idempotent.
 
         A cancellation does not end the stop. It is raised when the stop has ended. Unlike the end of an `async with`
-        block, this method does not check whether each fault has had an effect.
+        block, this method does not check whether each fault has had an effect, or whether the simulation has failed.
 
         Raises:
             AssertionError: A check has failed in a callback of `kube.aio`. The cluster has stopped nevertheless.

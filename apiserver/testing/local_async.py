@@ -428,13 +428,14 @@ def _take_warnings(backend: LocalBackend) -> list[Warning]:
 
 
 def _take_assumption_warnings(backend: LocalBackend) -> list[Warning]:
-    """Returns a warning if the success of a pod was assumed since the last call."""
-    completions = backend.take_new_assumptions().only(Outcome.COMPLETES)
-    if not completions.pods and not any(completions.dropped.values()):
+    """Returns a warning if the success of a pod, or the failure of a container, was assumed since the last call."""
+    guesses = backend.take_new_assumptions().only(Outcome.COMPLETES, Outcome.FAILS)
+    if not guesses.pods and not any(guesses.dropped.values()):
         return []
     from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - few tests need it
 
     advice = (
-        "State the outcome with a rule such as `kube.pods(…).finish()`, or the annotation nodes.kvcluster/exit-code."
+        "State the outcome with a rule such as `kube.pods(…).finish()` or `.fail()`, or with the annotation "
+        "nodes.kvcluster/exit-code. For an init container, pass `container=NAME`, or append .NAME to the annotation."
     )
-    return [AssumedOutcomeWarning(f"{describe_assumptions(completions)}\n{advice}")]
+    return [AssumedOutcomeWarning(f"{describe_assumptions(guesses)}\n{advice}")]

@@ -11,7 +11,8 @@
 
 Every method has a path. It accepts the Python method's arguments, and returns the result as JSON. A method that waits, such as
 `advance`, is cancelled when its client disconnects.
-The request that ends a fault without a hit is carried out, and gets status 409.
+The request that ends a fault without a hit is carried out, and gets status 409. So does a `reset` or `restore` after
+a failure of the simulation, unless it has {"strict_simulation": false}.
 A query whose result could depend on what a record has dropped gets status 410.
 Rules and snapshots get an id: GET and DELETE /rules/1, POST /rules/1/wait, POST /restore {"snapshot": "2"}.
 
@@ -47,7 +48,7 @@ from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.node_handles import AsyncNode
 from apiserver.testing.webhooks import WebhookEndpoint
 from kvcluster.support.configuration.arguments import list_arguments
-from kvcluster.support.errors import IncompleteRecordError, UnusedFaultError
+from kvcluster.support.errors import IncompleteRecordError, SimulationError, UnusedFaultError
 from kvcluster.support.faults.handles import AsyncFault
 from kvcluster.support.faults.rules import FaultRule
 from kvcluster.support.process.callers import DirectCaller
@@ -72,7 +73,9 @@ STATUSES: dict[type[Exception], int] = {
     TimeoutError: 504,
     RuntimeError: 409,
     UnusedFaultError: 409,
+    SimulationError: 409,
 }
+ADVICE = 'Pass {"strict_simulation": false} to `reset` or `restore` to allow this.'
 
 log = logging.getLogger(__name__)
 
@@ -137,19 +140,31 @@ class ApiHandler:
             path = ["requests", "filter"]
         if request.method != "POST" and not (request.method == "GET" and path[-1:] in READ_ONLY):
             raise StatusError(405, "MethodNotAllowed", "methods are called with POST", {})
+        ends_test = path in (["reset"], ["restore"])
+        is_strict = arguments.pop("strict_simulation", True) if ends_test else True
+        if not isinstance(is_strict, bool):
+            raise ValueError(f"strict_simulation {is_strict!r}: it must be true or false")
         result = call_method(self._find_method(path, arguments), self._resolve_snapshot(arguments))
-        if path in (["reset"], ["restore"]):
-            result = asyncio.shield(self._restores.start(self._restore(result), "restore"))
+        if ends_test:
+            result = asyncio.shield(self._restores.start(self._restore(result, is_strict=is_strict), "restore"))
         return self._encode(await result if inspect.isawaitable(result) else result)
 
-    async def _restore(self, restoring: Awaitable[None]) -> None:
-        """Completes a restore even if the client disconnects, because a half-restored cluster has no scheduler."""
+    async def _restore(self, restoring: Awaitable[None], *, is_strict: bool) -> None:
+        """Completes a restore even if the client disconnects, because a half-restored cluster has no scheduler.
+
+        A restore is the end of a test. So it then raises the errors of the ledger.
+        """
+        unused_fault = None
         try:
             await restoring
-        except UnusedFaultError:  # it is raised after the restore
-            self._rules.clear()
-            raise
+        except UnusedFaultError as error:  # it is raised after the restore
+            unused_fault = error
         self._rules.clear()
+        report = self._cluster.ledger.take_failures(ADVICE)
+        if report and is_strict:
+            raise SimulationError(report if unused_fault is None else f"{report}\n{unused_fault}")
+        if unused_fault is not None:
+            raise unused_fault
 
     def _find_method(self, path: Sequence[str], arguments: dict[str, Any]) -> ApiMethod:
         """Returns the method at this path, and pops the pod selection arguments.

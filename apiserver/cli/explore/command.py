@@ -93,7 +93,11 @@ def run_explore(
             raise UsageError("--list injects no fault, so it cannot be combined with --rbac or --output junit")
         if rbac is not None:
             _check_rbac_path(rbac)
-        with LocalCluster(nodes=nodes, version=version, install=setup, controllers=split_list(controllers)) as kube:
+        # The report has the failures of the simulation. They must not become a traceback if a test runs this command.
+        cluster = LocalCluster(
+            nodes=nodes, version=version, install=setup, controllers=split_list(controllers), strict_simulation=False
+        )
+        with cluster as kube:
             try:
                 exploration = kube.explore(scenario, check=False, **options)
             except (ExplorationInterrupted, ExplorationError) as stopped:

@@ -29,9 +29,9 @@ class Outcome(StrEnum):
     UNKNOWN = "unknown"
     """The pod runs to completion, and the node has failed it because it may not assume a success."""
     COMPLETES = "completes"
-    """The pod runs to completion, as that of a Job does, and the container is assumed to succeed."""
+    """The pod runs to completion, as that of a Job does, and a main container or an init container is assumed to succeed."""
     SUCCEEDS = "succeeds"
-    """Any other container, such as an init container, is assumed to exit with 0."""
+    """Any other container, such as an init container of a server, is assumed to exit with 0."""
     FAILS = "fails"
     """The script fails if its unknown programs succeed, as `./migrate; exit 1` does."""
     KEEPS_RUNNING = "keeps-running"
@@ -93,10 +93,10 @@ class Assumptions(NamedTuple):
         merged = record.read()
         return merged._replace(dropped=Counter(merged.dropped) + Counter(other.dropped), gap=self.gap or other.gap)
 
-    def only(self, outcome: Outcome) -> Assumptions:
-        """Returns the assumptions with this outcome."""
-        pods = {assumption: pod for assumption, pod in self.pods.items() if assumption.outcome is outcome}
-        return self._replace(pods=pods, dropped={outcome: self.dropped.get(outcome, 0)})
+    def only(self, *outcomes: Outcome) -> Assumptions:
+        """Returns the assumptions with these outcomes."""
+        pods = {assumption: pod for assumption, pod in self.pods.items() if assumption.outcome in outcomes}
+        return self._replace(pods=pods, dropped={outcome: self.dropped.get(outcome, 0) for outcome in outcomes})
 
     def without_plain_servers(self) -> Assumptions:
         """Returns the assumptions for a reader who knows that the pods are simulated."""

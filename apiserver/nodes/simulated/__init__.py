@@ -23,6 +23,8 @@ pod_references    checks the objects that a pod references, and prepares its dev
 attachments       attaches a ReadWriteOnce volume to one node at a time
 pod_sizes         admission of in-place pod resizes
 annotations       annotations that control the simulation of a pod
+annotation_checks finds misspelled keys and invalid values in such annotations
+failures          the messages for what the simulation cannot do, which fails a test
 pod_access        the kubelet API: logs (container_logs), exec (commands) and resource usage
 run_log           the stored log of one run of a container
 processes         the process of an exec, which ends with its container

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from math import isnan
 
 from apiserver.client import Object
 
@@ -17,6 +16,7 @@ COMPLETE_AFTER = "nodes.kvcluster/complete-after-seconds"
 START_AFTER = "nodes.kvcluster/start-after-seconds"
 TERMINATE_AFTER = "nodes.kvcluster/terminate-after-seconds"
 TERMINATION_CODE = "nodes.kvcluster/terminate-exit-code"
+LOGS = "nodes.kvcluster/logs"
 
 FROM_NODE = "simulated node: "
 """Starts a line in the log of a container that the node has written, and not the container."""
@@ -33,7 +33,7 @@ def seconds_of(pod: Object, name: str) -> float | None:
     """Returns the seconds in an annotation, or None if it is missing or invalid."""
     with suppress(ValueError):
         seconds = float(annotation_of(pod, name))
-        return None if isnan(seconds) else max(seconds, 0.0)
+        return seconds if seconds >= 0 else None  # NaN is invalid too
     return None
 
 

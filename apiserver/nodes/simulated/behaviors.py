@@ -170,6 +170,7 @@ def find_behaviors(
         add(container, ENDLESS if container.get("restartPolicy") == "Always" else SUCCESS)
     for container in spec.get("ephemeralContainers") or ():
         add(container, ENDLESS)
+    predicted = dict(behaviors)
     annotations = pod["metadata"].get("annotations")
     if annotations and any(name.startswith(PREFIX) for name in annotations):
         behaviors |= {name: _apply_annotations(pod, behaviors[name], is_server=unknown is ENDLESS) for name in main}
@@ -185,11 +186,18 @@ def find_behaviors(
                 behaviors[name] = _apply_rule(behaviors[name], rule)
     if unknown is not ENDLESS:
         deciding = _names_without_servers(spec["containers"])
-        if deciding and not assume_success:
+        # A test that states how the main containers exit also states that the init containers succeed.
+        is_stated = all(_is_exit_stated(behaviors[name], predicted[name]) for name in deciding)
+        if deciding and not (assume_success and is_stated):
             deciding += _names_without_servers(spec.get("initContainers") or ())
         for name in deciding:
             behaviors[name] = _decide_completion(behaviors[name], assume_success=assume_success)
     return behaviors
+
+
+def _is_exit_stated(behavior: Behavior, predicted: Behavior) -> bool:
+    """Returns whether a rule or an annotation has replaced the predicted exit, even if by an equal one."""
+    return behavior.end is not predicted.end or behavior.assumed is not predicted.assumed
 
 
 def _names_without_servers(containers: Iterable[Object]) -> list[str]:
@@ -321,20 +329,3 @@ def _apply_rule(behavior: Behavior, rule: ScopedOverride) -> Behavior:
     if "end" in fields:
         fields = {**fields, "once_for": rule.key if is_once else None, "assumptions": (), "assumed": None}
     return behavior._replace(**fields, set_by=set_by)
-
-
-def validate_annotations(pod: Object) -> Iterator[str]:
-    """Yields a message for each invalid annotation of the pod. Such annotations have no effect."""
-    name, seconds = annotation_of(pod, SIMULATE), annotation_of(pod, START_AFTER)
-    if name and name not in SIMULATIONS:
-        yield f"{SIMULATE}: {name!r} is unknown; valid values: {', '.join(SIMULATIONS)}"
-    if seconds and seconds_of(pod, START_AFTER) is None:
-        yield f"{START_AFTER}: {seconds!r} is not a number of seconds"
-    own_exit_codes = [key for key in pod["metadata"].get("annotations") or () if key.startswith(f"{EXIT_CODE}.")]
-    for annotation in own_exit_codes:
-        containers = (*pod["spec"]["containers"], *(pod["spec"].get("initContainers") or ()))
-        if not any(annotation == f"{EXIT_CODE}.{container['name']}" for container in containers):
-            yield f"{annotation}: the pod has no such container"
-    for annotation in (EXIT_CODE, TERMINATION_CODE, *own_exit_codes):
-        if (value := annotation_of(pod, annotation)) and not is_exit_code(value):
-            yield f"{annotation}: {value!r} is not an exit code"

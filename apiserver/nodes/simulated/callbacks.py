@@ -14,8 +14,9 @@ from typing import Any, TextIO, TypeVar
 
 from apiserver.client import Object, TimerClock, key_of
 from apiserver.nodes.reports.log_query import RejectedError
+from apiserver.nodes.simulated.failures import RecordFailure, explain_callback_error, name_container
 from apiserver.nodes.simulated.run_log import RunLog, split_lines
-from kvcluster.support.process.failed_checks import InvalidResultError, report_failed_check
+from kvcluster.support.process.failed_checks import InvalidResultError, report_failed_check, will_fail_test
 from kvcluster.support.process.tasks import Tasks
 
 logger = logging.getLogger(__name__)
@@ -40,11 +41,22 @@ MAX_UNHANDLED_ITEMS = 64
 """How far a generator may get ahead of the event loop. Then its thread waits, so an endless one cannot fill the memory."""
 
 
-def call_in_thread(function: Callable[..., R], *arguments: Any) -> asyncio.Future[R]:
-    """Calls a blocking function in a daemon thread, which keeps neither the process nor the event loop from exiting."""
+def call_in_thread(
+    function: Callable[..., R], *arguments: Any, on_error: Callable[[BaseException], None]
+) -> asyncio.Future[R]:
+    """Calls a blocking function in a daemon thread, which keeps neither the process nor the event loop from exiting.
+
+    If the function raises, `on_error` is called in the event loop, before the returned future gets the error. It is
+    not called for a failed `assert` that fails the test by itself.
+    """
     done: Future[R] = Future()
     loop = asyncio.get_running_loop()
     done.set_running_or_notify_cancel()  # so that only the returned future can be cancelled, and not `done`
+
+    def report(error: BaseException) -> None:
+        report_failed_check(error)
+        if not will_fail_test(error):
+            on_error(error)
 
     def run() -> None:
         try:
@@ -52,7 +64,7 @@ def call_in_thread(function: Callable[..., R], *arguments: Any) -> asyncio.Futur
         except BaseException as error:
             # The caller may have stopped waiting, so it cannot be relied on to report the error.
             with suppress(RuntimeError):  # the cluster has stopped
-                loop.call_soon_threadsafe(report_failed_check, error)
+                loop.call_soon_threadsafe(report, error)
             done.set_exception(_as_ordinary_error(error))
 
     threading.Thread(target=run, name=function.__name__, daemon=True).start()
@@ -122,8 +134,12 @@ class LogCall:
         task: Done when the call adds no more lines. Cancel it to stop the call.
     """
 
-    def __init__(self, callback: LogFunction, pod: Object, container: str, log: RunLog, clock: TimerClock) -> None:
+    def __init__(
+        self, callback: LogFunction, pod: Object, container: str, log: RunLog, clock: TimerClock,
+        record_failure: RecordFailure,
+    ) -> None:  # fmt: skip
         self.callback = callback
+        self._record_failure = record_failure
         self._log = log
         self._clock = clock
         self._loop = asyncio.get_running_loop()
@@ -153,8 +169,11 @@ class LogCall:
             raise RejectedError(500, f"the on_logs callback raised {self._error!r}")
 
     async def _run(self, pod: Object, container: str) -> None:
+        def record(error: BaseException) -> None:
+            self._record_failure(explain_callback_error("on_logs", f"log of {name_container(pod, container)}", error))
+
         log, had_exited = self._log, self._log.has_exited
-        calling = call_in_thread(self._call, deepcopy(pod), container)
+        calling = call_in_thread(self._call, deepcopy(pod), container, on_error=record)
         calling.add_done_callback(lambda _: log.wake())
         try:
             # The result of a function is always awaited: a virtual clock may let the container exit at any moment.

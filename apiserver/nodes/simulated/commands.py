@@ -1,7 +1,8 @@
 """Serves exec requests for simulated containers.
 
 A test callback (PodSelection.on_exec) comes first. Without one, the package `shell` interprets the command. A command
-whose result would rest on an assumption is rejected, so exec never invents an output or a success.
+whose result would rest on an assumption is rejected, so exec never invents an output or a success. Kubernetes would
+run that command, so the rejection is a failure of the simulation (failures.py), as is an error of the callback.
 
 A command is killed when its container exits.
 
@@ -19,7 +20,7 @@ from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
 from copy import deepcopy
 from math import inf
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from aiohttp import web
 
@@ -37,8 +38,16 @@ from apiserver.nodes.simulated.callbacks import (
 )
 from apiserver.nodes.simulated.command_outcomes import is_command_line
 from apiserver.nodes.simulated.container_logs import check_started, find_container
+from apiserver.nodes.simulated.failures import (
+    REAL_PODS_HINT,
+    RecordFailure,
+    explain_callback_error,
+    explain_rejected_exec,
+    explain_rejection,
+    name_exec,
+)
 from apiserver.nodes.simulated.processes import MAX_STDIN_BYTES, Program, SimulatedProcess, Stdin
-from apiserver.nodes.streaming import serve_command
+from apiserver.nodes.streaming import is_stream_request, serve_command
 from kvcluster.support.predicates import is_generator_function
 from kvcluster.support.process.failed_checks import InvalidResultError
 
@@ -51,11 +60,30 @@ MAX_PARTIAL_INPUT_COST = shell.MAX_COST // 4
 
 When it is used up, the command is only interpreted once its input is complete, or has been idle for STDIN_IDLE_S.
 """
-REAL_PODS_HINT = 'pods really run with `--runtime process`, or with runtime="process" in Python'
+_NOT_UNDERSTOOD = "a simulated pod cannot tell what this command does"
+"""The reason for the ledger. The client's error says more, but it may quote the command's input or a variable."""
 _IMAGES_WITHOUT_PROGRAMS = re.compile(r"(?:^|/)pause(?:[:@]|$)|distroless/(?!.*debug)")
 
 BuildEnvironment = Callable[[Object, Object, list[str], bool], Awaitable[shell.Environment]]
 """Returns what a command knows, given the pod, the container's spec, the command, and whether it has an input."""
+
+
+class ExecRequest(NamedTuple):
+    """A command for a container, and the record for the failures of its simulation."""
+
+    pod: Object
+    container: str
+    command: list[str]
+    record_failure: RecordFailure
+
+    def record_rejection(self, reason: str) -> None:
+        self.record_failure(explain_rejected_exec(self.pod, self.container, self.command, reason))
+
+    def record_callback_error(self, error: BaseException) -> None:
+        self.record_failure(explain_callback_error("on_exec", str(self), error))
+
+    def __str__(self) -> str:
+        return name_exec(self.pod, self.container, self.command)
 
 
 async def run_command(
@@ -66,19 +94,27 @@ async def run_command(
     clock: TimerClock,
     build_environment: BuildEnvironment,
     container_exit: asyncio.Future[None],
+    record_failure: RecordFailure,
 ) -> web.StreamResponse:
     """Serves an exec request. `callback` is None if the container has none. Raises RejectedError."""
     if not is_running(pod, container):
         raise RejectedError(500, f'container not found ("{container}")')
     command, has_stdin = request.query.getall("command", []), request.query.get("input") == "1"
+    exec_request = ExecRequest(pod, container, command, record_failure)
+
+    def reject(reason: str, message: str) -> RejectedError:
+        if is_stream_request(request):  # otherwise a kubelet rejects it too
+            exec_request.record_rejection(reason)
+        return RejectedError(400, message)
+
     if callback is not None:
 
         async def call() -> SimulatedProcess:
             program: Program
             if is_generator_function(callback):
-                program = Dialogue(cast("DialogueFunction", callback), pod, container, command)
+                program = Dialogue(cast("DialogueFunction", callback), exec_request)
             else:
-                program = CallbackCommand(cast("CommandFunction", callback), pod, container, command)
+                program = CallbackCommand(cast("CommandFunction", callback), exec_request)
             return SimulatedProcess(program, container_exit, has_stdin=has_stdin)
 
         return await serve_command(request, call)
@@ -92,17 +128,18 @@ async def run_command(
     try:
         environment = await build_environment(pod, spec, command, has_stdin)
     except RuntimeFailure as error:
-        raise RejectedError(400, error.message) from None
+        raise reject("the variables of the container are too large", error.message) from None
     budget = shell.Budget(MAX_PARTIAL_INPUT_COST if has_stdin else shell.MAX_COST)
     result = shell.run_command(command, environment, shell.Input(is_complete=not has_stdin), budget=budget)
     is_postponed = has_stdin and budget.is_used_up
     if not lacks_programs and not is_postponed and (problem := _find_problem(result)):
-        raise RejectedError(400, problem)
+        raise reject(_NOT_UNDERSTOOD, problem)
     if has_terminal and has_stdin and result.after_s == inf:
-        raise RejectedError(400, f"simulated pods have no interactive terminal; {REAL_PODS_HINT}")
+        reason = "simulated pods have no interactive terminal"
+        raise reject(reason, f"{reason}; {REAL_PODS_HINT}")
 
     async def interpret() -> SimulatedProcess:
-        program = InterpretedCommand(command, environment, None if is_postponed else result, budget, clock)
+        program = InterpretedCommand(exec_request, environment, None if is_postponed else result, budget, clock)
         return SimulatedProcess(program, container_exit, has_stdin=has_stdin, has_terminal=has_terminal)
 
     return await serve_command(request, interpret)
@@ -144,7 +181,7 @@ class InterpretedCommand:
     The result starts with the same output as before, and only the rest is sent.
 
     Args:
-        command: The program and its arguments.
+        request: The command and its container.
         environment: What is known about the container.
         first_result: The result without any input, or None if `budget` was too small for it.
         budget: What is left for interpretations with partial input.
@@ -152,10 +189,10 @@ class InterpretedCommand:
     """
 
     def __init__(
-        self, command: list[str], environment: shell.Environment, first_result: shell.Result | None, budget: shell.Budget,
+        self, request: ExecRequest, environment: shell.Environment, first_result: shell.Result | None, budget: shell.Budget,
         clock: TimerClock,
     ) -> None:  # fmt: skip
-        self._command = command
+        self._request = request
         self._environment = environment
         self._first_result = first_result
         self._budget = budget
@@ -168,6 +205,7 @@ class InterpretedCommand:
         result = self._first_result or await self._interpret(process.stdin)
         while True:
             if problem := _find_problem(result):
+                self._request.record_rejection(_NOT_UNDERSTOOD)
                 raise RuntimeFailure("", problem)
             await self._send(process, result.outputs)
             if result.after_s < inf:
@@ -178,12 +216,21 @@ class InterpretedCommand:
 
     async def _interpret(self, stdin: Stdin) -> shell.Result:
         """Interprets the command with all input so far. Raises RuntimeFailure if the input is too long."""
+        command = self._request.command
         if not stdin.is_closed and not self._budget.is_used_up:
-            result = shell.run_command(self._command, self._environment, _take_input(stdin), budget=self._budget)
+            result = shell.run_command(command, self._environment, self._take_input(stdin), budget=self._budget)
             if not self._budget.is_used_up:
                 return result
         await stdin.wait_until_complete()
-        return shell.run_command(self._command, self._environment, _take_input(stdin))
+        return shell.run_command(command, self._environment, self._take_input(stdin))
+
+    def _take_input(self, stdin: Stdin) -> shell.Input:
+        stdin.changed.clear()
+        if len(stdin.data) > MAX_INTERPRETED_BYTES:
+            reason = f"the input is longer than {MAX_INTERPRETED_BYTES} bytes"
+            self._request.record_rejection(reason)
+            raise RuntimeFailure("", f"{reason}; {REAL_PODS_HINT}")
+        return shell.Input(stdin.data.decode("utf-8", "surrogateescape"), stdin.is_closed)
 
     async def _send(self, process: SimulatedProcess, outputs: list[shell.Output]) -> None:
         """Sends each output at its time, unless it was sent before."""
@@ -202,37 +249,32 @@ class InterpretedCommand:
             self._elapsed_s = after_s
 
 
-def _take_input(stdin: Stdin) -> shell.Input:
-    stdin.changed.clear()
-    if len(stdin.data) > MAX_INTERPRETED_BYTES:
-        raise RuntimeFailure("", f"the input is longer than {MAX_INTERPRETED_BYTES} bytes; {REAL_PODS_HINT}")
-    return shell.Input(stdin.data.decode("utf-8", "surrogateescape"), stdin.is_closed)
-
-
 class CallbackCommand:
     """A callback that gets all of stdin, and returns all of the output."""
 
-    def __init__(self, callback: CommandFunction, pod: Object, container: str, command: list[str]) -> None:
+    def __init__(self, callback: CommandFunction, request: ExecRequest) -> None:
         self._callback = callback
-        self._pod = pod
-        self._container = container
-        self._command = command
+        self._request = request
 
     async def run(self, process: SimulatedProcess) -> int:
         """Returns the exit code. Raises RuntimeFailure if the callback raises or returns an invalid result."""
+        request = self._request
         await process.stdin.wait_until_complete()
         if len(process.stdin.data) > MAX_STDIN_BYTES:
-            raise RuntimeFailure("", f"the input is longer than {MAX_STDIN_BYTES} bytes")
+            reason = f"the input is longer than {MAX_STDIN_BYTES} bytes"
+            request.record_failure(explain_rejection(str(request), reason))
+            raise RuntimeFailure("", reason)
         stdin = process.stdin.data.decode("utf-8", "surrogateescape")
-        with _reporting_errors(self._pod):
-            code, out, err = await call_in_thread(self._call, deepcopy(self._pod), stdin)
+        calling = call_in_thread(self._call, deepcopy(request.pod), stdin, on_error=request.record_callback_error)
+        with _reporting_errors(request.pod):
+            code, out, err = await calling
         process.send(out.encode("utf-8", "surrogateescape"))
         process.send(err.encode("utf-8", "surrogateescape"), is_error=True)
         return code
 
     def _call(self, pod: Object, stdin: str) -> tuple[int, str, str]:
         """Runs in the callback's thread. Returns (exit code, stdout, stderr)."""
-        result = self._callback(pod, self._container, self._command, stdin)
+        result = self._callback(pod, self._request.container, list(self._request.command), stdin)
         reject_awaitable(result)
         match result:
             case str():
@@ -249,18 +291,17 @@ class CallbackCommand:
 class Dialogue:
     """A generator function that reads stdin while it runs, and yields its output."""
 
-    def __init__(self, callback: DialogueFunction, pod: Object, container: str, command: list[str]) -> None:
+    def __init__(self, callback: DialogueFunction, request: ExecRequest) -> None:
         self._callback = callback
-        self._pod = pod
-        self._container = container
-        self._command = command
+        self._request = request
+        self._is_over = False
         self._outputs: asyncio.Queue[tuple[bytes, bytes] | None] = asyncio.Queue()  # None after the last one
         self._relay = Relay(self._outputs.put_nowait)
 
     async def run(self, process: SimulatedProcess) -> int:
         """Returns the exit code. Raises RuntimeFailure if the callback raises, or yields or returns an invalid value."""
         pipe = _Pipe(process.stdin)
-        calling = call_in_thread(self._call, deepcopy(self._pod), pipe)
+        calling = call_in_thread(self._call, deepcopy(self._request.pod), pipe, on_error=self._record_error)
         calling.add_done_callback(lambda _: self._outputs.put_nowait(None))
         try:
             while (output := await self._outputs.get()) is not None:
@@ -268,17 +309,24 @@ class Dialogue:
                 process.send(output[1], is_error=True)
                 await process.drain()
                 self._relay.acknowledge()
-            with _reporting_errors(self._pod):
+            with _reporting_errors(self._request.pod):
                 return calling.result()
         finally:
+            self._is_over = True
             calling.cancel()
             self._relay.stop()
             process.stdin.close()  # The thread may be waiting for input.
 
+    def _record_error(self, error: BaseException) -> None:
+        # A real process would have been killed. It would never have seen the end of its input, which a callback may not expect.
+        if not self._is_over:
+            self._request.record_callback_error(error)
+
     def _call(self, pod: Object, pipe: _Pipe) -> int:
         """Runs in the callback's thread. Returns the exit code."""
         stdin = io.TextIOWrapper(io.BufferedReader(pipe), "utf-8", "surrogateescape", newline="\n")
-        code = self._relay.run(self._callback(pod, self._container, self._command, stdin), _encode_output)
+        outputs = self._callback(pod, self._request.container, list(self._request.command), stdin)
+        code = self._relay.run(outputs, _encode_output)
         if not isinstance(code, int | None):
             raise InvalidResultError(f"a generator must return an exit code or None, not {code!r}")
         return 0 if code is None else _validate_exit_code(code)

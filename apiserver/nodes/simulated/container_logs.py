@@ -24,17 +24,17 @@ from typing import NamedTuple
 from apiserver.client import Object, TimerClock, is_finished
 from apiserver.nodes.reports.assumptions import Outcome, build_assumption
 from apiserver.nodes.reports.log_query import RejectedError, terminated_error, unavailable_error, waiting_error
-from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE
+from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE, LOGS
 from apiserver.nodes.simulated.behaviors import Behavior, explain_unknown_outcome
 from apiserver.nodes.simulated.callbacks import LogCall, LogFunction
 from apiserver.nodes.simulated.command_outcomes import COMMAND, NO_INPUTS, Inputs, predict_output
+from apiserver.nodes.simulated.failures import RecordFailure
 from apiserver.nodes.simulated.run_log import MAX_LINES, LogLine, RunLog, Writer
 from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
 from apiserver.objects.meta import parse_time
 from kvcluster.support.gaps import Gap
 from kvcluster.support.process.tasks import cancel_tasks
 
-LOGS = "nodes.kvcluster/logs"
 MAX_ASSUMPTIONS = 5
 """The assumptions in that line, which a person should still read. Further ones are counted."""
 CONTAINER_FIELDS = ("containers", "initContainers", "ephemeralContainers")
@@ -85,7 +85,7 @@ class _Container:
 
 
 class ContainerLogs:
-    """The logs of all pods of a fleet. The two callbacks return the Behavior and the Inputs of each container by name."""
+    """The logs of all pods of a fleet. The two finders return the Behavior and the Inputs of each container by name."""
 
     def __init__(
         self,
@@ -93,8 +93,10 @@ class ContainerLogs:
         find_behaviors: Callable[[Object], Mapping[str, Behavior]],
         find_inputs: Callable[[Object], Mapping[str, Inputs]] = lambda pod: {},
         max_lines: int = MAX_LINES,
+        record_failure: RecordFailure = lambda message: None,
     ) -> None:
         self._max_lines = max_lines
+        self._record_failure = record_failure
         self._find_inputs = find_inputs
         self._clock = clock
         self._find_behaviors = find_behaviors
@@ -165,7 +167,7 @@ class ContainerLogs:
             return run.log, None
         call = next((call for call in run.calls if call.callback == callback), None)
         if call is None:
-            call = LogCall(callback, pod, container, run.log, self._clock)
+            call = LogCall(callback, pod, container, run.log, self._clock, self._record_failure)
             run.calls.append(call)
         return run.log, call
 

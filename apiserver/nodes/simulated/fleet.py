@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from random import Random
 
 from apiserver.client import (
@@ -38,6 +38,7 @@ from apiserver.nodes.reports.admit import find_forbidden_sysctl, find_rejection
 from apiserver.nodes.reports.assumptions import AssumptionRecord
 from apiserver.nodes.reports.log_query import RejectedError
 from apiserver.nodes.simulated.addresses import MAX_NODES
+from apiserver.nodes.simulated.annotation_checks import validate_node_annotations, validate_pod_annotations
 from apiserver.nodes.simulated.attachments import Attachments
 from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.container_inputs import ContainerInputs
@@ -151,6 +152,7 @@ class Fleet:
         if ledger is None:
             ledger = Ledger()
             ledger.are_optional = True
+        self._ledger = ledger
         self.rules = PodRules(
             self._rule_changed, self._check_running, self._pods.list, self._is_simulated, self._write_log, ledger,
             assume_success=assume_success,
@@ -164,7 +166,9 @@ class Fleet:
             self._informers, self._pods, self._sources, references, self._clock, self._nodes.allocatable_of,
             self._inputs_changed, self._nodes.failure.set,
         )  # fmt: skip
-        self._logs = ContainerLogs(self._clock, self._find_behaviors, self._inputs.find, max_log_lines)
+        self._logs = ContainerLogs(
+            self._clock, self._find_behaviors, self._inputs.find, max_log_lines, self._record_failure
+        )
         context = RunContext(
             client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
@@ -204,9 +208,10 @@ class Fleet:
         from apiserver.nodes.streaming import KubeletServer  # noqa: PLC0415 - aiohttp is slow to load
 
         pods = SimulatedPods(
-            self._pods.list, self.rules, self._logs, self._requests, self._clock, self._inputs.build_exec_environment
-        )
-        return KubeletServer(pods, self._find_pod)
+            self._pods.list, self.rules, self._logs, self._requests, self._clock, self._inputs.build_exec_environment,
+            self._has_failed, self._record_failure,
+        )  # fmt: skip
+        return KubeletServer(pods, self._find_pod, on_not_found=pods.on_not_found)
 
     async def run(self) -> None:
         """Registers the nodes, then simulates them until cancelled."""
@@ -221,7 +226,7 @@ class Fleet:
             self.registered.set()
             self._pods.add_handler(
                 on_add=self._pod_added,
-                on_update=lambda old, pod: self._pod_changed(pod, old),
+                on_update=self._pod_updated,
                 on_delete=self._pod_deleted,
             )
             async with self._sources, self._informers, Nursery() as nursery:
@@ -305,6 +310,25 @@ class Fleet:
             raise RejectedError(0, f"the kubelet of {node.name} is not responding")
         return None if node is None else pod
 
+    def _has_failed(self, name: str) -> bool:
+        node = self._nodes.find_present(name)
+        return node is not None and node.failed
+
+    def _record_failure(self, message: str) -> None:
+        # The thread of a callback can outlive a reset. Its error must not fail the next test.
+        if not self.is_over:
+            self._ledger.record_failure(message)
+
+    def _check_annotations(
+        self, obj: Object, old: Object | None, validate: Callable[[Object], Iterable[str]], description: str
+    ) -> None:
+        """Reports the invalid annotations of a pod or a Node, except for those that its version `old` had already."""
+        known = set() if old is None else set(validate(old))
+        for message in validate(obj):
+            if message not in known:
+                self._recorder.event(obj, "Warning", "InvalidAnnotation", message)
+                self._record_failure(f"{description} has an invalid annotation: {message}")
+
     # ------------------------------------------------------------------------------------------------ events
 
     def _node_added(self, node: Object) -> None:
@@ -313,11 +337,14 @@ class Fleet:
             self._pod_changed(pod)
 
     def _node_updated(self, old: Object, node: Object) -> None:
+        name = node["metadata"]["name"]
+        if _have_annotations_changed(old, node) and self._nodes.find_present(name) is not None:
+            self._check_annotations(node, old, validate_node_annotations, f"node {name}")
         before, now = ((version.get("status") or {}).get("allocatable") for version in (old, node))
         if before != now:
-            self._sizes.retry(node["metadata"]["name"])
+            self._sizes.retry(name)
         if read_loaded_images(old) != read_loaded_images(node):
-            for pod in self._pods_on(node["metadata"]["name"]):
+            for pod in self._pods_on(name):
                 self._runs.retry_pulls(pod)
 
     def _node_health_changed(self, name: str) -> None:
@@ -384,9 +411,19 @@ class Fleet:
 
     def _pod_added(self, pod: Object) -> None:
         self._sizes.adopt(pod)
-        if self._nodes.find_present(pod["spec"].get("nodeName") or "") is not None and not is_mirror(pod):
+        if self._is_simulated(pod):
             self._inputs.adopt(pod)
+            if not (pod.get("status") or {}).get("startTime"):  # otherwise it was checked before a restore
+                self._check_annotations(pod, None, validate_pod_annotations, f"pod {key_of(pod)}")
         self._pod_changed(pod)
+
+    def _pod_updated(self, old: Object, pod: Object) -> None:
+        if _have_annotations_changed(old, pod) and self._is_simulated(pod):
+            self._check_annotations(pod, old, validate_pod_annotations, f"pod {key_of(pod)}")
+        self._pod_changed(pod, old)
+
+    def _is_simulated(self, pod: Object) -> bool:
+        return self._nodes.find_present(pod["spec"].get("nodeName") or "") is not None and not is_mirror(pod)
 
     def _pod_changed(self, pod: Object, old: Object | None = None) -> None:
         node = self._nodes.find(pod["spec"].get("nodeName") or "")
@@ -424,6 +461,10 @@ class Fleet:
         node = self._nodes.find_present(pod["spec"].get("nodeName") or "")
         if node is not None:
             node.pods.release(pod["metadata"]["uid"])
+
+
+def _have_annotations_changed(old: Object, new: Object) -> bool:
+    return bool(old["metadata"].get("annotations") != new["metadata"].get("annotations"))
 
 
 def _takes_precedence(other: Object, pod: Object) -> bool:

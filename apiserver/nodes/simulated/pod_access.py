@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import aclosing
 from functools import cache, partial
@@ -10,17 +11,27 @@ from typing import Any
 
 from aiohttp import web
 
-from apiserver.client import Object, TimerClock
+from apiserver.client import Object, TimerClock, key_of
 from apiserver.nodes.reports.log_query import RejectedError, read_log_query
 from apiserver.nodes.simulated.annotations import CPU_USAGE, MEMORY_USAGE, annotation_of
-from apiserver.nodes.simulated.commands import REAL_PODS_HINT, BuildEnvironment, is_running, run_command
-from apiserver.nodes.simulated.container_logs import ContainerLogs
+from apiserver.nodes.simulated.commands import BuildEnvironment, is_running, run_command
+from apiserver.nodes.simulated.container_logs import ContainerLogs, container_names
+from apiserver.nodes.simulated.failures import REAL_PODS_HINT, RecordFailure, explain_rejection, name_container
 from apiserver.nodes.simulated.kubelet_requests import KubeletRequest, KubeletRequests
 from apiserver.nodes.simulated.pod_rules import PodRule, PodRules
-from apiserver.nodes.streaming import send_text
+from apiserver.nodes.streaming import is_stream_request, send_text
 from apiserver.objects.meta import int_value, milli_value
 from apiserver.protocols.pod_usage import ContainerUsage, PodUsage
 from kvcluster.support.process.tasks import Nursery
+
+_KUBELET_PATHS = re.compile(
+    r"/(configz|flagz|statusz|pods|runningpods|stats/summary|metrics(/(cadvisor|probes|resource|slis))?)/?"
+    r"|/(healthz|logs|debug/pprof|debug/flags/v)(/.*)?"
+    r"|/(checkpoint|run|exec|attach|portForward)/[^/]+/[^/]+/.+"
+)
+"""The paths that a real kubelet serves. Upstream: pkg/kubelet/server/server.go."""
+_PROXIED_NODE = re.compile(r"/nodes/+(?:https?:)?([^/:]+)")
+"""Finds the node in the header X-Forwarded-Uri. Nothing else tells it, because all nodes share one socket."""
 
 
 class SimulatedPods:
@@ -33,6 +44,8 @@ class SimulatedPods:
         requests: Tells open requests about the exit of their container and the failure of their node.
         clock: The cluster's clock.
         build_environment: Returns what a command of `kubectl exec` knows.
+        has_failed: Returns whether the node with a name is down.
+        record_failure: Called for a request that is rejected although a real kubelet would serve it.
     """
 
     def __init__(
@@ -43,7 +56,11 @@ class SimulatedPods:
         requests: KubeletRequests,
         clock: TimerClock,
         build_environment: BuildEnvironment,
+        has_failed: Callable[[str], bool],
+        record_failure: RecordFailure,
     ) -> None:
+        self._has_failed = has_failed
+        self._record_failure = record_failure
         self._build_environment = build_environment
         self._list_pods = list_pods
         self._rules = rules
@@ -75,12 +92,18 @@ class SimulatedPods:
         callback = self._rules.find_callback("on_exec", pod, container) if is_running(pod, container) else None
         with self._requests.track(pod, container) as tracked:
             running = run_command(
-                request, pod, container, callback, self._clock, self._build_environment, tracked.container_exit
-            )
+                request, pod, container, callback, self._clock, self._build_environment, tracked.container_exit,
+                self._record_failure,
+            )  # fmt: skip
             return await _serve_while_node_works(tracked, running)
 
     async def attach(self, request: web.BaseRequest, pod: Object, container: str) -> web.StreamResponse:
-        raise RejectedError(400, f"simulated pods have no containers to attach to; {REAL_PODS_HINT}")
+        if not is_running(pod, container):
+            raise RejectedError(500, f'container not found ("{container}")')
+        reason = "simulated pods have no containers to attach to"
+        if is_stream_request(request):
+            self._record_failure(explain_rejection(f"attach to {name_container(pod, container)}", reason))
+        raise RejectedError(400, f"{reason}; {REAL_PODS_HINT}")
 
     async def read_usage(self) -> PodUsage:
         """Returns the usage of each container and sidecar: from a rule, from the pod's annotations, or else its requests."""
@@ -111,7 +134,28 @@ class SimulatedPods:
         return usage
 
     async def forward_ports(self, request: web.BaseRequest, pod: Object) -> web.StreamResponse:
-        raise RejectedError(400, f"simulated pods have no ports; {REAL_PODS_HINT}")
+        """Rejects a port-forward, or a connection of the API server itself, such as that for a proxy request."""
+        reason = "simulated pods have no ports"
+        upgrade = request.headers.get("Upgrade", "").lower()
+        # Without a running container, nothing listens in a real pod either.
+        if any(is_running(pod, container) for container in container_names(pod)):
+            if upgrade in ("websocket", "spdy/3.1"):
+                self._record_failure(explain_rejection(f"port-forward to pod {key_of(pod)}", reason))
+            elif purpose := request.query.get("purpose"):
+                connection = f"the connection to port {request.query.get('port')} of pod {key_of(pod)} for {purpose}"
+                advice = "`kube.service(…)` sends the requests for a Service to a server of the test"
+                self._record_failure(explain_rejection(connection, f"{reason}; {advice}"))
+        raise RejectedError(400, f"{reason}; {REAL_PODS_HINT}")
+
+    def on_not_found(self, request: web.BaseRequest) -> None:
+        """Handles a request for another path of a kubelet, which has come through the proxy of a node."""
+        uri = request.headers.get("X-Forwarded-Uri", request.path)
+        node = _PROXIED_NODE.search(uri)
+        if node is not None and self._has_failed(node[1]):
+            raise RejectedError(0, f"the kubelet of {node[1]} is not responding")
+        if _KUBELET_PATHS.fullmatch(request.path):
+            reason = "simulated nodes serve only logs, exec and /stats/summary"
+            self._record_failure(explain_rejection(f"{request.method} {uri}", reason))
 
 
 async def _serve_while_node_works(

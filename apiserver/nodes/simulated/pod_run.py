@@ -58,7 +58,7 @@ from apiserver.nodes.reports.termination_messages import build_termination_messa
 from apiserver.nodes.runtime import Container, RuntimeFailure, Sandbox
 from apiserver.nodes.simulated.addresses import AddressesExhaustedError
 from apiserver.nodes.simulated.annotations import TERMINATION_MESSAGE, annotation_of
-from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, explain_unknown_outcome, validate_annotations
+from apiserver.nodes.simulated.behaviors import SUCCESS, Behavior, explain_unknown_outcome
 from apiserver.nodes.simulated.command_outcomes import (
     COMMAND,
     NO_INPUTS,
@@ -182,8 +182,6 @@ class PodRun:
             self._begin(pod)
 
     def _begin(self, pod: Object) -> None:
-        for message in validate_annotations(pod):
-            self._context.recorder.event(pod, "Warning", "InvalidAnnotation", message)
         rejection = self._context.find_rejection(pod)
         if rejection is not None:
             self.state_machine.reject(rejection)
@@ -392,6 +390,8 @@ class PodRun:
             machine.finish(action, now_s, result)
             if action.detail == "postStart":
                 self._show_running(action.name, now_s)
+                if result is not None:
+                    self._record_failed_post_start(action.name)
         if hooks:
             return True
         if self._mount is not None and (machine.is_deleted or now_s >= machine.started_s + self._start_delay_s):
@@ -891,6 +891,14 @@ class PodRun:
         exits_soon = behavior.end.after_s < (LONG_S if decides_pod else SHORT_S)
         if behavior.assumed is not None and not exits_soon:
             self._record_assumption(name, Outcome.KEEPS_RUNNING)
+
+    def _record_failed_post_start(self, name: str) -> None:
+        """Records the failure of a postStart hook, which stops its container, if that failure rests on an assumption."""
+        prediction = self._behaviors[name].predictions.get("postStart")
+        if prediction is not None and prediction.assumptions:
+            pod, spec = self.state_machine.pod, self.state_machine.trackers[name].spec
+            hook = {**spec, "command": spec["lifecycle"]["postStart"]["exec"]["command"], "args": None}
+            self._context.assumptions.add(build_assumption(pod, hook, Outcome.FAILS), pod["metadata"]["name"])
 
     def _record_assumption(self, name: str, outcome: Outcome) -> Assumption:
         pod = self.state_machine.pod

@@ -65,6 +65,12 @@ async def serve_attached(request: web.BaseRequest, start: Start) -> web.StreamRe
     return await _serve(request, start, None)
 
 
+def is_stream_request(request: web.BaseRequest) -> bool:
+    """Returns whether an exec or attach request asks for an upgrade and for a stream. A kubelet rejects any other."""
+    is_upgrade = request.headers.get("Upgrade", "").lower() in ("websocket", "spdy/3.1")
+    return is_upgrade and bool(_requested_streams(request.query) - {"error", "resize"})
+
+
 async def _serve(request: web.BaseRequest, start: Start, command: list[str] | None) -> web.StreamResponse:
     """Serves exec for a `command`, and attach for None."""
     wanted = _requested_streams(request.query)

@@ -55,6 +55,7 @@ class KubeletServer:
             RejectedError.
         handlers: The handlers for additional paths.
         check: Raises RejectedError to deny a request. With None, any client that can connect may do everything.
+        on_not_found: Called with a request for any other path, before it gets status 404. It may raise RejectedError.
     """
 
     def __init__(
@@ -63,11 +64,13 @@ class KubeletServer:
         find_pod: Callable[[str, str], _Pod | None],
         handlers: Mapping[str, Callable[[], Awaitable[web.Response]]] = {},
         check: Callable[[web.BaseRequest], Awaitable[None]] | None = None,
+        on_not_found: Callable[[web.BaseRequest], None] = lambda request: None,
     ) -> None:
         self._access: PodAccess[Any] = access
         self._find_pod = find_pod
         self._handlers = handlers
         self._check = check
+        self._on_not_found = on_not_found
         self._web = web.Server(
             self._handle, handler_cancellation=True, access_log=None, max_line_size=MAX_REQUEST_LINE_BYTES
         )
@@ -110,6 +113,7 @@ class KubeletServer:
                 return web.json_response(encode_summary(await self._access.read_usage()))
             case "GET", *segments if handler := self._handlers.get("/" + "/".join(segments)):
                 return await handler()
+        self._on_not_found(request)
         return web.Response(status=404, text="404 page not found\n")
 
 

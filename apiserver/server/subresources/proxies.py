@@ -54,6 +54,8 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
         rest, query = match["rest"], match["query"] or ""
         prefix = request.url[match.start() : match.start("rest")]
         key = f"/{backend_key(request.info)}"
+        # The query and the key are left out, because they may be credentials.
+        purpose = f"{request.method} {prefix}{rest.removeprefix(key)}"
         is_from_page = rest.startswith(key)
         if is_from_page:
             prefix, rest = prefix + key, rest.removeprefix(key)
@@ -70,6 +72,8 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
                 return Response(204, allowed)
             request.headers = without_origin(request.headers)
         upstream = await _find_upstream(kubelets, registry, request, target, addresses)
+        if upstream.purpose or target.resource.plural == "pods":
+            upstream = upstream._replace(purpose=purpose)
         tls = kubelets.tls if target.resource.plural == "nodes" and not upstream.socket else tls_context(verifies=False)
         from apiserver.server.http.reverse_proxy import forward  # noqa: PLC0415 - aiohttp is slow to load
 

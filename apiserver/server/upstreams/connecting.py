@@ -18,7 +18,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Iterable
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, urlencode, urlsplit
 from weakref import WeakKeyDictionary
 
 from apiserver.protocols.requesting import MAX_HEAD_BYTES, InvalidResponseError, send_request
@@ -78,13 +78,14 @@ def tls_context(ca_bundle: str = "", *, verifies: bool = True, certificate: byte
     return context
 
 
-async def connect_pod(path: str, pod: str, port: int) -> socket.socket:
+async def connect_pod(path: str, pod: str, port: int, purpose: str = "") -> socket.socket:
     """Connects to a port of the pod "NAMESPACE/NAME", through the kubelet's socket at `path`. Raises OSError."""
     connection = await connect_local(path)
     try:
         headers = [("Host", "kubelet"), ("Connection", "Upgrade"), ("Upgrade", "tcp")]
+        query = urlencode({"port": port, "purpose": purpose})
         try:
-            response = await send_request(connection, "GET", f"/portForward/{quote(pod)}?port={port}", headers)
+            response = await send_request(connection, "GET", f"/portForward/{quote(pod)}?{query}", headers)
         except InvalidResponseError:
             raise ConnectionResetError("the kubelet closed the connection") from None
         # After an upgrade there is no rest, because the pod sends nothing before it receives a request.
@@ -147,7 +148,7 @@ async def _dial(
     if upstream.socket and not upstream.pod:
         return await loop.create_connection(factory, sock=await connect_local(upstream.socket))
     if upstream.socket:
-        connection = await connect_pod(upstream.socket, upstream.pod, port)
+        connection = await connect_pod(upstream.socket, upstream.pod, port, upstream.purpose)
         return await loop.create_unix_connection(factory, sock=connection, **tls_options)
     return await dial_protocol(factory, host, port, **tls_options)
 

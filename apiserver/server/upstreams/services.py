@@ -37,6 +37,8 @@ class Upstream(NamedTuple):
         pod: The pod ("NAMESPACE/NAME") that the kubelet connects to; "" if the kubelet itself is the server.
         dial: Connects to a port of a local process that takes the place of a pod; None for other servers.
         ca_bundle: What a webhook's certificate is verified with, instead of its caBundle; "" for that.
+        purpose: Why the API server connects to `pod`, as a noun phrase. A simulated node, which must reject the connection,
+            reports that as a failure of the simulation, unless this is "".
     """
 
     url: str
@@ -45,6 +47,7 @@ class Upstream(NamedTuple):
     pod: str = ""
     dial: Callable[[int], Awaitable[Socket]] | None = None
     ca_bundle: str = ""
+    purpose: str = ""
 
 
 Resolver = Callable[[str, str, Object | None, int | str, str], Upstream | None]
@@ -61,6 +64,7 @@ class ServiceAddresses:
         """The URLs of `set_override`, by "NAMESPACE/NAME"."""
         self.resolvers: list[Resolver] = []
         """Those of the local processes that take the place of pods. They are asked before the endpoints."""
+        self._taken_over: set[tuple[str, str]] = set()  # the namespaces and names of the Services that they have served
 
     def set_override(self, service: str, url: str) -> None:
         """Overrides the address of the Service "NAMESPACE/NAME", which need not exist.
@@ -98,6 +102,7 @@ class ServiceAddresses:
         service = await self._objects.find_cached("services", namespace, name)
         for resolver in self.resolvers:
             if (local := resolver(namespace, name, service, port, scheme)) is not None:
+                self._taken_over.add((namespace, name))
                 return local
         if service is None:
             raise not_found("", "service", name)
@@ -132,7 +137,14 @@ class ServiceAddresses:
             return upstream
         node = await self._objects.find_cached("nodes", "", endpoint["nodeName"])
         socket = "" if node is None else self._socket_of(node)
-        return upstream._replace(socket=socket, pod=f"{namespace}/{target['name']}") if socket else upstream
+        if not socket:
+            return upstream
+        upstream = upstream._replace(socket=socket, pod=f"{namespace}/{target['name']}")
+        if (namespace, name) in self._taken_over:
+            return (
+                upstream  # The test has stopped the process that took the place of this pod, so the pod counts as down.
+            )
+        return upstream._replace(purpose=f"a webhook or an APIService behind service {namespace}/{name}")
 
 
 def _ready_endpoints(slices: list[Object], port_name: str) -> Iterator[tuple[Object, int]]:

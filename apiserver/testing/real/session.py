@@ -19,7 +19,16 @@ from kvcluster.support.kubeconfig import ContextDocument
 from kvcluster.support.timing.virtual_clock import build_clock
 
 NAMESPACE_PREFIX = "pytest-"
-IGNORED_ARGUMENTS = ("apply", "authorization", "install", "seed", "stop_timeout_s", "tls", "tune_gc")
+IGNORED_ARGUMENTS = (
+    "apply",
+    "authorization",
+    "install",
+    "seed",
+    "stop_timeout_s",
+    "strict_simulation",
+    "tls",
+    "tune_gc",
+)
 """The arguments of a marker with which a test runs on every real cluster. `check_marker` decides about the others."""
 
 

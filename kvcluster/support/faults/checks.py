@@ -135,7 +135,8 @@ class Checks:
             try:
                 self.failed_checks.check()
                 self.unstarted_calls.check()
-                self._ledger.check_simulation()
+                if "PYTEST_CURRENT_TEST" in os.environ:  # outside a test, the log has to suffice
+                    self._ledger.check_simulation()
                 self._ledger.check_rules()
             except BaseException:
                 self.failed_checks.waive()

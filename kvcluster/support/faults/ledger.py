@@ -12,7 +12,6 @@ Each error is raised once. The ledger outlives a restore, so that a restore hide
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import Container, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Protocol
@@ -23,6 +22,9 @@ log = logging.getLogger(__name__)
 
 MAX_FAILURES = 10
 """The number of different failures of the simulation that an error shows, so that it fits on a screen. It counts the rest."""
+MAX_KEPT_FAILURES = 1_000
+"""The different failures that a ledger keeps, in about 1 MB. A further one is counted and logged each time it happens."""
+ADVICE = "Pass strict_simulation=False to the cluster, or to the marker kube, to allow this."
 
 
 class CheckedRule(Protocol):
@@ -51,7 +53,7 @@ class Ledger:
         self._is_strict = is_strict
         self._are_failures_waived = False
         self._failures: dict[str, None] = {}
-        self._further_failures = 0
+        self._dropped_failures = 0
 
     # -- faults that need a hit -----------------------------------------------------------------------------------------
 
@@ -105,27 +107,45 @@ class Ledger:
         if message in self._failures:  # a client that retries would fill the log
             return
         log.warning("%s", message)
-        if len(self._failures) < MAX_FAILURES:
-            self._failures[message] = None
-        else:
-            self._further_failures += 1
+        self._keep(message)
 
-    def take_failures(self) -> str:
-        """Returns a report of the failures that fail the test, or "" if there are none. It forgets all failures."""
-        lines = list(self._failures)
-        if self._further_failures:
-            lines.append(f"The log has {self._further_failures} further failures.")
-        self._failures = {}
-        self._further_failures = 0
-        if not lines or not self._is_strict or self._are_failures_waived:
+    def _keep(self, message: str) -> None:
+        if len(self._failures) < MAX_KEPT_FAILURES:
+            self._failures[message] = None
+        elif message not in self._failures:
+            self._dropped_failures += 1
+
+    def add_failures_of(self, other: Ledger) -> None:
+        """Adds the failures of a copy of the cluster, which has logged them already."""
+        for message in list(other._failures):  # its loop may still add one
+            self._keep(message)
+        self._dropped_failures += other._dropped_failures
+
+    def describe_failures(self) -> str:
+        """Returns a report of the failures, even if they are allowed; "" if there are none."""
+        messages = list(self._failures)
+        if not messages:
             return ""
-        return "\n".join(
-            [
-                "the simulation could not do what Kubernetes does, so the test may have taken another path:",
-                *(f"  {line}" for line in lines),
-                "Pass strict_simulation=False to the cluster, or to the marker kube, to allow this.",
-            ]
+        lines = messages[:MAX_FAILURES]
+        if further := len(messages) - len(lines) + self._dropped_failures:
+            lines.append(f"and {further} more, which the log has")
+        heading = (
+            "the simulation could not do what Kubernetes does, so the code under test may have taken another path:"
         )
+        return "\n  ".join([heading, *lines])
+
+    def take_failures(self, advice: str = ADVICE) -> str:
+        """Returns a report of the failures that fail the test, or "" if there are none. It forgets all failures.
+
+        Args:
+            advice: The last line of the report, which says how to allow the failures.
+        """
+        report = self.describe_failures()
+        self._failures = {}
+        self._dropped_failures = 0
+        if not report or not self._is_strict or self._are_failures_waived:
+            return ""
+        return f"{report}\n{advice}"
 
     def waive_failures(self) -> None:
         """Ignores failures until `expect_failures`, because their test has failed already."""
@@ -138,9 +158,8 @@ class Ledger:
         self._are_failures_waived = False
 
     def check_simulation(self) -> None:
-        """Raises SimulationError if the simulation has failed during a test. Outside a test, the log has to suffice."""
-        report = self.take_failures()
-        if report and "PYTEST_CURRENT_TEST" in os.environ:
+        """Raises SimulationError if the simulation has failed since the last check."""
+        if report := self.take_failures():
             raise SimulationError(report)
 
 

@@ -113,6 +113,12 @@ def report_failed_check(error: BaseException) -> None:
     loop.call_exception_handler({"message": "a check has failed in a callback", "exception": error})
 
 
+def will_fail_test(error: BaseException) -> bool:
+    """Returns whether `report_failed_check` makes this error fail the test. In the user's own event loop, it cannot."""
+    handler = asyncio.get_running_loop().get_exception_handler()
+    return isinstance(getattr(handler, "__self__", None), FailedChecks) and _find_failed_check(error) is not None
+
+
 def report_bug(task_name: str, error: BaseException) -> None:
     """Logs an unexpected error of one of our tasks, and fails the tests of the clusters in the running event loop.
 

@@ -280,3 +280,17 @@ def test_the_test_api_can_end_an_outage_of_the_api_server(kube: Kube):
         kube.create_config_map("settings")
     kube(f"rules/{rule['id']}/end")
     assert kube.create_config_map("settings") == 201
+
+
+@pytest.mark.parametrize(("arguments", "status"), [({}, 409), ({"strict_simulation": False}, 200)])
+def test_a_reset_reports_a_failure_of_the_simulation_once(kube: Kube, arguments: dict[str, bool], status: int):
+    kube.create_config_map("left")
+    with pytest.raises(HTTPError) as raised:
+        urlopen(f"{kube.url}/api/v1/nodes/node-0/proxy/metrics", timeout=WAIT_S)
+    raised.value.close()
+    actual, result = send(f"{kube.test_url}/reset", arguments)
+    assert actual == status
+    if status == 409:
+        assert "/proxy/metrics was rejected" in result["error"] and '"strict_simulation": false' in result["error"]
+    assert kube.create_config_map("left") == 201
+    kube("reset")

@@ -14,6 +14,7 @@ from apiserver.client import Object
 from apiserver.diagnosis import crash_logs
 from apiserver.diagnosis.progress import ReadinessExplainer
 from tests import builders
+from tests.simulation_failures import take_failures
 from tests.waiting import WAIT_S
 
 RUNC = "failed to create containerd task: OCI runtime create failed: unable to start container process: "
@@ -70,6 +71,7 @@ def test_a_log_that_cannot_be_read_is_omitted(kube: LocalCluster, monkeypatch: p
     with kube.pods().on_logs(hang):
         assert kube.why("pod/p") == "Error: exit code 7"
     released.set()
+    assert "the disk is broken" in take_failures(kube)
 
 
 @pytest.mark.integration

@@ -14,6 +14,7 @@ from apiserver.explore.cluster_copy import EFFECTS, Call, ClusterCopy
 from kvcluster.support.errors import UnusedFaultError
 from tests.builders import deployment
 from tests.ports import free_ports
+from tests.simulation_failures import take_failures
 
 POD = "{apiVersion: v1, kind: Pod, metadata: {name: db}, spec: {containers: [{name: db, image: db}]}}"
 AUTOSCALER = {
@@ -108,6 +109,14 @@ def test_a_failed_check_in_a_run_is_raised_by_the_original_cluster():
             copy.submit(partial(read_log_in_run, copy, 0)).result()
         with pytest.raises(AssertionError, match="the check of the test"):
             kube.stop()
+
+
+@pytest.mark.logs_errors("callback failed")
+def test_a_failure_of_the_simulation_in_a_run_is_raised_by_the_original_cluster(kube: LocalCluster):
+    kube.pods().on_logs(lambda pod, container: pod["typo"])
+    with start_copy(kube) as copy, pytest.raises(StatusError):
+        copy.submit(partial(read_log_in_run, copy, 0)).result()
+    assert "KeyError: 'typo'" in take_failures(kube)
 
 
 def test_roles_are_aggregated_in_each_run_and_not_beyond_it(kube: LocalCluster):

@@ -228,6 +228,7 @@ controller.run(reconcile, watch=["pods"])
 
 
 @pytest.mark.recorded
+@pytest.mark.kube(strict_simulation=False)
 def test_a_violation_is_a_warning_if_the_operator_needs_its_simulated_pods(kube: LocalCluster):
     source = """
 import contextlib, controller, manifests

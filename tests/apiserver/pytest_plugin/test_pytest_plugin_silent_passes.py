@@ -1,4 +1,4 @@
-"""A test does not pass in silence if a check in its callback has failed, or if the outcome of a Job was assumed."""
+"""A test does not pass in silence if a check in its callback or the simulation has failed, or if an outcome was assumed."""
 
 from __future__ import annotations
 
@@ -112,6 +112,77 @@ def test_stated(kube):
     run_job(kube)
 """
 
+SIMULATION = """
+import os
+from unittest import mock
+from urllib.error import HTTPError
+from apiserver import LocalCluster
+from apiserver.pytest_plugin import mark_kube
+
+def use_proxy(kube):
+    with pytest.raises(HTTPError) as raised:
+        urlopen(kube.url + "/api/v1/nodes/node-0/proxy/metrics")
+    raised.value.close()
+
+@pytest.fixture(scope="module")
+def own():
+    with LocalCluster() as kube:
+        yield kube
+
+@pytest.fixture
+def no_environment():
+    with mock.patch.dict(os.environ):
+        yield
+
+def test_fails_with_kube(kube):
+    use_proxy(kube)
+
+def test_fails_after_a_reset(kube):
+    use_proxy(kube)
+    kube.reset()
+
+def test_fails_without_variables(kube, no_environment):
+    del os.environ["PYTEST_CURRENT_TEST"]
+    use_proxy(kube)
+
+def test_fails_in_a_block():
+    with LocalCluster() as kube:
+        use_proxy(kube)
+
+def test_fails_in_the_session(kube_session):
+    use_proxy(kube_session)
+
+def test_passes_next_in_the_session(kube_session):
+    pass
+
+def test_fails_anyway(kube_session):
+    use_proxy(kube_session)
+    raise TimeoutError("the consequence")
+
+def test_fails_again_in_the_session(kube_session):
+    use_proxy(kube_session)
+
+def test_fails_with_own_fixture(own):
+    use_proxy(own)
+
+def test_passes_next_with_own_fixture(own):
+    pass
+
+@pytest.mark.kube(strict_simulation=False)
+def test_passes_with_the_marker(kube):
+    use_proxy(kube)
+
+@mark_kube(strict_simulation=False)
+def test_passes_with_the_typed_marker(kube):
+    use_proxy(kube)
+"""
+
+LENIENT = """
+@pytest.fixture(scope="session")
+def kube_arguments():
+    return {"strict_simulation": False}
+"""
+
 
 def list_tests(report: str, outcome: str) -> set[str]:
     return set(re.findall(rf"^{outcome} \S*::(\w+(?:\[.*?\])?)", report, re.MULTILINE))
@@ -121,7 +192,7 @@ def list_tests(report: str, outcome: str) -> set[str]:
 def test_a_failed_check_in_any_callback_fails_its_test_and_no_other(tmp_path: Path):
     report = run_pytest(tmp_path, CALLBACKS, "-rA", "--tb=native", "--show-capture=no")
     passed, failed = list_tests(report, "PASSED"), list_tests(report, "FAILED")
-    assert (len(passed), len(failed), list_tests(report, "ERROR")) == (7, 15, set()), report
+    assert (len(passed), len(failed), list_tests(report, "ERROR")) == (6, 16, set()), report
     assert all("by_another_error" in name for name in passed)
     assert report.count("This check has failed in a callback") >= 14
     assert "Before this error, a check had failed in a callback" in report
@@ -132,3 +203,16 @@ def test_a_passed_test_is_warned_of_an_assumed_success(tmp_path: Path):
     assert list_tests(report, "PASSED") == {"test_only_a_server", "test_stated"}, report
     assert (len(list_tests(report, "FAILED")), list_tests(report, "ERROR")) == (5, set())
     assert "container c: `./check` succeeds" in report
+
+
+def test_a_failure_of_the_simulation_fails_its_test_and_no_other(tmp_path: Path):
+    report = run_pytest(tmp_path, SIMULATION, "-rA", "--tb=native", "--show-capture=no")
+    assert list_tests(report, "FAILED") == set(re.findall(r"test_fails\w+", SIMULATION)), report
+    assert list_tests(report, "PASSED") == set(re.findall(r"test_passes\w+", SIMULATION))
+    assert list_tests(report, "ERROR") == set()
+    assert "Before this error, the simulation could not do" in report
+
+
+def test_kube_arguments_allows_failures_of_the_simulation(tmp_path: Path):
+    report = run_pytest(tmp_path, SIMULATION + LENIENT, "-rA", "-k", "with_kube or fails_in_the_session")
+    assert list_tests(report, "PASSED") == {"test_fails_with_kube", "test_fails_in_the_session"}, report

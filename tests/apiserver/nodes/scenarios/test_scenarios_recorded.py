@@ -27,7 +27,8 @@ RECORDED: dict[str, dict[str, Any]] = json.loads(re.sub(WORDS_OF_CONTAINERD, "",
 
 @pytest.fixture(scope="module")
 def target() -> Iterator[Target]:
-    with LocalCluster(nodes=1, time="manual", delays="realistic", version="1.34") as kube:
+    # A scenario runs an unknown program, whose rejection is a documented difference from the recording.
+    with LocalCluster(nodes=1, time="manual", delays="realistic", version="1.34", strict_simulation=False) as kube:
         (node,) = kube.list("nodes")
         target = Target(kube.url, node["metadata"]["name"], kube.advance)
         Player(target, "setup").patch_node({"status": {"allocatable": {"pods": "3"}}}, "/status")  # quickly filled

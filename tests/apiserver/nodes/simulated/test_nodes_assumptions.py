@@ -14,6 +14,7 @@ from apiserver.nodes.reports.assumptions import Assumptions, Outcome
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.local_backend import fail_unknown_outcomes
 from tests.builders import container, deployment, job, pod
+from tests.simulation_failures import take_failures
 
 
 def script(text: str, name: str = "c", **fields: object) -> Object:
@@ -185,6 +186,7 @@ def test_an_annotation_states_the_exit_code_of_an_init_container(
     assert status.get("reason", status["phase"]) == outcome
     if outcome == "OutcomeUnknown":
         assert "nodes.kvcluster/exit-code.prepare" in status["message"]
+    assert bool(take_failures(strict)) == (value == "256")
 
 
 def test_an_invalid_exit_code_of_one_container_is_reported(strict: LocalCluster):
@@ -194,6 +196,7 @@ def test_an_invalid_exit_code_of_one_container_is_reported(strict: LocalCluster)
         "nodes.kvcluster/exit-code.c: 'ok' is not an exit code",
         "nodes.kvcluster/exit-code.absent: the pod has no such container",
     }
+    assert "invalid annotation" in take_failures(strict)
 
 
 def test_the_init_container_of_a_server_is_assumed_to_succeed(strict: LocalCluster):
@@ -223,3 +226,4 @@ def test_an_invalid_exit_code_in_an_annotation_states_no_outcome(strict: LocalCl
     assert strict.get("pod/fails")["status"]["phase"] == "Failed"
     messages = [event["message"] for event in strict.list("events")]
     assert f"nodes.kvcluster/exit-code: {value!r} is not an exit code" in messages
+    assert "invalid annotation" in take_failures(strict)

@@ -16,6 +16,7 @@ from kubernetes.stream import stream
 from apiserver import LocalCluster
 from kvcluster.support.faults.checks import find_checks
 from tests.processes import kubectl_command, run_process
+from tests.simulation_failures import take_failures
 from tests.waiting import WAIT_S
 
 PODS = """
@@ -102,6 +103,7 @@ def test_an_error_in_the_callback_is_shown_to_the_client(kube, kubectl):
         find_checks(kube).failed_checks.check()  # as the end of the test would
     with pytest.raises(TypeError, match="function 'text': expected a function"):
         kube.pods().on_logs("text")
+    assert "KeyError: 'nothing'" in take_failures(kube)
 
 
 @pytest.mark.parametrize(
@@ -117,6 +119,7 @@ def test_an_error_that_asyncio_treats_specially_is_shown_to_the_client(kube, kub
     for result in (kubectl("logs", "db"), kubectl("exec", "db", "--", "ls")):
         assert result.returncode == 1
         assert type(error).__name__ in result.stderr
+    assert take_failures(kube).count(f"raised {type(error).__name__}") == 2
 
 
 def test_a_callback_runs_commands(kube, kubectl):
@@ -153,6 +156,7 @@ def test_a_simple_command_needs_no_callback(kube):
         session.write_stdin("./migrate\n")
         session.run_forever(timeout=WAIT_S)
         assert "assume that `./migrate` succeeds; pods really run with `--runtime process`" in session.read_channel(3)
+    assert take_failures(kube).count("was rejected") == 1
 
 
 @pytest.mark.logs_errors("must return a string")
@@ -165,6 +169,7 @@ def test_a_command_without_a_callback_is_rejected(kube, kubectl):
     )
     with pytest.raises(AssertionError, match="it must return a string"):
         find_checks(kube).failed_checks.check()  # as the end of the test would
+    assert "exec of `ls`" in take_failures(kube)
 
 
 ROLE = """

@@ -13,6 +13,7 @@ from apiserver import LocalCluster
 from apiserver.client import Object
 from apiserver.nodes.simulated import container_inputs, shell
 from tests.processes import kubectl_command
+from tests.simulation_failures import take_failures
 from tests.waiting import WAIT_S
 
 PASSWORD = "correct 4711 horse"
@@ -361,6 +362,7 @@ def test_exec_knows_the_same(shop: LocalCluster) -> None:
 
     assert execute("echo $MODE; cat /settings/host; curl -s empty; echo $?").stdout == "fast\nabsent7\n"
     assert "it would have to assume that `curl -u … web` succeeds" in execute('curl -u "$PASSWORD" web').stderr
+    assert take_failures(shop).count("was rejected") == 1
 
 
 def test_exec_accepts_a_command_of_many_kilobytes(shop: LocalCluster) -> None:

@@ -201,7 +201,8 @@ async def test_exec_stops_interpreting_each_chunk_of_input_when_its_budget_is_us
     )
     monkeypatch.setattr(processes, "STDIN_IDLE_S", WAIT_S)
     words = ["sh", "-c", "seq 1000 >/dev/null; cat"]  # costs almost half of the budget
-    program = commands.InterpretedCommand(words, ENVIRONMENT, None, shell.Budget(SMALL_BUDGET), clock)
+    request = commands.ExecRequest({}, "c", words, pytest.fail)
+    program = commands.InterpretedCommand(request, ENVIRONMENT, None, shell.Budget(SMALL_BUDGET), clock)
     process = processes.SimulatedProcess(program, asyncio.Future(), has_stdin=True)
     for _ in range(50):
         await process.write(b"a")

@@ -30,6 +30,7 @@ from apiserver.protocols import upgrading
 from kvcluster.support.faults.checks import find_checks
 from tests import builders
 from tests.processes import kubectl_command, run_process
+from tests.simulation_failures import take_failures
 from tests.waiting import WAIT_S
 
 PODS = "/api/v1/namespaces/default/pods"
@@ -225,6 +226,7 @@ def test_a_callback_that_fails_is_not_called_again(kube, supply, message):
     assert (calls, kube.logs("p")) == (["c"], "own\n")
     if supply is read_asynchronously:
         expect_failed_test(kube, message)
+    assert ("ZeroDivisionError" in take_failures(kube)) == (message == "ZeroDivisionError")
 
 
 def test_writing_needs_a_running_container(kube):

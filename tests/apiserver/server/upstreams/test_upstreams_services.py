@@ -36,13 +36,14 @@ def _addresses(service: dict | None, *slices: dict) -> ServiceAddresses:
     return ServiceAddresses(Objects(service, *slices), lambda node: node.get("socket", ""))
 
 
+PURPOSE = "a webhook or an APIService behind service shop/web"
 POD = {"addresses": ["10.0.0.7"], "nodeName": "real", "targetRef": {"kind": "Pod", "name": "web-0"}}
 
 
 @pytest.mark.parametrize(
     "endpoint, expected",
     [
-        (POD, Upstream("https://10.0.0.7:8443", "web.shop.svc", "/k", "shop/web-0")),
+        (POD, Upstream("https://10.0.0.7:8443", "web.shop.svc", "/k", "shop/web-0", purpose=PURPOSE)),
         ({**POD, "nodeName": "far"}, Upstream("https://10.0.0.7:8443", "web.shop.svc")),
         ({"addresses": ["192.0.2.1"]}, Upstream("https://192.0.2.1:8443", "web.shop.svc")),
         ({"addresses": ["2001:db8::1"]}, Upstream("https://[2001:db8::1]:8443", "web.shop.svc")),
@@ -82,6 +83,15 @@ async def test_errors_have_the_messages_of_kubernetes(service, port, code, messa
     with pytest.raises(StatusError) as raised:
         await _addresses(service).resolve("shop", "web", port)
     assert (raised.value.code, raised.value.message) == (code, message)
+
+
+async def test_the_pod_of_an_operator_that_a_test_has_stopped_is_no_failure_of_the_simulation():
+    addresses = _addresses(_service(), _slice(POD))
+    addresses.resolvers.append(lambda *_: Upstream("https://127.0.0.1:9443"))
+    await addresses.resolve("shop", "web")
+    addresses.resolvers.clear()
+    upstream = await addresses.resolve("shop", "web")
+    assert (upstream.pod, upstream.purpose) == ("shop/web-0", "")
 
 
 async def test_an_address_set_by_a_test_has_priority():

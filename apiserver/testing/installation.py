@@ -60,6 +60,7 @@ class InstallingCommands(ObjectCommands):
 
     async def install(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
         objects = load_manifests(await self._render_packages(manifests, namespace), allow_empty=False)
+        await self._check_namespace_is_used(objects, namespace)
         intended = _find_intended_namespace(objects)
         if namespace is None and intended:
             namespace = intended

@@ -218,6 +218,7 @@ class KubeCluster(ABC):
         Raises:
             ManifestError: A manifest is unreadable, or its kind is not served in its API version.
             StatusError: The server has rejected an object. The objects before it stay applied.
+            ValueError: An object specifies another namespace than `namespace`. Nothing was applied.
         """
         return self._caller.call(self.aio.apply, manifests, namespace=namespace)
 
@@ -240,6 +241,7 @@ class KubeCluster(ABC):
         Raises:
             ManifestError: A manifest is unreadable, or its kind is not served in its API version.
             StatusError: The server has rejected an object. The objects before it stay applied.
+            ValueError: All namespaced objects specify another namespace than `namespace`. Nothing was applied.
         """
         return self._caller.call(self.aio.install, manifests, namespace=namespace)
 
@@ -257,6 +259,7 @@ class KubeCluster(ABC):
         Raises:
             ManifestError: A manifest is unreadable, or its kind is not served in its API version.
             StatusError: The server has rejected an object, for example with AlreadyExists. Those before it remain.
+            ValueError: An object specifies another namespace than `namespace`. Nothing was created.
         """
         return self._caller.call(self.aio.create, manifests, namespace=namespace)
 

@@ -251,7 +251,7 @@ class LocalCluster(KubeCluster):
         Use it to test a client against a slow server.
 
         Args:
-            seconds: The delay, in seconds of the cluster's clock.
+            seconds: The delay, in seconds of the cluster's clock. A delay that the clock skips is no hit.
             **requests: The `FaultMatch` fields, which select the requests.
 
         Returns:
@@ -287,6 +287,7 @@ class LocalCluster(KubeCluster):
 
         Use it to test that retries are idempotent: the write takes effect, but the client does not learn that.
         Over HTTP/2, only the stream of the request is reset. An exec breaks right after the upgrade of its connection.
+        A write that was not applied is no hit.
 
         Args:
             **requests: The `FaultMatch` fields, which select the requests.
@@ -305,7 +306,7 @@ class LocalCluster(KubeCluster):
         """Serves matching requests, but breaks the connection before any byte of the response is sent.
 
         Use it to test that retries are idempotent. Unlike with `cut`, the client does not even see the status code.
-        Over HTTP/2, only the stream of the request is reset.
+        Over HTTP/2, only the stream of the request is reset. A write that was not applied is no hit.
 
         Args:
             **requests: The `FaultMatch` fields, which select the requests.
@@ -333,8 +334,8 @@ class LocalCluster(KubeCluster):
                 one, and otherwise its user.
 
         Returns:
-            The active rule, which has one hit once the request has been served. Use it as a context manager, or call
-            its `end`.
+            The active rule, which has one hit once the request has been served, unless that is a write which was not
+            applied. Use it as a context manager, or call its `end`.
 
         Raises:
             ValueError: An argument is invalid.
@@ -475,7 +476,7 @@ class LocalCluster(KubeCluster):
         at once.
 
         Args:
-            seconds: The delay, in seconds of the cluster's clock.
+            seconds: The delay, in seconds of the cluster's clock. A delay that the clock skips is no hit.
             **watches: The `WatchMatch` fields, which select the watches.
 
         Returns:
@@ -527,8 +528,8 @@ class LocalCluster(KubeCluster):
             **watches: The `WatchMatch` fields, which select the reads and watches.
 
         Returns:
-            The active rule, whose `hits` counts stale or delayed reads, and held events. Use it as a context manager,
-            or call its `end`.
+            The active rule, whose `hits` counts delayed reads, reads that differ from the present state, and held events.
+            Use it as a context manager, or call its `end`.
 
         Raises:
             ValueError: An argument is invalid, or the store has compacted that version or has not reached it.

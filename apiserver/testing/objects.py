@@ -69,6 +69,15 @@ def _reject_name(reference: str) -> None:
         raise ValueError(f'{reference!r}: with label_selector, expected a resource without a name, such as "pods"')
 
 
+def _namespace_mismatch(obj: Object, namespace: str) -> ValueError:
+    """The first sentence is that of kubectl."""
+    metadata = obj["metadata"]
+    return ValueError(
+        f'the namespace from the provided object "{metadata["namespace"]}" does not match the namespace "{namespace}". '
+        f"Omit namespace=, or remove the namespace from the {obj['kind']} {metadata.get('name', '')}"
+    )
+
+
 class ObjectCommands:
     """kubectl-like commands on top of a client. The methods of a cluster, such as `kube.apply`, call them.
 
@@ -150,7 +159,9 @@ class ObjectCommands:
 
     async def install(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:
         """Applies the manifests of an operator, and provides what they expect of a cluster. See `KubeCluster.install`."""
-        return await self.apply(await self._render_packages(manifests, namespace), namespace=namespace)
+        objects = load_manifests(await self._render_packages(manifests, namespace), allow_empty=False)
+        await self._check_namespace_is_used(objects, namespace)
+        return await self._write_objects(objects, "default" if namespace is None else namespace, may_update=True)
 
     async def _render_packages(self, manifests: Manifests, namespace: str | None) -> Manifests:
         reject_bundles(manifests)
@@ -165,7 +176,45 @@ class ObjectCommands:
 
     async def _write_all(self, manifests: Manifests, namespace: str | None, *, may_update: bool) -> list[Object]:
         objects = load_manifests(manifests, allow_empty=False)
-        return await self._write_objects(objects, "default" if namespace is None else namespace, may_update=may_update)
+        if namespace is None:
+            return await self._write_objects(objects, "default", may_update=may_update)
+        for obj in await self._find_namespaced(objects):
+            if not self._is_in_namespace(obj, namespace):
+                raise _namespace_mismatch(obj, namespace)
+        return await self._write_objects(objects, namespace, may_update=may_update)
+
+    async def _check_namespace_is_used(self, objects: Sequence[Object], namespace: str | None) -> None:
+        """Raises ValueError if all namespaced objects name another namespace.
+
+        As with Helm, some of them may. An operator often has a RoleBinding in kube-system.
+        """
+        if namespace is None:
+            return
+        namespaced = await self._find_namespaced(objects)
+        if namespaced and not any(self._is_in_namespace(obj, namespace) for obj in namespaced):
+            raise _namespace_mismatch(namespaced[0], namespace)
+
+    async def _find_namespaced(self, objects: Sequence[Object]) -> list[Object]:
+        """Returns the objects whose kinds are namespaced. The CRD of a kind may be among the objects."""
+        is_namespaced: dict[tuple[str, str], bool] = {}  # by group and kind
+        namespaced = []
+        for obj in objects:
+            if obj["kind"] == "CustomResourceDefinition":
+                spec = obj.get("spec") or {}
+                defined_kind = spec.get("group", ""), (spec.get("names") or {}).get("kind", "")
+                is_namespaced[defined_kind] = spec.get("scope") == "Namespaced"
+            kind = str(obj["apiVersion"]).rpartition("/")[0], str(obj["kind"])
+            if kind not in is_namespaced:
+                served = await self._resources.find_kind(*kind)
+                is_namespaced[kind] = served is not None and served.namespaced  # the write reports an unknown kind
+            if is_namespaced[kind]:
+                namespaced.append(obj)
+        return namespaced
+
+    def _is_in_namespace(self, obj: Object, namespace: str) -> bool:
+        """Returns whether an object names this namespace, or none."""
+        named = (obj.get("metadata") or {}).get("namespace") or namespace
+        return named == namespace or {named, namespace} == {"default", self._default_namespace}
 
     async def _write_objects(self, objects: Sequence[Object], namespace: str, *, may_update: bool) -> list[Object]:
         return [

@@ -70,6 +70,10 @@ class ServedResources:
         """Returns the resource that kubectl would call `name`, or None if it is not served."""
         return await self._look_up(lambda discovery: discovery.find(name))
 
+    async def find_kind(self, group: str, kind: str) -> ServedResource | None:
+        """Returns the resource of a kind, or None if it is not served in any version."""
+        return await self._look_up(lambda discovery: discovery.find_kind(group, kind))
+
     async def resolve(self, name: str) -> ServedResource:
         """Returns the resource that `find` finds. Raises ValueError if there is none."""
         return await self.find(name) or self._discovery.resolve(name)

@@ -87,8 +87,19 @@ class ClusterFaults(ABC, Generic[Id]):
         ]
         names = iter(await self._resolve(*(member for group in split for member in group)))
         sides = find_partition_sides(self._names(), [[next(names) for _ in group] for group in split])
+        self._check_has_peers("partition")
+        if len(set(sides.values())) < 2:
+            raise ValueError(
+                "all members are on one side, so the partition would cut no link; name the groups to separate"
+            )
         async with self._edit_links() as links:
             links.groups = sides
+
+    def _check_has_peers(self, method: str) -> None:
+        if len(self._names()) < 2:
+            raise ValueError(
+                f"{method} affects only the messages between members, and this cluster has one member; use members=3"
+            )
 
     async def heal(self) -> None:
         """Heals the network: reverts `partition`, `delay_member` and `drop`."""
@@ -103,6 +114,8 @@ class ClusterFaults(ABC, Generic[Id]):
         if delay_s < 0:
             raise ValueError(f"the delay must not be negative: {delay_s:g} s")
         (name,) = await self._resolve(member)
+        if delay_s:
+            self._check_has_peers("delay_member")
         async with self._edit_links() as links:
             links.delays_s[name] = delay_s
 
@@ -112,6 +125,8 @@ class ClusterFaults(ABC, Generic[Id]):
         if not 0 <= share <= 1:
             raise ValueError(f"the message loss rate must be from 0 to 1, not {share:g}")
         (name,) = await self._resolve(member)
+        if share:
+            self._check_has_peers("drop")
         async with self._edit_links() as links:
             links.losses[name] = share
 

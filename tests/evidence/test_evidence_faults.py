@@ -68,3 +68,14 @@ def test_a_fault_passes_only_with_an_effect(case: Case, monkeypatch: pytest.Monk
             run(case)
         assert rejection.value in spy.errors, "another call of the scenario has raised"
     assert spy.calls, "the scenario does not call its method"
+
+
+@pytest.mark.parametrize("method", METHODS, ids=lambda method: method.__qualname__)
+def test_each_public_method_has_its_cases(method: Callable[..., object]) -> None:
+    outcomes = {case.outcome for case in CASES if case.method is method}
+    if method in NOT_FAULTS:
+        assert inspect.signature(method).return_annotation not in ("Fault", "Rule")
+        return
+    assert Outcome.PASSES in outcomes, "add a case with an effect, or add the method to NOT_FAULTS"
+    if method not in ALWAYS_ACT:
+        assert outcomes - {Outcome.PASSES}, "add a case without an effect"

@@ -85,7 +85,7 @@ class _WithRule(_AtPoint):
 
     @property
     def is_triggered(self) -> bool:
-        return self._rule is not None and self._rule.hits > 0
+        return self._rule is not None and self._rule.applied > 0
 
     def disarm(self) -> None:
         super().disarm()
@@ -141,7 +141,7 @@ class _StaleRestart(_AtPoint):
     def find_miss(self) -> str:
         if self._is_compacted:
             return "the store compacted the older state"
-        if self._lag is not None and not self._lag.hits:
+        if self._lag is not None and not self._lag.applied:
             return "the operator made no read that can be stale"
         return ""
 

@@ -14,10 +14,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
+from http import HTTPStatus
 from typing import Unpack
 
 from apiserver.errors import StatusError, service_unavailable
-from apiserver.server.fault_injection.contents import read_body
+from apiserver.server.fault_injection.contents import is_dry_run, read_body
 from apiserver.server.fault_injection.matching import FaultMatch, RequestMatcher
 from apiserver.server.fault_injection.outages import Outages, RestartableServer
 from apiserver.server.fault_injection.rejections import FailureCause, build_rejection
@@ -62,6 +63,7 @@ class ApiFaults:
         self._fenced: dict[str, FaultRule[RequestMatcher]] = {}  # by process
         self.watches = WatchFaults(server.registry, clock, rules)
         self._outages = Outages(server, self.watches, rules, clock)
+        server.registry.on_catalog_change = self._resolve_resources
 
     @property
     def are_active(self) -> bool:
@@ -107,10 +109,17 @@ class ApiFaults:
         self, title: str, action: FaultAction, requests: FaultMatch, rule_type: type[ApiRule] = RequestRule
     ) -> FaultRule[RequestMatcher]:
         frequency, match = split_frequency(requests)
-        matcher = RequestMatcher(self._registry.catalog, **match)
+        matcher = RequestMatcher(self._registry.catalog, awaits_crd=True, **match)
         rule = rule_type(self.rules, title, matcher, self._remove_rule, action, **frequency)
         self._request_rules = (*self._request_rules, rule)
         return rule
+
+    def _resolve_resources(self) -> None:
+        """Lets the rules for custom resources that were unknown find their CRDs."""
+        for rule in self.rules.active:
+            rule.matcher.resolve(self._registry.catalog)
+        for rule in self.rules.active:  # only now, because a rule also depends on the matcher of its trigger
+            rule.check_selection()
 
     def _remove_rule(self, rule: FaultRule[RequestMatcher]) -> None:
         self._request_rules = tuple(other for other in self._request_rules if other is not rule)
@@ -138,6 +147,7 @@ class ApiFaults:
         make_error = build_rejection(status, reason, message, retry_after, cause)
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
+            rule.confirm()
             await read_body(request)
             return error_response(make_error(request, self._registry.catalog), request.headers.get("accept", ""))
 
@@ -149,7 +159,7 @@ class ApiFaults:
         check_delay(seconds)
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
-            await rule.hold(self._clock, seconds)
+            await rule.delay(self._clock, seconds, is_on_clock=request.is_from_component)
             return await serve(request)
 
         return self._add(f"delay {seconds:g}", action, requests)
@@ -159,6 +169,7 @@ class ApiFaults:
         """Blocks matching requests until the rule ends, and then serves them. See `LocalCluster.hang`."""
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
+            rule.confirm()
             await rule.hold(self._clock)
             return await serve(request)
 
@@ -169,7 +180,9 @@ class ApiFaults:
         """Serves matching requests, but breaks the connection in the middle of the response. See `LocalCluster.cut`."""
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
-            return cut_response(request, await serve(request))
+            response = await serve(request)
+            _record_loss(rule, request, response)
+            return cut_response(request, response)
 
         return self._add("cut", action, requests)
 
@@ -181,7 +194,9 @@ class ApiFaults:
         """
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
-            return lost_response(await serve(request))
+            response = await serve(request)
+            _record_loss(rule, request, response)
+            return lost_response(response)
 
         return self._add("lose_response", action, requests)
 
@@ -197,11 +212,13 @@ class ApiFaults:
 
         async def action(trigger: ApiRule, request: Request, serve: Serve) -> Response:
             self._fenced[request.process] = fence
-            fence.waive()  # the process is fenced from now on, even if this request is never completed
+            fence.confirm()  # the process is fenced from now on, even if this request is never completed
             try:
-                return lost_response(await serve(request), ended)
+                response = await serve(request)
             finally:
-                fence.hit()
+                fence.apply()
+            _record_loss(fence, request, response)
+            return lost_response(response, ended)
 
         trigger = self._add_trigger("fence", action, requests)
         fence = FaultRule(self.rules, "fence", trigger.matcher, self._remove_fence)
@@ -230,6 +247,7 @@ class ApiFaults:
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
             assert request.http2_connection is not None
             request.http2_connection.go_away()
+            rule.confirm()
             return await serve(request)
 
         return self._add("goaway", action, requests, _Http2Rule)
@@ -311,3 +329,15 @@ class ApiFaults:
     def close(self) -> None:
         """Ends all rules without a check, because the server stops. The waiting requests get status 503."""
         self.rules.reject_all(partial(service_unavailable, "the server is shutting down"))
+
+
+def _record_loss(rule: FaultRule[RequestMatcher], request: Request, response: Response) -> None:
+    """Counts a lost response as a hit, unless it is that of a write which was not applied. A retry of that is harmless."""
+    is_write = request.method not in ("GET", "HEAD")
+    write = f"{request.method} {request.path}"
+    if is_write and response.status >= HTTPStatus.BAD_REQUEST:
+        rule.discount(f"the write {write} was not applied, because it was rejected with status {response.status}")
+    elif is_write and is_dry_run(request):
+        rule.discount(f"the write {write} was not applied, because it was a dry run")
+    else:
+        rule.confirm()

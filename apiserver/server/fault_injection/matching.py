@@ -15,11 +15,12 @@ The cluster's own scheduler, controllers and nodes are covered only if `user_age
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from difflib import get_close_matches
 from typing import Literal, Protocol, TypedDict, get_args
 
 from apiserver.objects.kinds.catalogs import Catalog
+from apiserver.objects.kinds.resource import Resource
 from apiserver.server.fault_injection.contents import sent_name
 from apiserver.server.http import Request, RequestInfo, is_builtin_component
 from kvcluster.support.faults.request_log import compile_pattern, describe_difference
@@ -27,6 +28,8 @@ from kvcluster.support.faults.rules import FaultFrequency
 
 Verb = Literal["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"]
 VERBS = get_args(Verb)
+MISSPELLING_RATIO = 0.75
+"""From this similarity on (difflib's ratio), a name is a misspelled built-in resource: that of "pdos" and "pods"."""
 
 
 class Match(TypedDict, total=False):
@@ -73,11 +76,26 @@ class Logged(Protocol):
     def name(self) -> str: ...
 
 
+class _UnknownResourceError(ValueError):
+    def __init__(self, message: str, *, may_be_custom: bool = False) -> None:
+        super().__init__(message)
+        self.may_be_custom = may_be_custom
+
+
 class RequestMatcher:
-    """A compiled `Match`. Raises ValueError for an unknown verb, and for a resource that is not served."""
+    """A compiled `Match`.
+
+    Args:
+        catalog: The resources that are served.
+        awaits_crd: Whether the resource may be a custom resource that is served only later. The matcher then has a
+            `problem` until `resolve` finds the resource.
+
+    Raises:
+        ValueError: No request to this server can match. For example, the verb, the resource or the subresource is unknown.
+    """
 
     __slots__ = (
-        "description", "needs_object_name", "_agent", "_fields", "_name", "_namespace", "_process", "_resource",
+        "description", "needs_object_name", "problem", "_agent", "_fields", "_name", "_namespace", "_process", "_resource",
         "_subresource", "_user", "_verb",
     )  # fmt: skip
 
@@ -85,6 +103,7 @@ class RequestMatcher:
         self,
         catalog: Catalog,
         *,
+        awaits_crd: bool = False,
         verb: str = "",
         resource: str = "",
         subresource: str = "",
@@ -97,10 +116,9 @@ class RequestMatcher:
         plural, _, suffix = resource.partition("/")
         if suffix and subresource:
             raise ValueError(f"resource {resource!r} already names a subresource; omit subresource={subresource!r}")
-        if verb and "*" not in verb and verb not in VERBS:
+        self._verb = compile_pattern(verb)
+        if self._verb is not None and not any(map(self._verb, VERBS)):
             raise ValueError(f"unknown verb {verb!r}; expected one of {', '.join(VERBS)}")
-        if plural and "*" not in plural:
-            plural = _find_plural(plural, catalog)
         fields = self._fields = {
             "verb": verb, "resource": resource, "subresource": subresource, "namespace": namespace, "name": name,
             "user_agent": user_agent, "user": user, "process": process,
@@ -108,7 +126,6 @@ class RequestMatcher:
         self.description = ", ".join(f"{field}={value!r}" for field, value in fields.items() if value) or "any request"
         self.needs_object_name = bool(name)
         """Whether the matcher needs the name of the object."""
-        self._verb = compile_pattern(verb)
         self._resource = compile_pattern(plural)
         self._subresource = compile_pattern(suffix or subresource)
         self._namespace = compile_pattern(namespace)
@@ -116,6 +133,43 @@ class RequestMatcher:
         self._agent = compile_pattern(user_agent)
         self._user = compile_pattern(user)
         self._process = compile_pattern(process)
+        self.problem = ""
+        try:
+            self._find_resource(catalog)
+        except _UnknownResourceError as error:
+            if not awaits_crd or not error.may_be_custom:
+                raise ValueError(str(error)) from None
+            self.problem = str(error)
+
+    def resolve(self, catalog: Catalog) -> None:
+        """Looks for a resource that was unknown so far in a new catalog."""
+        if not self.problem:
+            return
+        try:
+            self._find_resource(catalog)
+        except ValueError as error:
+            self.problem = str(error)
+        else:
+            self.problem = ""
+
+    def _find_resource(self, catalog: Catalog) -> None:
+        """Resolves the name of the resource, and checks the fields that depend on it. Raises ValueError."""
+        name, _, suffix = self._fields["resource"].partition("/")
+        subresource = suffix or self._fields["subresource"]
+        if not name or "*" in name:
+            if subresource:
+                _check_subresource(subresource, name or "the resources", catalog.resources())
+            return
+
+        plural = _find_plural(name, catalog)
+        resources = [each for each in catalog.resources() if plural in (each.plural, f"{each.plural}.{each.group}")]
+        if subresource:
+            _check_subresource(subresource, plural.removesuffix("."), resources)
+        # A request for a Namespace object has the name of that object as its namespace.
+        has_namespace = any(resource.namespaced or resource.plural == "namespaces" for resource in resources)
+        if self._fields["namespace"].strip("*") and not has_namespace:
+            raise ValueError(f"{plural.removesuffix('.')} are cluster-scoped, so no request has a namespace; omit it")
+        self._resource = compile_pattern(plural)
 
     def _find_mismatches(
         self, info: RequestInfo, user: str, user_agent: str, process: str, read_name: Callable[[], str]
@@ -178,7 +232,7 @@ class RequestMatcher:
 
 
 def _find_plural(name: str, catalog: Catalog) -> str:
-    """Resolves any name that kubectl accepts to the resource's plural. Raises ValueError with suggestions."""
+    """Resolves any name that kubectl accepts to the resource's plural. Raises _UnknownResourceError with suggestions."""
     known: dict[str, str] = {}
     for resource in catalog.resources():
         known[f"{resource.plural}.{resource.group}"] = f"{resource.plural}.{resource.group}"
@@ -190,4 +244,31 @@ def _find_plural(name: str, catalog: Catalog) -> str:
     similar_names = get_close_matches(name.lower(), known, n=3)
     suggestions = dict.fromkeys(known[similar].removesuffix(".") for similar in similar_names)  # the core group is ""
     hint = f"Did you mean {' or '.join(suggestions)}?" if suggestions else "`kubectl api-resources` lists them."
-    raise ValueError(f"no resource {name!r} is served. {hint} Write {name + '*'!r} for one that will be served later")
+    message = f"no resource {name!r} is served. {hint}"
+    if _may_be_custom(name.lower(), catalog):
+        raise _UnknownResourceError(message, may_be_custom=True)
+    raise _UnknownResourceError(f"{message} Write a custom resource as NAME.GROUP if its CRD comes later")
+
+
+def _may_be_custom(name: str, catalog: Catalog) -> bool:
+    """Returns whether a name that is not served can be that of a later CRD, and not a misspelled built-in resource."""
+    builtins = [resource for resource in (*catalog.resources(), *catalog.disabled.values()) if not resource.is_custom]
+    _, dot, group = name.partition(".")
+    if dot:  # the group of a CRD must have a dot
+        return "." in group and all(resource.group != group for resource in builtins)
+    spellings = {spelling for resource in builtins for spelling in (resource.plural, resource.kind.lower())}
+    spellings.update(short_name for resource in builtins for short_name in resource.short_names)
+    return not get_close_matches(name, spellings, n=1, cutoff=MISSPELLING_RATIO)
+
+
+def _check_subresource(pattern: str, owner: str, resources: Sequence[Resource]) -> None:
+    """Raises ValueError unless one of the resources has a subresource that matches. `owner` names them in the message."""
+    names = {subresource.name for resource in resources for subresource in resource.subresources}
+    if any(resource.is_custom for resource in resources):
+        names.update(("scale", "status"))  # a CRD can get them later, and a client can ask for them without
+    covers = compile_pattern(pattern)
+    assert covers is not None
+    if covers("") or any(map(covers, names)):
+        return
+    known = f"there are: {', '.join(sorted(names))}" if names else "they have none"
+    raise ValueError(f"{owner} have no subresource {pattern!r}; {known}")

@@ -18,12 +18,12 @@ class SavedFault(NamedTuple):
     Attributes:
         inject: Repeats the call on the faults of a server.
         first: The rule of the original call, which the user may still hold.
-        hits: Its hits so far.
+        applied: The number of requests that it has applied to so far.
     """
 
     inject: Callable[[Any], Any]
     first: FaultRule[Any]
-    hits: int = 0
+    applied: int = 0
 
 
 class FaultCalls:
@@ -36,7 +36,7 @@ class FaultCalls:
         self._calls = {known: saved for known, saved in {**self._calls, rule: call}.items() if not known.is_over}
 
     def save(self) -> tuple[SavedFault, ...]:
-        return tuple(call._replace(hits=rule.hits) for rule, call in self._calls.items() if not rule.is_over)
+        return tuple(call._replace(applied=rule.applied) for rule, call in self._calls.items() if not rule.is_over)
 
     async def replay(self, saved: Iterable[SavedFault], faults: object) -> None:
         """Injects the faults of another server. They need no hit, because no single test has asked for them."""
@@ -44,7 +44,7 @@ class FaultCalls:
             rule = call.inject(faults)
             rule = await rule if inspect.isawaitable(rule) else rule
             rule.waive()
-            rule.hits, call.first.current = call.hits, rule
+            rule.applied, call.first.current = call.applied, rule
             self.add(rule, call)
 
 

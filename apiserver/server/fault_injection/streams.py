@@ -7,12 +7,13 @@ import math
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from http import HTTPStatus
-from typing import TypeGuard
+from typing import NamedTuple, TypeGuard
 
 from apiserver.errors import StatusError
 from apiserver.server.http import PROTOBUF, BodyStream, Request, Response, ResponseFormat, StreamSink, encode_error
 from apiserver.server.storage import EncodedLines
 from kvcluster.support.timing.timers import TimerClock, TimerHandle
+from kvcluster.support.timing.virtual_clock import SkipMeter
 
 MAX_HELD_BYTES = 64 * 1024 * 1024
 """The limit on events held back for one watch.
@@ -112,22 +113,38 @@ class ReportingSink:
         self._sink.abort()
 
 
+class _Delay(NamedTuple):
+    """The delay of one entry of a DelayingSink, which has `event_count` events."""
+
+    due_s: float
+    timer: TimerHandle
+    meter: SkipMeter
+    event_count: int
+
+
 class DelayingSink:
     """A StreamSink that delays events, then passes them on to another StreamSink, in order.
 
-    If `delay_s` is None, events are held until `release`. `count` is called with the number of delayed events.
+    If `delay_s` is None, events are held until `release`. `count` is called with the number of delayed events,
+    and `on_skip` with the number of those whose delay the clock has skipped.
     """
 
     def __init__(
-        self, sink: StreamSink, clock: TimerClock, delay_s: float | None, count: Callable[[int], None]
+        self,
+        sink: StreamSink,
+        clock: TimerClock,
+        delay_s: float | None,
+        count: Callable[[int], None],
+        on_skip: Callable[[int], None] | None = None,
     ) -> None:
         self._sink = sink
         self._clock = clock
         self._delay_s = delay_s
         self._count = count
+        self._on_skip = on_skip
         self._held: deque[EncodedLines | None] = deque()  # None stands for the end of the stream
         self._bytes = 0
-        self._timers: deque[tuple[float, TimerHandle]] = deque()  # with their due times
+        self._delays: deque[_Delay] = deque()  # of the newest entries in `_held`; the others are due
         self._has_room = asyncio.Event()
         self._has_room.set()
 
@@ -163,18 +180,22 @@ class DelayingSink:
             is_bookmark = lines is not None and not lines.count
             clock = self._clock.routine if is_bookmark else self._clock
             due_s = self._clock.monotonic_s() + self._delay_s
-            self._timers.append((due_s, clock.call_later(self._delay_s, self._release_due, due_s)))
+            timer = clock.call_later(self._delay_s, self._release_due, due_s)
+            event_count = 0 if lines is None else lines.count
+            self._delays.append(_Delay(due_s, timer, SkipMeter(self._clock, self._delay_s), event_count))
 
     def _release_due(self, due_s: float) -> None:
         now_s = max(due_s, self._clock.monotonic_s())  # a timer may run slightly early
-        while self._timers and self._timers[0][0] <= now_s:
-            _, timer = self._timers.popleft()
-            timer.cancel()
+        while self._delays and self._delays[0].due_s <= now_s:
+            delay = self._delays.popleft()
+            delay.timer.cancel()
+            if self._on_skip is not None and delay.event_count and delay.meter.is_skipped:
+                self._on_skip(delay.event_count)
         while self._has_due():
             self._pass_on(self._take_batch())
 
     def _has_due(self) -> bool:
-        return len(self._held) > len(self._timers)
+        return len(self._held) > len(self._delays)
 
     def _take_batch(self) -> EncodedLines | None:
         """Removes the oldest entry, and joins it with the watch events that follow it and are due."""
@@ -212,9 +233,9 @@ class DelayingSink:
 
     def drop(self) -> None:
         """Drops the delayed events."""
-        for _, timer in self._timers:
-            timer.cancel()
-        self._timers.clear()
+        for delay in self._delays:
+            delay.timer.cancel()
+        self._delays.clear()
         self._held.clear()
         self._bytes = 0
         self._has_room.set()

@@ -22,7 +22,7 @@ from apiserver.server.fault_injection.streams import CutBody, DelayingSink, Lagg
 from apiserver.server.http import Request, Response, StreamSink, has_cache, resumed_revision
 from apiserver.server.registry import Registry
 from apiserver.server.storage import CacheLag, PastCaches
-from kvcluster.support.faults.rules import FaultOptions, FaultRule, FaultRules
+from kvcluster.support.faults.rules import SKIPPED, FaultOptions, FaultRule, FaultRules
 from kvcluster.support.timing.timers import TimerClock
 
 WatchRule = FaultRule[RequestMatcher]
@@ -105,7 +105,7 @@ class WatchFaults:
 
     def _build_matcher(self, verb: str, match: WatchMatch) -> RequestMatcher:
         fields: dict[str, Any] = {name: value for name, value in match.items() if name != "optional"}
-        return RequestMatcher(self._registry.catalog, verb=verb, **fields)
+        return RequestMatcher(self._registry.catalog, awaits_crd=True, verb=verb, **fields)
 
     def _remove(self, rule: WatchRule) -> None:
         held = [watch for watch in self._running if self._find_hold(watch) is rule]
@@ -191,8 +191,11 @@ class WatchFaults:
             watch.request.faults.append(rule.title)
         sink_class = LaggingSink if rule in self._lagging else DelayingSink
 
+        # The cluster's own components live in the time of its clock, so they also notice a delay that it skips.
+        on_skip = None if watch.request.is_from_component else partial(rule.discount, SKIPPED)
+
         def hold(sink: StreamSink) -> DelayingSink:
-            return sink_class(sink, self._clock, self._holding[rule], rule.hit)
+            return sink_class(sink, self._clock, self._holding[rule], rule.hit, on_skip)
 
         watch.hold(hold)
 
@@ -216,7 +219,7 @@ class WatchFaults:
         """Returns the lag of the oldest rule that applies to a read, or None."""
         for rule, lag in self._lagging.items():
             if self._lags(rule, request):
-                return CacheLag(lag.caches, lag.caught_up, partial(_record_hit, rule, request))
+                return CacheLag(lag.caches, lag.caught_up, partial(_record_read, rule, request))
         return None
 
     def _lags(self, rule: WatchRule, request: Request) -> bool:
@@ -234,9 +237,13 @@ class WatchFaults:
         return info.verb == "list" and request.query.get("resourceVersion") == "0"
 
 
-def _record_hit(rule: WatchRule, request: Request) -> None:
-    rule.hit()
+def _record_read(rule: WatchRule, request: Request, is_affected: bool) -> None:
+    rule.apply()
     request.faults.append(rule.title)
+    if is_affected:
+        rule.confirm()
+    else:
+        rule.discount(f"the read {request.path} got the same objects as without the lag, and no event was held back")
 
 
 def _describe_miss(match: WatchMatch) -> str:

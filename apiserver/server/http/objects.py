@@ -51,7 +51,7 @@ from apiserver.server.registry import (
     delete_warnings,
     parse_delete_options,
 )
-from apiserver.server.storage import BY_NAME, MAX_REVISION, CacheLag, Page, PageRequest, Stored
+from apiserver.server.storage import BY_NAME, MAX_REVISION, CacheLag, LaggingRead, Page, PageRequest, Stored
 
 Handler = Callable[[Registry, Request, RequestTarget], Awaitable[Response]]
 Handlers = Mapping[str, Mapping[str, Handler]]
@@ -92,12 +92,10 @@ async def get(registry: Registry, request: Request, target: RequestTarget) -> Re
 async def _get_with_lag(registry: Registry, target: RequestTarget, revision: int, lag: CacheLag) -> Stored:
     """Reads an object by a list, because only a list can read a past revision. Raises NotFound or 504."""
     resource = target.resource
-    store = registry.store(resource)
-    key = store.key(target.namespace, target.name)
-    page_request = await lag.resolve(PageRequest(revision), store)
-    page = await registry.list(
-        resource, target.namespace, page_request, accepts=lambda stored: stored.key == key, lag=lag
-    )
+    key = registry.store(resource).key(target.namespace, target.name)
+    read = LaggingRead(resource, await registry.cache(resource), target.namespace, lambda stored: stored.key == key)
+    page_request = await lag.resolve(PageRequest(revision), read)
+    page = await registry.list(resource, target.namespace, page_request, accepts=read.accepts, lag=lag)
     if not page.items:
         raise not_found(resource.group, resource.plural, target.name)
     return page.items[0]
@@ -112,7 +110,9 @@ async def list_objects(registry: Registry, request: Request, target: RequestTarg
     if request.lag is None or not request.lag.serves(page_request):
         await registry.check_expiry(target.resource, page_request)
     if request.lag is not None:
-        page_request = await request.lag.resolve(page_request, registry.store(target.resource), may_use_store=True)
+        cache = await registry.cache(target.resource)
+        read = LaggingRead(target.resource, cache, target.namespace, selection.namespace_filter)
+        page_request = await request.lag.resolve(page_request, read, may_use_store=True)
     page = await registry.list(
         target.resource, target.namespace, page_request,
         accepts=selection.namespace_filter, accepts_view=selection.accepts_view, terms=selection.terms, lag=request.lag,

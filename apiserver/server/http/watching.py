@@ -45,6 +45,7 @@ from apiserver.server.storage import (
     CHUNK_EVENTS,
     CacheLag,
     EncodedLines,
+    LaggingRead,
     Page,
     PageRequest,
     Render,
@@ -355,7 +356,8 @@ async def open_watch(
         source = cache
         try:
             if request.lag is not None:
-                page_request = await request.lag.resolve(page_request, cache.store)
+                read = LaggingRead(resource, cache, selection.key[0], selection.accepts)
+                page_request = await request.lag.resolve(page_request, read)
                 if request.lag.serves(page_request):
                     source = request.lag.caches.get(resource, cache.store)
             page = await source.read_page(selection.key[0], selection.accepts, page_request, selection.terms)

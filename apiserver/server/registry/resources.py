@@ -66,6 +66,8 @@ class ServedResources:
         self._has_failed = False
         self.call_webhook: Call | None = None
         """The function that calls conversion webhooks."""
+        self.on_catalog_change: Callable[[], None] | None = None
+        """Called when `serve` has replaced the catalog."""
         self.catalog = catalog
         """The resources that are served now. `serve` may replace it between two requests."""
         self.serve(catalog)
@@ -73,6 +75,8 @@ class ServedResources:
     def serve(self, catalog: Catalog) -> list[WatchCache]:
         """Replaces the catalog. Returns the watch caches of removed resources, which the caller has to stop."""
         self.catalog = catalog
+        if self.on_catalog_change is not None:
+            self.on_catalog_change()
         self._versions: dict[Resource, Sequence[Resource]] = {}
         self._events: dict[Resource, RecentEvents] = {}
         stored = catalog.stored

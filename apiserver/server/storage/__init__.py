@@ -25,7 +25,7 @@ from apiserver.server.storage.expiry import RevisionExpiry
 from apiserver.server.storage.indexes import BY_LABELS, BY_NAME, BY_NAMESPACE, Indexer, Term
 from apiserver.server.storage.initial_lists import InitialLists, find_prefix
 from apiserver.server.storage.interning import clear_interned
-from apiserver.server.storage.lag import CacheLag, PastCaches
+from apiserver.server.storage.lag import CacheLag, LaggingRead, PastCaches
 from apiserver.server.storage.object_store import (
     ObjectStore,
     apply_deferred,

@@ -25,7 +25,9 @@ from typing import NamedTuple
 
 from apiserver.errors import expired_watch, too_large_resource_version
 from apiserver.objects.kinds.resource import Resource
+from apiserver.server.storage.changes import Accepts
 from apiserver.server.storage.object_store import ObjectStore, read_with_retries
+from apiserver.server.storage.pagination import Page
 from apiserver.server.storage.store_watch import PREFIX, StoreWatch
 from apiserver.server.storage.watch_cache import LIST_KEYS, WAIT_S, PageRequest, WatchCache
 from kvcluster.client import Client, KeyValue, prefix_end
@@ -82,18 +84,28 @@ async def _read_all(kv: Client, revision: int, *, serializable: bool) -> list[Ke
         start = kvs[-1].key + b"\x00"
 
 
+class LaggingRead(NamedTuple):
+    """The objects that a request asks for. `cache` is the current watch cache of `resource`."""
+
+    resource: Resource
+    cache: WatchCache
+    namespace: str
+    accepts: Accepts | None
+
+
 class CacheLag(NamedTuple):
     """The lag of the cache that serves a request.
 
     Attributes:
         caches: The state at which the caches have stopped.
         caught_up: Is set when the lag ends.
-        on_effect: Is called for a read that is stale or has to wait.
+        on_read: Is called for a read that gets the old state or has to wait. Its argument says whether the client can
+            notice that: it is False if the selected objects have not changed since.
     """
 
     caches: PastCaches
     caught_up: asyncio.Event
-    on_effect: Callable[[], None]
+    on_read: Callable[[bool], None]
 
     @property
     def revision(self) -> int:
@@ -107,21 +119,22 @@ class CacheLag(NamedTuple):
         """Returns the cache for a watch that starts after a revision. Only `current` can send the missed changes later."""
         if current.has_history(after) or self.caught_up.is_set():
             return current
+        self.on_read(True)  # the watch expires when the lag ends
         return self.caches.get(resource, current.store)
 
-    async def resolve(self, request: PageRequest, store: ObjectStore, *, may_use_store: bool = False) -> PageRequest:
+    async def resolve(self, request: PageRequest, read: LaggingRead, *, may_use_store: bool = False) -> PageRequest:
         """Returns the read that gives the result of `request` on the lagging cache.
 
         Raises 504 if the cache does not reach the required revision within WAIT_S of real time. With `may_use_store`, a
         read of the newest state succeeds after that time.
         """
         named = request.exact_revision or request.revision
-        required = await store.revision() if named is None else named
+        required = await read.cache.store.revision() if named is None else named
         if self.caught_up.is_set():
             return request
 
         if required > self.revision:
-            self.on_effect()
+            self.on_read(True)
             with suppress(TimeoutError):
                 await asyncio.wait_for(self.caught_up.wait(), WAIT_S)
             if self.caught_up.is_set() or (named is None and may_use_store):
@@ -130,6 +143,17 @@ class CacheLag(NamedTuple):
 
         if named is None or request.exact_revision:
             return request
-        self.on_effect()
+        self.on_read(await self._has_changed(read))
         limit = request.limit if named else 0  # resourceVersion 0 ignores the limit
         return PageRequest(self.revision, is_exact=True, limit=limit)
+
+    async def _has_changed(self, read: LaggingRead) -> bool:
+        """Returns whether the selected objects differ between the old state and the current cache."""
+        past = self.caches.get(read.resource, read.cache.store)
+        old = await past.read_page(read.namespace, read.accepts, PageRequest(self.revision, is_exact=True))
+        new = await read.cache.read_page(read.namespace, read.accepts, PageRequest(0))
+        return _list_versions(old) != _list_versions(new)
+
+
+def _list_versions(page: Page) -> list[tuple[bytes, int]]:
+    return [(stored.key, stored.revision) for stored in page.items]

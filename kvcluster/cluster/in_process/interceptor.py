@@ -34,7 +34,7 @@ LEASE_METHODS = ("LeaseKeepAlive", "LeaseRevoke", "LeaseTimeToLive")
 MAX_BACKLOG = 10_000
 """The number of messages that may wait behind a held one, as many as the log keeps. One more closes the stream."""
 
-FaultAction = Callable[["StoreRule", "Exchange"], Awaitable[None]]
+FaultAction = Callable[["StoreRule", "Exchange", LoggedRequest], Awaitable[None]]
 StoreRule = RequestRule[RequestMatcher, FaultAction]
 
 
@@ -60,14 +60,15 @@ class Exchange:
     """A call, as a service sees it while a fault may apply. It passes everything on, unless the response is to be lost.
 
     Attributes:
-        loses_response: Whether the next response breaks the call instead of being sent.
+        on_loss: If there are any, the next response breaks the call instead of being sent. Each is called with the
+            status code and the message of that response.
         detached: After `detach`, the call that gets the response instead of the client.
     """
 
     def __init__(self, call: ServiceCall, on_close: Callable[[], object] = lambda: None) -> None:
         self._call = call
         self._on_close = on_close
-        self.loses_response = False
+        self.on_loss: list[Callable[[int, bytes], None]] = []
         self.detached: QueuedCall | None = None
 
     def __getattr__(self, name: str) -> Any:
@@ -84,24 +85,31 @@ class Exchange:
         self._call = self.detached = QueuedCall(call.metadata, call.peer, call.common_name)
         call.finish(code, details)
 
-    def lose(self) -> None:
+    def lose(self, code: int = codes.OK, message: bytes = b"") -> None:
+        """Breaks the call instead of sending a response."""
+        if self._call.is_active:  # otherwise the client has given up, or has lost an earlier response of its stream
+            for callback in self.on_loss:
+                callback(code, message)
         break_call(self._call)
         self._on_close()
 
-    def _reply(self, send: Callable[..., None], *arguments: object) -> None:
-        if self.loses_response:
-            self.lose()
-        else:
-            send(*arguments)
-
     def respond(self, *chunks: bytes) -> None:
-        self._reply(self._call.respond, *chunks)
+        if self.on_loss:
+            self.lose(message=b"".join(chunks))
+        else:
+            self._call.respond(*chunks)
 
     def send(self, *chunks: bytes) -> None:
-        self._reply(self._call.send, *chunks)
+        if self.on_loss:
+            self.lose(message=b"".join(chunks))
+        else:
+            self._call.send(*chunks)
 
     def finish(self, code: int = codes.OK, details: str = "") -> None:
-        self._reply(self._call.finish, code, details)
+        if self.on_loss:
+            self.lose(code)
+        else:
+            self._call.finish(code, details)
 
     def fail(self, code: int, details: str) -> None:
         self.finish(code, details)
@@ -236,7 +244,7 @@ class Interceptor:
                 if exchange.is_active and exchange.detached is None and rule.is_open and rule.take():
                     entry.faults.append(rule.title)
                     with rule.applying():
-                        await rule.action(rule, exchange)
+                        await rule.action(rule, exchange, entry)
             # Looked up only now, because the stall may have begun while a rule held the request.
             if exchange.is_active and driver in self.stalls:
                 await self._wait_for_storage(entry, exchange, driver)
@@ -301,7 +309,7 @@ class _Stream:
         self._enqueue(partial(self._serve, entry, payload), entry)
 
     def _serve(self, entry: LoggedRequest, payload: bytes) -> None:
-        if not self._exchange.loses_response:
+        if not self._exchange.on_loss:
             entry.code = codes.OK
         elif self._is_watch:
             self._exchange.lose()

@@ -11,8 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Unpack
 
+from kvcluster import pb
 from kvcluster.cluster.in_process.clients import identify
 from kvcluster.cluster.in_process.interceptor import (
     Exchange,
@@ -24,8 +26,15 @@ from kvcluster.cluster.in_process.interceptor import (
     find_status_of,
 )
 from kvcluster.cluster.in_process.members import LocalMembers
-from kvcluster.cluster.in_process.request_log import RequestLog
-from kvcluster.cluster.in_process.request_matching import FaultMatch, KeyRange, RequestMatcher, WatchMatch
+from kvcluster.cluster.in_process.request_log import LoggedRequest, RequestLog
+from kvcluster.cluster.in_process.request_matching import (
+    FaultMatch,
+    KeyRange,
+    RequestMatcher,
+    WatchMatch,
+    is_read_only_txn,
+)
+from kvcluster.cluster.in_process.storage_stall import PROPOSED_READS, READS
 from kvcluster.cluster.roles import MemberRef
 from kvcluster.errors import EtcdError, RequestTimeoutError, StoppedError
 from kvcluster.server.queued_call import QueuedCall
@@ -85,7 +94,8 @@ class RequestFaults:
         """
         code, default_message = _find_status(status)
 
-        async def action(rule: StoreRule, exchange: Exchange) -> None:
+        async def action(rule: StoreRule, exchange: Exchange, entry: LoggedRequest) -> None:
+            rule.confirm()
             exchange.reject(code, message or default_message)
 
         return self._add(f"fail {codes.NAMES[code]}", action, requests)
@@ -94,8 +104,8 @@ class RequestFaults:
         """Delays matching requests before they are served, at most until the rule ends. See `Cluster.delay`."""
         check_delay(seconds)
 
-        async def action(rule: StoreRule, exchange: Exchange) -> None:
-            await rule.hold(self._clock, seconds)
+        async def action(rule: StoreRule, exchange: Exchange, entry: LoggedRequest) -> None:
+            await rule.delay(self._clock, seconds)
 
         return self._add(f"delay {seconds:g}", action, requests)
 
@@ -105,7 +115,8 @@ class RequestFaults:
         See `Cluster.hang`.
         """
 
-        async def action(rule: StoreRule, exchange: Exchange) -> None:
+        async def action(rule: StoreRule, exchange: Exchange, entry: LoggedRequest) -> None:
+            rule.confirm()
             await rule.hold(self._clock)
 
         return self._add("hang", action, requests)
@@ -113,22 +124,23 @@ class RequestFaults:
     def lose_response(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Serves matching requests, but tells the client only that the connection was lost. See `Cluster.lose_response`."""
 
-        async def action(rule: StoreRule, exchange: Exchange) -> None:
-            exchange.loses_response = True
+        async def action(rule: StoreRule, exchange: Exchange, entry: LoggedRequest) -> None:
+            exchange.on_loss.append(partial(_record_loss, rule, entry))
 
         return self._add("lose_response", action, requests)
 
     def apply_late(self, **requests: Unpack[FaultMatch]) -> FaultRule[RequestMatcher]:
         """Fails matching writes with "request timed out", and applies them when the rule ends. See `Cluster.apply_late`."""
 
-        async def action(rule: StoreRule, exchange: Exchange) -> None:
+        async def action(rule: StoreRule, exchange: Exchange, entry: LoggedRequest) -> None:
             timed_out = find_status_of(RequestTimeoutError())
-            if rule.hits > MAX_LATE_WRITES:
+            if rule.applied > MAX_LATE_WRITES:
                 exchange.reject(*timed_out)
                 return
             exchange.detach(*timed_out)
             assert exchange.detached is not None
             rule.late_effects.append(exchange.detached.responses.get)
+            rule.shortfall = "a write timed out, but it is applied only if you end the fault before the test ends"
             await rule.hold(self._clock)
 
         return self._add("apply_late", action, requests, only_writes=True)
@@ -239,6 +251,30 @@ class RequestFaults:
             self.reject_all()
             yield
             self.log.clear()
+
+
+def _record_loss(rule: StoreRule, entry: LoggedRequest, code: int, response: bytes) -> None:
+    """Counts a lost response as a hit, unless it is that of a write which was not applied. A retry of that is harmless."""
+    is_read = entry.method in (*READS, *PROPOSED_READS, "MemberList") or is_read_only_txn(entry)
+    if is_read:
+        rule.confirm()
+    elif code != codes.OK:
+        rule.discount(f"the {entry.method} was not applied, because it failed with {codes.NAMES[code]}")
+    elif entry.method == "Txn" and not _has_write(pb.TxnResponse.FromString(response)):
+        rule.discount("the Txn wrote nothing, because its comparisons chose a branch without a write")
+    else:
+        rule.confirm()
+
+
+def _has_write(txn: pb.TxnResponse) -> bool:
+    """Returns whether a transaction has carried out a put or a delete."""
+    for response in txn.responses:
+        if response.HasField("response_txn"):
+            if _has_write(response.response_txn):
+                return True
+        elif not response.HasField("response_range"):
+            return True
+    return False
 
 
 def _find_status(status: str | int | type[EtcdError]) -> tuple[int, str]:

@@ -113,6 +113,8 @@ class Logged(Protocol):
 class RequestMatcher:
     """A compiled `Match`. Raises ValueError for an unknown method, member or client."""
 
+    problem = ""
+
     def __init__(
         self,
         members: LocalMembers,

@@ -316,7 +316,7 @@ class Cluster:
                 more group.
 
         Raises:
-            ValueError: A member is in two groups.
+            ValueError: A member is in two groups, or no link would be cut, as in a cluster with one member.
         """
         self._caller.call(self.aio.partition, *groups)
 
@@ -334,7 +334,7 @@ class Cluster:
             delay_s: The added latency in seconds. 0 removes it.
 
         Raises:
-            ValueError: The delay is negative.
+            ValueError: The delay is negative, or the cluster has one member.
         """
         self._caller.call(self.aio.delay_member, member, delay_s)
 
@@ -347,7 +347,7 @@ class Cluster:
             share: The fraction to drop, from 0 to 1. 0 stops the loss.
 
         Raises:
-            ValueError: The fraction is out of range.
+            ValueError: The fraction is out of range, or the cluster has one member.
         """
         self._caller.call(self.aio.drop, member, share)
 
@@ -453,7 +453,7 @@ class Cluster:
         Use it to test a client against a slow server. `delay_member` slows down the messages between members instead.
 
         Args:
-            seconds: The delay, in seconds of the cluster's clock.
+            seconds: The delay, in seconds of the cluster's clock. A delay that the clock skips is no hit.
             **requests: The `FaultMatch` fields, which select the requests.
 
         Returns:
@@ -488,7 +488,7 @@ class Cluster:
         """Serves matching requests, but tells the client only that the connection was lost.
 
         Use it to test that retries are idempotent: a write takes effect, but the client does not learn that. A gRPC call
-        fails with Unavailable, and the gateway closes the connection.
+        fails with Unavailable, and the gateway closes the connection. A write that was not applied is no hit.
 
         Args:
             **requests: The `FaultMatch` fields, which select the requests.
@@ -509,7 +509,7 @@ class Cluster:
         Use it to test that a client does not take a timeout for a failure. The error comes at once. The end of the rule
         waits until the writes are applied; with `times` or `nth`, too, it ends only when you end it. A write is lost if
         its member stops before that. It is served like a new request, so it is also lost if its token has expired by
-        then, or if its member cannot reach a leader.
+        then, or if its member cannot reach a leader. A rule that the test never ends has had no effect.
 
         Args:
             **requests: The `FaultMatch` fields, which select among Put, DeleteRange, Txn, Compact, LeaseGrant and

@@ -147,7 +147,7 @@ class AsyncFault(AsyncRuleHandle):
 
     @property
     def hits(self) -> int:
-        """The number of requests that the fault has affected. For delayed watches, it counts events."""
+        """The number of requests that the fault has affected (docs/faults.md). For delayed watches, it counts events."""
         return self._first.current.hits
 
     @in_cluster_loop
@@ -173,7 +173,7 @@ class Fault(RuleHandle):
 
     @property
     def hits(self) -> int:
-        """The number of requests that the fault has affected. For delayed watches, it counts events."""
+        """The number of requests that the fault has affected (docs/faults.md). For delayed watches, it counts events."""
         return self._rule.hits
 
     @checked

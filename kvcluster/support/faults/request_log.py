@@ -67,6 +67,8 @@ class Matcher(Protocol[Matched]):
     """A selection of requests. `description` repeats the arguments that made it."""
 
     description: str
+    problem: str
+    """Why the selection is invalid so far, such as a resource whose CRD is missing; "" if it is valid."""
 
     def covers_entry(self, entry: Matched, /) -> bool: ...
 

@@ -22,11 +22,17 @@ from typing import Any, Generic, Self, TypedDict, TypeVar
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.request_log import LogEntry, Matcher, RequestBuffer
 from kvcluster.support.timing.timers import TimerClock
+from kvcluster.support.timing.virtual_clock import SkipMeter
 
 MAX_NEAREST = 3
 """The number of different requests that the error of an unused fault shows. More would hide the nearest."""
 LATE_EFFECTS_S = 10.0
 """How long the end of a rule waits for its late effects: longer than etcd's request timeout. A paused member has them later."""
+SKIPPED = (
+    "the clock skipped the delay, so no client waited. "
+    'Use time="real", or time="manual" with a delay above one second and `advance`'
+)
+"""The reason why a delay was no hit."""
 
 Selection = TypeVar("Selection", bound=Matcher[Any], covariant=True)
 Action = TypeVar("Action")
@@ -47,7 +53,7 @@ class FaultFrequency(FaultOptions, total=False):
     times: int
     """Applies the fault to this many requests, and then ends the rule."""
     probability: float
-    """Applies the fault to each matching request with this probability, above 0 and up to 1. It implies `optional`."""
+    """Applies the fault to each matching request with this probability, above 0 and up to 1. A request must match."""
 
 
 class FaultRules:
@@ -100,7 +106,8 @@ class FaultRule(Generic[Selection]):
         miss: What it means that the rule has no hit.
 
     Attributes:
-        hits: The number of requests that the rule has applied to; for delayed watches, the number of events.
+        applied: The number of requests that the rule has applied to; for delayed watches, the number of events.
+        shortfall: Why the rule has had no effect although it was applied.
         is_over: Whether the rule has ended.
         current: The rule that stands for this one in a cluster that was reset since; otherwise this one.
         late_effects: Each waits for something that the end of the rule causes and no client waits for, such as a write.
@@ -116,7 +123,8 @@ class FaultRule(Generic[Selection]):
         optional: bool = False,
         miss: str = "matched no request",
     ) -> None:
-        self.hits = 0
+        self.applied = 0
+        self.shortfall = ""
         self.is_over = False
         self.current = self
         self.late_effects: list[Callable[[], Awaitable[object]]] = []
@@ -126,37 +134,80 @@ class FaultRule(Generic[Selection]):
         self._on_end = on_end
         self._miss = miss
         self._trigger: FaultRule[Any] | None = None
-        self._was_hit = asyncio.Event()
+        self._was_applied = asyncio.Event()
+        self._discounted = 0
+        self._is_optional = optional
+        self._was_expected = False  # whether the ledger waited for the hit that was confirmed first
         rules.active[self] = None
-        if not optional:
+        if not optional or matcher.problem:
             rules.ledger.expect_hit(self)
+
+    @property
+    def hits(self) -> int:
+        """The number of requests or events that the rule has applied to, without those that turned out to be unaffected."""
+        return self.applied - self._discounted
 
     def start_with(self, trigger: FaultRule[Any]) -> None:
         """Adopts the rule for the request that starts this fault. They end together, and are checked as one."""
         self._trigger = trigger
-        if trigger not in self._rules.ledger.unchecked:
-            self.waive()
+        self._is_optional = self._is_optional or trigger._is_optional
         trigger.waive()
+        if trigger.matcher.problem:
+            self._rules.ledger.expect_hit(self)
+        self.check_selection()
+
+    def check_selection(self) -> None:
+        """Call it when a matcher has lost its `problem`. Until then, even an optional rule fails when it ends."""
+        if self._is_optional and not self._find_problem():
+            self.waive()
+
+    def _find_problem(self) -> str:
+        if self._trigger is not None and self._trigger.matcher.problem:
+            return self._trigger.matcher.problem
+        return self.matcher.problem
+
+    # Most faults affect a request at once, and call `hit`. The others call `apply`, and `confirm` or `discount` when
+    # they know the outcome. A delay confirms at once, because its client is waiting, and may be discounted later.
 
     def hit(self, count: int = 1) -> None:
-        self.hits += count
+        """Counts requests or events that the fault has affected."""
+        self.apply(count)
         if count:
-            self.waive()
-        self._was_hit.set()  # wakes the current waiters
-        self._was_hit.clear()
+            self.confirm()
+
+    def apply(self, count: int = 1) -> None:
+        """Counts requests or events to which the fault is applied, and wakes the callers of `wait`."""
+        self.applied += count
+        self._was_applied.set()  # wakes the current waiters
+        self._was_applied.clear()
+
+    def confirm(self) -> None:
+        """Notes that the fault has had its effect."""
+        if self in self._rules.ledger.unchecked:
+            self._was_expected = not self._is_optional
+            self._rules.ledger.settle(self)
+
+    def discount(self, reason: str, count: int = 1) -> None:
+        """Takes back requests or events that were not affected after all. Without another hit, the rule needs one again."""
+        self._discounted += count
+        self.shortfall = reason
+        if self._was_expected and not self.hits:
+            self._rules.ledger.expect_hit(self)
 
     def waive(self) -> None:
         """Makes the rule optional."""
+        self._is_optional = True
+        self._was_expected = False
         self._rules.ledger.settle(self)
 
     async def wait(self, hits: int = 1, timeout_s: float = 10.0) -> None:
         """Waits until the rule has been applied, for example until a request hangs. See `Fault.wait`."""
         try:
             async with asyncio.timeout(timeout_s):
-                while self.hits < hits:
-                    await self._was_hit.wait()
+                while self.applied < hits:
+                    await self._was_applied.wait()
         except TimeoutError:
-            reason = "" if self.hits else f": {self.explain()}"
+            reason = "" if self.applied else f": {self.explain()}"
             raise TimeoutError(f"{self} did not reach {hits} hits within {timeout_s:g} s{reason}") from None
 
     def end(self) -> None:
@@ -187,8 +238,13 @@ class FaultRule(Generic[Selection]):
 
     def explain(self) -> str:
         """Says that the rule has no hit, and shows the requests that came nearest."""
-        if self._trigger is not None and not self._trigger.hits:
+        if self._trigger is not None and not self._trigger.applied:
             return self._trigger.explain()
+        fault = f"the fault {self.title}({self.matcher.description})"
+        if self.matcher.problem:
+            return f"{fault} is invalid, even if it is optional: {self.matcher.problem}"
+        if self.applied:
+            return f"{fault} had no effect: {self.shortfall or 'its request was not completed'}."
         lines = Counter(
             (entry.summary, ", and ".join(differences) or self._explain_match(entry))
             for entry, differences in self._rules.log.rank(self.matcher)
@@ -201,7 +257,7 @@ class FaultRule(Generic[Selection]):
         requests = f"The nearest requests:{''.join(nearest)}" if nearest else no_requests
         if gap := self._rules.log.describe_gap():
             requests += f"\n  {gap}"
-        return f"the fault {self.title}({self.matcher.description}) {self._miss}. {requests}"
+        return f"{fault} {self._miss}. {requests}"
 
     def _explain_match(self, entry: LogEntry) -> str:
         """Says why a request that matches was no hit."""
@@ -251,11 +307,11 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
             raise ValueError("nth selects a single request: omit times")
         if probability is not None and not 0 < probability <= 1:
             raise ValueError(f"probability {probability!r}: it must be above 0 and at most 1")
-        super().__init__(rules, title, matcher, on_end, optional=optional or probability is not None)
+        super().__init__(rules, title, matcher, on_end, optional=optional)
         self.action = action
         self._nth = nth
         self._limit = 1 if nth is not None else times
-        self._probability = probability or 1.0
+        self._probability = probability
         self._matched = 0
         self._in_flight = 0
         self._held: dict[asyncio.Future[None], None] = {}
@@ -265,16 +321,21 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
     @property
     def is_open(self) -> bool:
         """Whether the rule can take further requests."""
-        return not self.is_over and (self._limit is None or self.hits < self._limit)
+        return not self.is_over and (self._limit is None or self.applied < self._limit)
 
     def take(self) -> bool:
-        """Counts a request that matches. Returns whether the fault applies to it; if so, run `action` in `applying`."""
+        """Counts a request that matches. Returns whether the fault applies to it.
+
+        If so, run `action` in `applying`. The action calls `confirm` when it has had its effect.
+        """
         self._matched += 1
         if self._nth is not None and self._matched != self._nth:
             return False
-        if self._probability < 1 and self._rules.random.random() >= self._probability:
-            return False
-        self.hit()
+        if self._probability is not None:
+            self.waive()  # a match is enough, because chance may spare every request
+            if self._probability < 1 and self._rules.random.random() >= self._probability:
+                return False
+        self.apply()
         return True
 
     @contextmanager
@@ -287,6 +348,18 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
             self._in_flight -= 1
             if not self.is_open and not self._in_flight:
                 self.stop()
+
+    async def delay(self, clock: TimerClock, seconds: float, *, is_on_clock: bool = False) -> None:
+        """Delays a request, at most until the rule ends. That is a hit, unless the clock skips the delay.
+
+        `is_on_clock` says that the client lives in the clock's time, as a controller of the cluster does. Such a client
+        also notices a delay that is skipped.
+        """
+        self.confirm()
+        meter = SkipMeter(clock, seconds)
+        await self.hold(clock, seconds)
+        if meter.is_skipped and not is_on_clock:
+            self.discount(SKIPPED)
 
     async def hold(self, clock: TimerClock, seconds: float | None = None) -> None:
         """Waits until the rule ends, but at most `seconds`."""
@@ -307,7 +380,9 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
             self._end_number = self._rules.log.next_number
         super().stop()
         for released in self._held:
-            _release(released)
+            if not released.done():
+                self.confirm()  # the request was held until the end, and is served late
+                _release(released)
 
     def reject(self, error: Callable[[], Exception]) -> None:
         """Ends the rule. In the waiting requests, `hold` raises an error."""

@@ -219,6 +219,8 @@ class VirtualClock(_Timers):
 
         Meanwhile, "auto" mode skips only short waits. Otherwise a deadline would pass before the client could act.
         """
+        self.auto_skipped_s = 0.0
+        """The seconds that the clock has skipped by itself, and not in an `advance`."""
         self._loop: _Loop | None = None
         self._follows_real_time = mode != "manual"
         self._max_skip_s = {"real": 0.0, "manual": SHORT_S, "auto": float("inf")}[mode]
@@ -432,6 +434,7 @@ class VirtualClock(_Timers):
             if work_s <= now_s + SHORT_S or self._quiet_io_count == self.loop.io_count:
                 due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
                 assert due_s is not None
+                self.auto_skipped_s += max(due_s - now_s, 0.0)
                 self._skip_ahead(due_s - now_s)  # routine timers on the way run at their own times
                 return True
             if self._quiet_check is None:
@@ -483,6 +486,25 @@ def find_clock(time: Time) -> VirtualClock | None:
             f"time {time!r} needs an event loop of its own: use LocalCluster or Cluster, and await its `aio`"
         )
     return None
+
+
+class SkipMeter:
+    """Tells whether a clock has skipped a delay that begins now, so that a client in real time has not noticed the delay."""
+
+    __slots__ = ("_clock", "_delay_s", "_skipped_before_s")
+
+    def __init__(self, clock: Clock, delay_s: float) -> None:
+        self._clock = clock
+        self._delay_s = delay_s
+        self._skipped_before_s = self._read_skipped_s()
+
+    def _read_skipped_s(self) -> float:
+        return self._clock.auto_skipped_s if isinstance(self._clock, VirtualClock) else 0.0
+
+    @property
+    def is_skipped(self) -> bool:
+        """Whether the clock has skipped most of the delay by itself. Real time and `advance` do not count."""
+        return self._read_skipped_s() - self._skipped_before_s > self._delay_s / 2
 
 
 def find_period_clocks(clock: Clock) -> tuple[TimerClock, ...]:

@@ -77,6 +77,28 @@ def test_the_error_for_an_invalid_manifest_names_the_reason(kube: LocalCluster, 
         kube.apply(manifest)  # type: ignore[arg-type]
 
 
+@pytest.mark.parametrize("command", ["apply", "create", "install"])
+def test_a_namespace_that_would_be_ignored_is_rejected(kube: LocalCluster, command: str):
+    settings = {**CONFIG, "metadata": {"name": "a", "namespace": "default"}}
+    custom = CRONTABS.replace("{name: nightly}", "{name: nightly, namespace: default}")
+    for manifests in (settings, custom):
+        with pytest.raises(ValueError, match='object "default" does not match the namespace "kube-public"'):
+            getattr(kube, command)(manifests, namespace="kube-public")
+    assert kube.get("configmap/a") is None and kube.list("customresourcedefinitions") == []
+
+
+def test_a_namespace_may_be_repeated_and_does_not_concern_cluster_scoped_objects(kube: LocalCluster):
+    settings = {**CONFIG, "metadata": {"name": "a", "namespace": "kube-public"}}
+    shop = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop", "namespace": "other"}}
+    assert len(kube.apply([settings, shop], namespace="kube-public")) == 2
+
+
+def test_an_installation_may_have_objects_in_other_namespaces(kube: LocalCluster):
+    elsewhere = {**CONFIG, "metadata": {"name": "a", "namespace": "kube-system"}}
+    installed = kube.install([CONFIG, elsewhere], namespace="shop")
+    assert [obj["metadata"]["namespace"] for obj in installed] == ["shop", "kube-system"]
+
+
 def test_waiting_ends_with_a_condition_a_phase_or_a_function(kube: LocalCluster):
     pod = {"containers": [{"name": "web", "image": "nginx"}]}
     kube.apply({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web"}, "spec": pod})

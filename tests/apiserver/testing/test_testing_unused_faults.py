@@ -58,7 +58,7 @@ def test_the_message_shows_the_nearest_requests(kube: LocalCluster):
 @pytest.mark.parametrize(
     ("match", "reason"),
     [
-        ({"resource": "configmaps/status"}, "you asked for the subresource status; the client sent none"),
+        ({"subresource": "status"}, "you asked for the subresource status; the client sent none"),
         ({"resource": "secrets"}, "you asked for the resource secrets; the client sent configmaps"),
         ({"namespace": "shop"}, "you asked for the namespace shop; the client sent default"),
         ({"name": "web-*"}, "you asked for the name web-*; the client sent settings"),
@@ -112,7 +112,7 @@ def test_every_kind_of_fault_is_checked_unless_it_is_optional(kube: LocalCluster
             pass
         with inject(kube, optional=True):
             pass
-    with kube.fail(probability=0.5), kube.hold_events(after={"probability": 0.5}):
+    with pytest.raises(UnusedFaultError, match="matched no request"), kube.hold_events(after={"probability": 0.5}):
         pass
     kube.end_faults()  # each has been reported once
 

@@ -63,6 +63,34 @@ def test_a_predicate_whose_result_is_always_true_is_rejected(kube: LocalCluster,
         kube.wait("namespaces", predicate, label_selector="")
 
 
+@pytest.mark.parametrize(
+    "match",
+    [
+        {"resource": "pods/logs"},
+        {"resource": "pods", "subresource": "evictions"},
+        {"resource": "widgets.example.com"},
+        {"resource": "nodes", "namespace": "default"},
+    ],
+)
+def test_a_query_that_no_request_can_match_is_rejected(kube: LocalCluster, match: dict[str, Any]):
+    with pytest.raises(ValueError):
+        kube.requests.count(**match)
+
+
+@pytest.mark.parametrize(
+    "match",
+    [
+        {"resource": "pods/*"},
+        {"resource": "po/ev*"},
+        {"resource": "widgets*/status"},
+        {"resource": "namespaces", "namespace": "default"},
+        {"resource": "nodes", "namespace": "*"},
+    ],
+)
+def test_ordinary_queries_are_accepted(kube: LocalCluster, match: dict[str, Any]):
+    assert kube.requests.count(**match) == 0
+
+
 def test_every_pod_rule_needs_a_pod_unless_it_is_optional(kube: LocalCluster):
     assert {*RULES, "write_log"} == {name for name in dir(kube.pods()) if not name.startswith("_")}
     kube.create(pod("web"))

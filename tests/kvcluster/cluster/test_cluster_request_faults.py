@@ -121,7 +121,8 @@ async def test_a_request_that_hangs_is_served_only_if_its_client_still_waits(etc
 
 
 async def test_faults_apply_in_the_order_of_their_age(etcd: Cluster, client: RemoteClient):
-    with etcd.delay(0.5, method="Put"), etcd.fail(method="Put"), pytest.raises(UnavailableError):
+    skipped_delay = etcd.delay(0.5, method="Put", optional=True)
+    with skipped_delay, etcd.fail(method="Put"), pytest.raises(UnavailableError):
         await client.put(b"a", b"1")
     assert etcd.requests.filter(method="Put")[0].faults == ["delay 0.5", "fail Unavailable"]
 
@@ -387,7 +388,7 @@ async def test_a_late_write_keeps_its_user(etcd: Cluster, client: RemoteClient):
 
 @pytest.mark.parametrize("interrupt", [Cluster.reset, lambda etcd: etcd.restart_member(0)], ids=["reset", "restart"])
 async def test_a_late_write_is_lost_with_its_member(etcd: Cluster, client: RemoteClient, interrupt: Any):
-    with etcd.apply_late():
+    with etcd.apply_late(optional=True):
         with pytest.raises(errors.RequestTimeoutError):
             await client.put(b"a", b"1")
         await asyncio.to_thread(interrupt, etcd)

@@ -9,16 +9,17 @@ Upstream: pkg/kubelet/kuberuntime/kuberuntime_container.go.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Literal, NamedTuple
 
 from apiserver.client import Object
 from apiserver.nodes.pods.probing import PROBE_KINDS, ProbeState
 from apiserver.nodes.reports.restarts import RESTARTING_ALL, RESTARTING_ALL_CODE, RESTARTING_ALL_MESSAGE, BackOff
 from apiserver.nodes.runtime import Container
-from apiserver.objects.meta import parse_time
 from apiserver.objects.placement.restarts import RESTART_ALL, find_rule, should_restart
 
+ReadTime = Callable[[str], float]
+"""Converts a timestamp in a pod's status to the time that the state machine gets as `now_s`."""
 Role = Literal["init", "sidecar", "main", "ephemeral"]
 IMAGE = "nodes.kvcluster/image"
 """The runtime container annotation that holds the image name from the pod's spec."""
@@ -98,7 +99,7 @@ class ContainerTracker:
         "waiting",
     )  # fmt: skip
 
-    def __init__(self, spec: Object, role: Role, pod_policy: str, status: Object | None) -> None:
+    def __init__(self, spec: Object, role: Role, pod_policy: str, status: Object | None, read_time: ReadTime) -> None:
         self.spec = spec
         self.name: str = spec["name"]
         self.role = role
@@ -118,8 +119,8 @@ class ContainerTracker:
         self._discarded_attempt = -1  # The last attempt before all containers were restarted.
         self.resources: Object = self._adopted.get("resources") or spec.get("resources") or {}
         self.resize_s: float | None = 0.0
-        self.current = _container_of(self._adopted.get("state"), self._adopted)
-        self.previous = _container_of(self._adopted.get("lastState"), self._adopted)
+        self.current = _container_of(self._adopted.get("state"), self._adopted, read_time)
+        self.previous = _container_of(self._adopted.get("lastState"), self._adopted, read_time)
         if self.current is None and self.previous is not None:  # It was waiting for a restart.
             self.current, self.previous = self.previous._replace(attempt=self._adopted["restartCount"]), None
 
@@ -304,13 +305,13 @@ def _id_of(status: Object) -> str:
     return str(status.get("containerID") or "").partition("://")[2]
 
 
-def _container_of(state: Object | None, status: Object) -> Container | None:
+def _container_of(state: Object | None, status: Object, read_time: ReadTime) -> Container | None:
     """Returns the container that `state` in a container status describes, or None if it has not run."""
     running, terminated = (state or {}).get("running"), (state or {}).get("terminated")
     attempt = status.get("restartCount") or 0
     if running:
         return Container(
-            _id_of(status), "", status["name"], attempt, "running", started_s=parse_time(running["startedAt"])
+            _id_of(status), "", status["name"], attempt, "running", started_s=read_time(running["startedAt"])
         )
     if not terminated:
         return None
@@ -320,8 +321,8 @@ def _container_of(state: Object | None, status: Object) -> Container | None:
         status["name"],
         attempt,
         "exited",
-        started_s=parse_time(terminated["startedAt"]) if terminated.get("startedAt") else 0.0,
-        finished_s=parse_time(terminated["finishedAt"]) if terminated.get("finishedAt") else 0.0,
+        started_s=read_time(terminated["startedAt"]) if terminated.get("startedAt") else 0.0,
+        finished_s=read_time(terminated["finishedAt"]) if terminated.get("finishedAt") else 0.0,
         exit_code=terminated.get("exitCode") or 0,
         reason=terminated.get("reason") or "",
         message=terminated.get("message") or "",

@@ -5,7 +5,7 @@ Upstream: pkg/kubelet/kubelet_pods.go.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from apiserver.client import Object
@@ -32,6 +32,9 @@ _NOT_FOUND = {
     "finishedAt": None,
 }
 
+WriteTime = Callable[[float], str]
+"""Converts a time of the state machine to a timestamp."""
+
 
 class HostInfo(NamedTuple):
     """The properties of the node that appear in a pod's status. `runtime` is the name of the container runtime."""
@@ -40,15 +43,15 @@ class HostInfo(NamedTuple):
     runtime: str
 
 
-def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Object:
+def build_status(machine: PodStateMachine, host: HostInfo, now_s: float, write_time: WriteTime = format_time) -> Object:
     """Builds the pod's status, without the fields that other clients write."""
     pod = machine.pod
     phase = phase_of(machine)
-    now = format_time(now_s)
+    now = write_time(now_s)
     status: Object = {
         "phase": phase,
         "observedGeneration": pod["metadata"].get("generation", 1),
-        "startTime": format_time(machine.started_s),
+        "startTime": write_time(machine.started_s),
     }
     if machine.reason:
         status |= {"reason": machine.reason, "message": machine.message}
@@ -88,7 +91,7 @@ def build_status(machine: PodStateMachine, host: HostInfo, now_s: float) -> Obje
         if "init" not in roles:  # A kubelet keeps the order of the spec only for init containers.
             trackers.sort(key=lambda tracker: tracker.name)
         if trackers:
-            status[field] = [_container_status(machine, tracker, host.runtime) for tracker in trackers]
+            status[field] = [_container_status(machine, tracker, host.runtime, write_time) for tracker in trackers]
     if is_enabled("InPlacePodLevelResourcesVerticalScaling"):
         status |= total_resources(machine.size.allocated_pod["spec"])
     preserve_timestamps(status, pod.get("status") or {})
@@ -140,11 +143,13 @@ def _unready_names(machine: PodStateMachine, *roles: str) -> Sequence[str]:
     ]
 
 
-def _container_status(machine: PodStateMachine, tracker: ContainerTracker, runtime: str) -> Object:
+def _container_status(
+    machine: PodStateMachine, tracker: ContainerTracker, runtime: str, write_time: WriteTime
+) -> Object:
     current = tracker.current
     image = tracker.spec.get("image", "")
     wanted = machine.size.allocated_resources(tracker)
-    state, last = _states(machine, tracker, runtime)
+    state, last = _states(machine, tracker, runtime, write_time)
     resources = tracker.resources if tracker.is_running else wanted
     status: Object = {
         "name": tracker.name,
@@ -171,17 +176,19 @@ def _mount(mount: Object) -> Object:
     return {**shown, "readOnly": True, "recursiveReadOnly": "Disabled"} if mount.get("readOnly") else shown
 
 
-def _states(machine: PodStateMachine, tracker: ContainerTracker, runtime: str) -> tuple[Object, Object]:
+def _states(
+    machine: PodStateMachine, tracker: ContainerTracker, runtime: str, write_time: WriteTime
+) -> tuple[Object, Object]:
     """Returns the container's `state` and `lastState`."""
     current, before = tracker.current, tracker.previous
-    last = {"terminated": _terminated(machine, before, runtime)} if before is not None else {}
+    last = {"terminated": _terminated(machine, before, runtime, write_time)} if before is not None else {}
     if current is not None and current.state == "exited":
-        exited = {"terminated": _terminated(machine, current, runtime)}
+        exited = {"terminated": _terminated(machine, current, runtime, write_time)}
         if tracker.waiting is None or machine.is_terminating:
             return exited, last
         last = exited
     elif tracker.is_running and not tracker.post_start and current is not None:
-        return {"running": {"startedAt": format_time(current.started_s)}}, last
+        return {"running": {"startedAt": write_time(current.started_s)}}, last
     if machine.is_over and tracker.role == "main" and not machine.of_role("init", "sidecar"):
         return {"terminated": dict(_NOT_FOUND)}, last
     if tracker.waiting is not None:
@@ -191,12 +198,12 @@ def _states(machine: PodStateMachine, tracker: ContainerTracker, runtime: str) -
     return {"waiting": {"reason": "PodInitializing" if is_initializing else "ContainerCreating"}}, last
 
 
-def _terminated(machine: PodStateMachine, exited: Container, runtime: str) -> Object:
+def _terminated(machine: PodStateMachine, exited: Container, runtime: str, write_time: WriteTime) -> Object:
     state: Object = {
         "exitCode": exited.exit_code,
         "reason": exited.reason or ("Error" if exited.exit_code else "Completed"),
-        "startedAt": format_time(exited.started_s) if exited.started_s else None,
-        "finishedAt": format_time(exited.finished_s) if exited.finished_s else None,
+        "startedAt": write_time(exited.started_s) if exited.started_s else None,
+        "finishedAt": write_time(exited.finished_s) if exited.finished_s else None,
     }
     if exited.message:
         state["message"] = limit_to_share(exited.message, len(machine.trackers))

@@ -22,7 +22,7 @@ from collections.abc import Iterator, Sequence
 
 from apiserver.client import Object, is_finished
 from apiserver.nodes.pods.actions import RETRY_S, ActionFailure, PodAction, PodEvent, StepContext, Verb
-from apiserver.nodes.pods.container_tracker import ContainerTracker, Role, WaitingState
+from apiserver.nodes.pods.container_tracker import ContainerTracker, ReadTime, Role, WaitingState
 from apiserver.nodes.pods.pod_size import PodSize, with_pod_resources
 from apiserver.nodes.pods.running_containers import RunningContainers
 from apiserver.nodes.reports.pod_conditions import format_delay, format_pod
@@ -69,15 +69,16 @@ class PodStateMachine:
         size: The resources of its containers, and the state of a resize.
     """
 
-    def __init__(self, pod: Object, now_s: float) -> None:
+    def __init__(self, pod: Object, now_s: float, read_time: ReadTime = parse_time) -> None:
         self.pod = pod
+        self._read_time = read_time
         self.trackers: dict[str, ContainerTracker] = {}
         self.sandboxes: Sequence[Sandbox] = ()
         self._context = StepContext(now_s)
         status = pod.get("status") or {}
         self.reason: str = status.get("reason") or ""
         self.message: str = status.get("message") or ""
-        self.started_s = parse_time(status["startTime"]) if status.get("startTime") else now_s
+        self.started_s = read_time(status["startTime"]) if status.get("startTime") else now_s
         self.eviction_message = ""
         self.is_over = self.has_final_status = is_finished(pod) and not is_finished_early(pod)
         self.is_rejected = False
@@ -444,7 +445,9 @@ class PodStateMachine:
                 else:
                     is_sidecar = role == "init" and container.get("restartPolicy") == "Always"
                     own_role: Role = "sidecar" if is_sidecar else role
-                    self.trackers[name] = ContainerTracker(container, own_role, policy, known.get(name))
+                    self.trackers[name] = ContainerTracker(
+                        container, own_role, policy, known.get(name), self._read_time
+                    )
 
     def _yield_if_due(self, action: PodAction) -> Iterator[PodAction]:
         """Yields a pod-level action, unless it is in progress or in backoff."""

@@ -20,7 +20,7 @@ from functools import partial
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
-from apiserver.client import Informer, InformerFactory, Object, ServerUnreachableError, TimerClock, key_of
+from apiserver.client import Informer, InformerFactory, Object, ServerUnreachableError, key_of
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from apiserver.nodes.pods import DownwardApiSource, Sources
 from apiserver.nodes.runtime import RuntimeFailure
@@ -40,6 +40,7 @@ from apiserver.objects.meta import parse_time
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Tasks
 from kvcluster.support.timing import unpatched
+from kvcluster.support.timing.steady_time import SteadyTime
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -71,7 +72,7 @@ class _Run:
     Attributes:
         downward: The pod with its addresses.
         container: The container's spec.
-        started_s: Its start in seconds since the epoch; None while its Inputs are loaded.
+        started_s: Its start in steady time; None while its Inputs are loaded.
         services: The Service for each host of `inputs`.
         volumes: The last result of `read_volumes`, or None if no command names a mount.
         has_stale_files: Whether a source of these volumes has changed since then.
@@ -98,20 +99,20 @@ class ContainerInputs:
         pods: The pods of the fleet.
         sources: Reads and watches ConfigMaps and Secrets.
         references: Resolves the variables of a container.
-        clock: The cluster's clock.
+        steady: The time of the simulation.
         find_allocatable: Returns the allocatable resources of a node, given its name.
         on_change: Called with a pod when the Inputs of one of its running containers have changed.
     """
 
     def __init__(
         self, informers: InformerFactory, pods: Informer, sources: Sources, references: PodReferenceChecker,
-        clock: TimerClock, find_allocatable: Callable[[str], Object], on_change: Callable[[Object], object],
+        steady: SteadyTime, find_allocatable: Callable[[str], Object], on_change: Callable[[Object], object],
         on_failure: Callable[[Exception], None],
     ) -> None:  # fmt: skip
         self._pods = pods
         self._sources = sources
         self._references = references
-        self._clock = clock
+        self._steady = steady
         self._find_allocatable = find_allocatable
         self._on_change = on_change
         self._hosts = ServiceHosts(informers, self._mark_stale)
@@ -180,7 +181,7 @@ class ContainerInputs:
         if self._find_pod(run) is None:
             self._unwatch(run)
             return
-        run.started_s = self._clock.now_s() if started_s is None else started_s
+        run.started_s = self._steady.now_s() if started_s is None else started_s
         self._runs.setdefault(pod["metadata"]["uid"], {})[name] = run
         if run.has_stale_files:
             self._mark_stale(run)
@@ -298,11 +299,11 @@ class ContainerInputs:
                 latest: shell.Files | None = await self._read_files(run)
             except (StatusError, ServerUnreachableError):
                 latest = None
-            files = _append(files, self._clock.now_s() - run.started_s, latest)
+            files = _append(files, self._steady.now_s() - run.started_s, latest)
         pod = self._find_pod(run)
         if pod is None or (run.volumes is None and not run.services):
             return
-        after_s = self._clock.now_s() - run.started_s
+        after_s = self._steady.now_s() - run.started_s
         hosts = tuple(
             (host, _append(history, after_s, self._hosts.find(run.services[host]))) for host, history in before.hosts
         )
@@ -340,11 +341,11 @@ class ContainerInputs:
         for container in containers:
             name = container["name"]
             with suppress(RuntimeFailure, StatusError, ServerUnreachableError, KeyError):  # The Inputs stay unknown.
-                started_s = parse_time(starts[name]["startedAt"])
+                started_s = self._steady.from_wall_s(parse_time(starts[name]["startedAt"]))
                 await self.load(downward, container, lambda: None, started_s)
                 # The container has not failed. If it would have with today's values, it has seen other ones.
                 end = predict_pod(pod, self.find(pod))[name][COMMAND].end
-                if end.exit_code and started_s + end.after_s + STATUS_PRECISION_S < self._clock.now_s():
+                if end.exit_code and started_s + end.after_s + STATUS_PRECISION_S < self._steady.now_s():
                     self._unwatch(self._runs[uid].pop(name))
         self._adopting.discard(uid)
         latest = self._pods.store.find(key_of(pod))
@@ -368,7 +369,7 @@ class ContainerInputs:
             earlier = (run.volumes if run is not None else None) or {}
             volumes = await read_volumes(downward, container, self._sources.find, earlier)
             inputs = inputs._replace(files=((0.0, place_files(pod, container, volumes)), (EXEC_KNOWN_S, None)))
-        environment = environment_of(pod, container, self._clock.now_s(), inputs, command)
+        environment = environment_of(pod, container, self._steady.to_wall_s(self._steady.now_s()), inputs, command)
         texts = [*command, *(text for _, text in (shell.value_at(inputs.files, 0.0) or shell.Files()).texts)]
         if not has_stdin and not any(map(_NETWORK_CLIENT.search, texts)):
             return environment

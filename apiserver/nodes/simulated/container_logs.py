@@ -34,6 +34,7 @@ from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
 from apiserver.objects.meta import parse_time
 from kvcluster.support.gaps import Gap
 from kvcluster.support.process.tasks import cancel_tasks
+from kvcluster.support.timing.steady_time import SteadyTime
 
 MAX_ASSUMPTIONS = 5
 """The assumptions in that line, which a person should still read. Further ones are counted."""
@@ -90,6 +91,7 @@ class ContainerLogs:
     def __init__(
         self,
         clock: TimerClock,
+        steady: SteadyTime,
         find_behaviors: Callable[[Object], Mapping[str, Behavior]],
         find_inputs: Callable[[Object], Mapping[str, Inputs]] = lambda pod: {},
         max_lines: int = MAX_LINES,
@@ -99,6 +101,7 @@ class ContainerLogs:
         self._record_failure = record_failure
         self._find_inputs = find_inputs
         self._clock = clock
+        self._steady = steady
         self._find_behaviors = find_behaviors
         self._containers: OrderedDict[tuple[str, str], _Container] = OrderedDict()  # by pod UID and name
         self._restored: dict[RunId, SavedLines] = {}  # for the logs that have not been built yet
@@ -159,7 +162,7 @@ class ContainerLogs:
         run_id = _choose_run(pod, container, previous=previous)
         run = None if run_id is None else self._find_run(pod, container, run_id)
         if run is None:  # The status has no start time, as for a container that the runtime has lost.
-            empty = RunLog()
+            empty = RunLog(self._steady)
             empty.finish(self._clock.now_s())
             return empty, None
         callback = find_callback()
@@ -246,7 +249,7 @@ class ContainerLogs:
             previous_line_s = run.log.latest_s
 
     def _build_run(self, pod: Object, name: str, run_id: RunId, state: Object, *, after_s: float) -> _Run:
-        run = _Run(RunLog(after_s, self._max_lines))
+        run = _Run(RunLog(self._steady, after_s, self._max_lines))
         run.log.plan(self._lines_of_run(pod, name, state))
         self._copy_annotations(run, pod, name, parse_time(state["startedAt"]))
         if run_id in self._restored:
@@ -266,12 +269,13 @@ class ContainerLogs:
             run.log.write(fresh.removeprefix("\n").split("\n"), time_s)
 
     def _lines_of_run(self, pod: Object, name: str, state: Object) -> Iterator[LogLine]:
-        """Yields the lines of one run of a container, whose `state` is that of `running` or `terminated`.
+        """Yields the lines of one run of a container, in steady time. Its `state` is that of `running` or `terminated`.
 
         The commands of the pod's containers share MAX_COST equally. But a command that is known to exit gets at least
         what its prediction has cost, so that its output is not cut off.
         """
-        behaviors, started_s = self._find_behaviors(pod), parse_time(state["startedAt"])
+        behaviors, wall_s = self._find_behaviors(pod), parse_time(state["startedAt"])
+        started_s = self._steady.from_wall_s(wall_s)
         prediction = behaviors[name].predictions.get(COMMAND)
         if prediction is None or prediction.assumptions:
             yield LogLine(started_s, f"{name} started", writer=Writer.NODE)
@@ -290,8 +294,8 @@ class ContainerLogs:
         if prediction.end.after_s < inf:
             budget_limit = max(budget_limit, prediction.cost)
         inputs = self._find_inputs(pod).get(name, NO_INPUTS)
-        outputs = predict_output(pod, find_container(pod, name), prediction, inputs, started_s, Budget(budget_limit))
-        yield from _split_into_lines(outputs, started_s, _end_of(state))
+        outputs = predict_output(pod, find_container(pod, name), prediction, inputs, wall_s, Budget(budget_limit))
+        yield from _split_into_lines(outputs, started_s, self._steady.from_wall_s(_end_of(state)))
 
 
 def _split_into_lines(outputs: list[Output], started_s: float, end_s: float) -> Iterator[LogLine]:

@@ -61,6 +61,7 @@ from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import MAX_NEAREST
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.timing.steady_time import SteadyTime
 
 log = logging.getLogger(__name__)
 
@@ -162,15 +163,16 @@ class Fleet:
         self._sources = Sources(client, self._clock)
         self._attachments = Attachments(self._pods)
         references = PodReferenceChecker(client, self._sources, self._attachments)
+        steady = SteadyTime(self._clock)
         self._inputs = ContainerInputs(
-            self._informers, self._pods, self._sources, references, self._clock, self._nodes.allocatable_of,
+            self._informers, self._pods, self._sources, references, steady, self._nodes.allocatable_of,
             self._inputs_changed, self._nodes.failure.set,
         )  # fmt: skip
         self._logs = ContainerLogs(
-            self._clock, self._find_behaviors, self._inputs.find, max_log_lines, self._record_failure
+            self._clock, steady, self._find_behaviors, self._inputs.find, max_log_lines, self._record_failure
         )
         context = RunContext(
-            client, self._clock, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
+            client, self._clock, steady, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
             nodes, self._inputs, self._logs.read_running, self.rules.record_effect, gate,
         )  # fmt: skip

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Callable, Coroutine, Iterator, Mapping
+from functools import partial
 from math import inf
 from typing import NamedTuple
 
@@ -77,9 +78,10 @@ from apiserver.nodes.simulated.nodes import SimulatedNode
 from apiserver.nodes.simulated.pacing import Pace, Stage, exits_before_ready, plan_stages
 from apiserver.nodes.simulated.pod_references import PodReferenceChecker
 from apiserver.nodes.simulated.rule_effects import Effect
-from apiserver.objects.meta import is_condition_true
+from apiserver.objects.meta import format_time, is_condition_true, parse_time
 from apiserver.objects.placement.restarts import OUTCOME_UNKNOWN, should_restart
 from kvcluster.support.process.tasks import Tasks
+from kvcluster.support.timing.steady_time import SteadyTime
 
 RUNTIME = "simulated"
 STATUS_FIELDS = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
@@ -103,6 +105,8 @@ class RunContext(NamedTuple):
 
     client: Client
     clock: TimerClock
+    # All times of a simulation are steady, so that a step of the wall clock does not change a duration.
+    steady: SteadyTime
     recorder: EventRecorder
     references: PodReferenceChecker
     # Limits the number of concurrent requests.
@@ -150,10 +154,10 @@ class PodRun:
         self, pod: Object, node: SimulatedNode, context: RunContext, find_behaviors: Callable[[Object], Mapping[str, Behavior]],
         done: set[object], on_written: Callable[[PodRun], None], jitter_s: Callable[[], float],
     ) -> None:  # fmt: skip
-        now_s = context.clock.now_s()
-        self.state_machine = PodStateMachine(pod, now_s)
-        self._node = node
+        now_s = context.steady.now_s()
         self._context = context
+        self.state_machine = PodStateMachine(pod, now_s, partial(_read_time, context.steady))
+        self._node = node
         self._find_behaviors = find_behaviors
         self._done = done
         self._behaviors = find_behaviors(pod)
@@ -318,7 +322,7 @@ class PodRun:
 
         Otherwise all overdue steps would share one status. For example, a backoff would be over before it was reported.
         """
-        now_s = self._context.clock.now_s()
+        now_s = self._context.steady.now_s()
         return now_s if self._context.gate is None else min(now_s, self._next_step_s)
 
     @property
@@ -419,7 +423,7 @@ class PodRun:
         if self._context.gate is not None:
             next_s = min((deadline.at_s for deadline in due), default=now_s if self._pace.is_waiting else inf)
             self._next_step_s = inf if self._is_before_first_run else max(next_s, now_s)
-            now_s = self._context.clock.now_s()
+            now_s = self._context.steady.now_s()
             if due and next_s <= now_s:
                 due = [Due(now_s)]  # an overdue step is not routine
         for is_routine, clock in ((False, self._context.clock), (True, self._context.clock.routine)):
@@ -563,7 +567,10 @@ class PodRun:
         written = annotation_of(pod, TERMINATION_MESSAGE)
         if not written and prediction is not None and prediction.writes_message:
             inputs = self._context.inputs.find(pod).get(name, NO_INPUTS)
-            written = predict_message(pod, spec, prediction, inputs, container.started_s, now_s)
+            started_s = self._context.steady.to_wall_s(container.started_s)
+            written = predict_message(
+                pod, spec, prediction, inputs, started_s, started_s + (now_s - container.started_s)
+            )
 
         def read_log() -> bytes:
             # The informer may not have the status yet in which the container runs.
@@ -869,7 +876,8 @@ class PodRun:
             return written
         if self.state_machine.eviction_message and not self.state_machine.is_over:
             return written  # A kubelet reports an eviction only when the containers have stopped.
-        status = build_status(self.state_machine, HostInfo(self._node.address, RUNTIME), self._now_s)
+        host = HostInfo(self._node.address, RUNTIME)
+        status = build_status(self.state_machine, host, self._now_s, partial(_write_time, self._context.steady))
         if self._devices and "containerStatuses" in status and is_enabled("ResourceHealthStatus"):
             statuses = [
                 {**container_status, "allocatedResourcesStatus": self._devices[container_status["name"]]}
@@ -909,6 +917,14 @@ class PodRun:
     def _record(self, type: str, reason: str, message: str, container: str = "") -> None:
         path = self.state_machine.path_of(container) if container else ""
         self._context.recorder.event(self.state_machine.pod, type, reason, message, field_path=path)
+
+
+def _read_time(steady: SteadyTime, timestamp: str) -> float:
+    return steady.from_wall_s(parse_time(timestamp))
+
+
+def _write_time(steady: SteadyTime, time_s: float) -> str:
+    return format_time(steady.to_wall_s(time_s))
 
 
 def _without_rules(behaviors: Mapping[str, Behavior]) -> dict[str, Behavior]:

@@ -17,6 +17,7 @@ from apiserver.client import TimerClock
 from apiserver.nodes.reports.log_query import LogQuery
 from apiserver.objects.meta import format_micro_time
 from kvcluster.support.gaps import Gap
+from kvcluster.support.timing.steady_time import SteadyTime
 
 MAX_LINES = 10_000
 """The default for the lines that are kept of one log; older ones are dropped, as by rotation.
@@ -64,6 +65,7 @@ class RunLog:
     """The log of one run of a container. Each line has a later timestamp than the line before it, whoever wrote them.
 
     Args:
+        steady: The time in which the lines of the command are planned. All other times are those of the wall clock.
         after_s: A time before the first line, such as that of the last line of the previous run.
         max_lines: The number of lines that are kept.
 
@@ -80,7 +82,8 @@ class RunLog:
         has_test_lines: Whether a test has written to the log, which therefore cannot be built again from the pod.
     """
 
-    def __init__(self, after_s: float = 0.0, max_lines: int = MAX_LINES) -> None:
+    def __init__(self, steady: SteadyTime, after_s: float = 0.0, max_lines: int = MAX_LINES) -> None:
+        self._steady = steady
         self.lines: deque[LogLine] = deque()
         self.gap = Gap()
         self.test_gap = Gap()
@@ -109,7 +112,7 @@ class RunLog:
         return self.is_deleted or (self.has_exited and not self.writers)
 
     def plan(self, lines: Iterable[LogLine]) -> None:
-        """Sets all lines of the command, in the order of time. Those that it has already written are skipped."""
+        """Sets all lines of the command, in the order of steady time. Those that it has written are skipped."""
         written = self._released.copy()
         self._pending.clear()
         for line in lines:
@@ -121,11 +124,12 @@ class RunLog:
 
     def release(self, until_s: float) -> None:
         """Appends the lines that the command writes up to this time."""
-        while self._pending and self._pending[0].time_s <= until_s:
+        steady_s = self._steady.from_wall_s(until_s)
+        while self._pending and self._pending[0].time_s <= steady_s:
             line = self._pending.popleft()
             self._released[line] += 1
             if self._has_node_lines or line.writer is not Writer.NODE:
-                self._append(line)
+                self._append(line._replace(time_s=self._steady.to_wall_s(line.time_s)))
 
     def write(self, messages: Iterable[str], now_s: float, writer: Writer = Writer.CONTAINER) -> None:
         """Appends lines that are not from the command. After the exit of the container, they get the time of the exit."""
@@ -207,7 +211,9 @@ class RunLog:
 
     async def _wait_for_line(self, clock: TimerClock) -> None:
         """Waits until the log changes, or the command writes its next line."""
-        timer = clock.routine.call_later(self._pending[0].time_s - clock.now_s(), self.wake) if self._pending else None
+        timer = None
+        if self._pending:
+            timer = clock.routine.call_later(self._pending[0].time_s - self._steady.now_s(), self.wake)
         try:
             await self.wait_for_change()
         finally:

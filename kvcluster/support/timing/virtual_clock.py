@@ -18,6 +18,9 @@ or distant, such as heartbeats and schedules. They are created with `clock.routi
 Deferred timers are routine timers that wait for the end of an `advance`, such as the timeout of a watch. They concern
 clients in other threads and processes, which cannot react while hours pass in milliseconds.
 
+A clock that passes by itself also steps with the system's wall clock, for example after a laptop's sleep. Timers follow the
+monotonic time, which does not step.
+
 Sockets, requests and Raft use real time, so advancing the clock breaks no connection.
 
 Upstream: k8s.io/utils/clock/testing (FakeClock).
@@ -227,6 +230,7 @@ class VirtualClock(_Timers):
         self._epoch_s = unpatched.time() if start_s is None else start_s
         self._skipped_s = 0.0
         self._began_s = 0.0
+        self._wall_began_s = unpatched.time()
         self._rate = 1.0
         self._sequence = 0
         self._alarm: asyncio.TimerHandle | None = None
@@ -253,13 +257,21 @@ class VirtualClock(_Timers):
 
     def now_s(self) -> float:
         """Returns the time of the clock, in seconds since the epoch."""
-        return self._epoch_s + self.monotonic_s()
+        return self._epoch_s + self._read_wall_elapsed_s()
+
+    def _read_wall_elapsed_s(self) -> float:
+        """Returns `monotonic_s`, plus the steps that the system's wall clock has made."""
+        if not self._follows_real_time:
+            return self._skipped_s
+        gained_s = 0.0 if self._rate == 1 else (self.loop.time() - self._began_s) * (self._rate - 1)
+        return self._skipped_s + gained_s + (unpatched.time() - self._wall_began_s)
 
     def monotonic_s(self) -> float:
         return self._skipped_s + ((self.loop.time() - self._began_s) * self._rate if self._follows_real_time else 0.0)
 
     def set_rate(self, rate: float) -> None:
         """Makes the clock pass this many times as fast as real time from now on. It has no effect in "manual" mode."""
+        self._wall_began_s += self.loop.time() - self._began_s
         self._skipped_s, self._began_s, self._rate = self.monotonic_s(), self.loop.time(), rate
         if self._follows_real_time:
             self._set_alarm()
@@ -271,7 +283,7 @@ class VirtualClock(_Timers):
     def rewind(self, reading: ClockReading) -> None:
         """Undoes all advances and skips since a reading. Timers keep their delays, as when a system clock is set."""
         passed_s = unpatched.time() - reading.system_s if self._follows_real_time else 0.0
-        self._epoch_s = reading.now_s + passed_s - self.monotonic_s()
+        self._epoch_s = reading.now_s + passed_s - self._read_wall_elapsed_s()
 
     def push(self, heap: _Heap, delay_s: float, timer: _Timer) -> None:
         """Adds a timer to a heap, for `call_later`."""

@@ -17,6 +17,7 @@ from apiserver.client import Object
 from apiserver.nodes.simulated import command_outcomes, commands, container_logs, processes, shell
 from apiserver.nodes.simulated.behaviors import find_behaviors
 from apiserver.nodes.simulated.command_outcomes import COMMAND, predict, predict_pod
+from kvcluster.support.timing.steady_time import SteadyTime
 from tests import builders
 from tests.apiserver.nodes.simulated import costly_scripts
 from tests.call_counter import calls_of
@@ -187,7 +188,7 @@ async def test_the_logs_of_a_pod_share_one_budget(small_budget, fleet, client, a
     await client.create("pods", builders.pod("web", nodeName="node-0", containers=containers))
     await eventually(lambda: api.one("pods", "web")["status"]["phase"] == "Running")
     pod = api.one("pods", "web")
-    logs = container_logs.ContainerLogs(clock, lambda pod: find_behaviors(pod, ()))
+    logs = container_logs.ContainerLogs(clock, SteadyTime(clock), lambda pod: find_behaviors(pod, ()))
 
     in_logs = iterations_of(lambda: [logs.write(pod, container["name"], []) for container in containers])
     assert 0 < in_logs <= iterations_of(lambda: run(COUNTING_LOOP, shell.Budget(SMALL_BUDGET)))

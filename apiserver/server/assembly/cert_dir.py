@@ -24,6 +24,7 @@ from kvcluster.support.security.pki import (
     PkiError,
     choose_server_name,
     find_pair,
+    find_validity_problem,
     is_generated,
     is_valid_for,
     issue_serving,
@@ -48,7 +49,28 @@ class CertDir:
         return self._files(self._ca_name(name))
 
     def find_ca(self, name: str = CLUSTER_CA) -> KeyPair | None:
-        return self._find(self._ca_name(name))
+        """Returns a CA, or None if it is missing. A CA that is not valid now raises PkiError: nobody would accept it."""
+        ca = self._find(self._ca_name(name))
+        if ca is not None and (problem := find_validity_problem(ca)):
+            files = " ".join(file.name for file in self._list_invalid_files())
+            raise PkiError(
+                f"the CA {self.ca_files(name)[0]} {problem}. If the clock of this host is right, delete these files in "
+                f"{self._path}, and the next start generates new ones: {files}. Clients then need a new kubeconfig."
+            )
+        return ca
+
+    def _list_invalid_files(self) -> list[Path]:
+        """Returns the files of the CAs that are not valid now, and of a serving certificate that we issued with one."""
+        files: list[Path] = []
+        serving = self._find(SERVING)
+        for name in (CLUSTER_CA, FRONT_PROXY_CA):
+            ca = self._find(self._ca_name(name))
+            if ca is not None and find_validity_problem(ca):
+                files += self.ca_files(name)
+                # Without its CA, the serving certificate would count as the user's, and stay.
+                if serving is not None and is_generated(serving, ca):
+                    files += self._files(SERVING)
+        return files
 
     def ensure_ca(self, name: str = CLUSTER_CA) -> KeyPair:
         """Returns a CA, which is generated if it is missing."""
@@ -62,7 +84,7 @@ class CertDir:
     def ensure_serving(self, ca: KeyPair, names: Sequence[str]) -> KeyPair:
         """Returns the serving certificate. It is generated if it is missing.
 
-        A generated certificate is also replaced if it does not cover all `names` or expires soon.
+        A generated certificate is also replaced if it does not cover all `names`, is not valid yet, or expires soon.
         """
         existing = self._find(SERVING)
         if existing is not None and (not is_generated(existing, ca) or is_valid_for(existing, names)):

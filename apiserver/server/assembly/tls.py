@@ -8,7 +8,8 @@
 The server creates a CA (ca.crt, ca.key) and a serving certificate (apiserver.crt, apiserver.key) with its names inside
 and outside the cluster. Another CA (front-proxy-ca) signs its client certificate for aggregated API servers.
 
-Client certificates are optional: a token is enough. A certificate that the CA did not sign fails the handshake.
+Client certificates are optional: a token is enough. A certificate that the CA did not sign, or that has expired, fails the
+handshake. Upstream responds with 401, but Python's ssl cannot accept a certificate and leave its verification for later.
 
 Upstream: apiserver/pkg/server/dynamiccertificates and apiserver/pkg/server/options/serving.go.
 """
@@ -26,6 +27,7 @@ from apiserver.server.assembly.cert_dir import FRONT_PROXY_CA, CertDir, generate
 from apiserver.server.assembly.identity import PROXY_NAME, ServerIdentity
 from kvcluster.support.process.user_files import read_file
 from kvcluster.support.security.pki import KeyPair, issue_client, issue_serving
+from kvcluster.support.security.tls import explain_rejections
 from kvcluster.support.security.trust import load_ca_bundle, load_certificate, split_certificates
 
 SERVICE_NAMES = ("kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local")
@@ -89,6 +91,7 @@ class ApiServerTls:
             load_certificate(self.context, chain + serving.key)
         elif self._files is not None:
             self.context.load_cert_chain(*self._files)
+        explain_rejections(self.context)
         proxy_ca = b""
         if config.requestheader_client_ca_file:
             proxy_ca = read_file(config.requestheader_client_ca_file)

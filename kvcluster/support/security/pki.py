@@ -224,11 +224,24 @@ def is_generated(pair: KeyPair, authority: KeyPair) -> bool:
 
 
 def is_valid_for(pair: KeyPair, names: Sequence[str]) -> bool:
-    """Returns whether a serving certificate is valid for all these names and for 30 more days. Raises PkiError."""
+    """Returns whether a serving certificate is valid for all these names, now and for 30 more days. Raises PkiError."""
     certificate, _ = load_pair(pair)
     known = _find_sans(certificate) or ()
     in_a_month = datetime.datetime.fromtimestamp(unpatched.time(), datetime.UTC) + datetime.timedelta(days=30)
-    return certificate.not_valid_after_utc > in_a_month and all(_general_name(name) in known for name in names)
+    if find_validity_problem(pair) or certificate.not_valid_after_utc <= in_a_month:
+        return False
+    return all(_general_name(name) in known for name in names)
+
+
+def find_validity_problem(pair: KeyPair) -> str:
+    """Returns why a certificate is not valid now, such as "expired at 2026-01-31 12:00 UTC", or "". Raises PkiError."""
+    certificate, _ = load_pair(pair)
+    now_s = unpatched.time()
+    if now_s < certificate.not_valid_before_utc.timestamp():
+        return f"is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%M} UTC"
+    if now_s > certificate.not_valid_after_utc.timestamp():
+        return f"expired at {certificate.not_valid_after_utc:%Y-%m-%d %H:%M} UTC"
+    return ""
 
 
 def choose_server_name(certificate: bytes, host: str) -> str:

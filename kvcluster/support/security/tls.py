@@ -19,6 +19,7 @@ from typing import Any
 from kvcluster.support.configuration.tls_files import TlsFiles
 from kvcluster.support.errors import ConfigError
 from kvcluster.support.process.user_files import read_file
+from kvcluster.support.timing import unpatched
 
 log = logging.getLogger(__name__)
 
@@ -32,6 +33,8 @@ RELOAD_TICKS = 10
 
 That is one second by default. Until the next check, new connections get the old certificate.
 """
+REPEAT_REJECTION_S = 60.0
+"""How long the same reason for a rejected certificate is not logged again. Clients retry several times per second."""
 
 
 class ReloadingTls:
@@ -93,6 +96,34 @@ class ReloadingTls:
         return None
 
 
+def explain_rejections(context: ssl.SSLContext) -> None:
+    """Makes a server's context tell the log and the client why it rejects a certificate, such as an expired one.
+
+    asyncio and uvloop would only close the connection, and the client would report "EOF".
+    """
+    logged_s: dict[str, float] = {}  # by OpenSSL's reason, of which there are less than 100
+
+    class ExplainingConnection(ssl.SSLObject):
+        _rejection: str | None = None
+
+        def do_handshake(self) -> None:
+            if self._rejection is not None:
+                raise ssl.SSLCertVerificationError(self._rejection)
+            try:
+                super().do_handshake()
+            except ssl.SSLCertVerificationError as error:
+                reason = self._rejection = error.verify_message
+                now_s = unpatched.monotonic()
+                if reason not in logged_s or now_s - logged_s[reason] >= REPEAT_REJECTION_S:
+                    logged_s[reason] = now_s
+                    log.warning("rejected a client certificate in the TLS handshake: %s", reason)
+                # The event loop sends OpenSSL's alert only if the handshake seems to go on. It ends with the client's next
+                # bytes, with its close, or with the timeout of the handshake.
+                raise ssl.SSLWantReadError from None
+
+    context.sslobject_class = ExplainingConnection
+
+
 def build_server_context(files: TlsFiles) -> Any:
     """Builds the TLS context of a server. Raises ConfigError."""
     from kvcluster.support.security.trust import load_ca_bundle
@@ -104,6 +135,7 @@ def build_server_context(files: TlsFiles) -> Any:
     if files.trusted_ca_file:
         load_ca_bundle(context, _read_ca(files.trusted_ca_file, f"--{files.prefix}trusted-ca-file"))
         context.verify_mode = ssl.CERT_REQUIRED  # also without --client-cert-auth, as in etcd
+        explain_rejections(context)
     if files.crl_file:
         _load_revocations(context, files)
         context.options |= ssl.OP_NO_TICKET  # a resumed session would not be checked again
@@ -219,7 +251,9 @@ def _load_revocations(context: Any, files: TlsFiles) -> None:
     except ValueError as error:
         raise ConfigError(f"{flag}: {files.crl_file} is not a revocation list: {error}") from error
 
-    class CheckedConnection(ssl.SSLObject):
+    explain_rejections(context)  # also drops the check of an earlier list
+
+    class CheckedConnection(context.sslobject_class):  # type: ignore[misc]
         def do_handshake(self) -> None:
             super().do_handshake()
             serial = int(str((self.getpeercert() or {}).get("serialNumber", "0")), 16)

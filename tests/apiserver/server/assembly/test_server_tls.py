@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import datetime
+import socket
 import ssl
 import subprocess
 import sys
 import tracemalloc
+from contextlib import contextmanager
+from unittest import mock
 
 import aiohttp
 import jwt
@@ -24,6 +28,7 @@ from apiserver.server.assembly.tls import ApiServerTls
 from apiserver.server.auth import ADMIN_USER, User
 from kvcluster.support.security.pki import (
     KeyPair,
+    PkiError,
     find_pair,
     is_valid_for,
     issue_client,
@@ -32,6 +37,7 @@ from kvcluster.support.security.pki import (
     make_ca,
     write_pair,
 )
+from kvcluster.support.timing import unpatched
 from tests.apiserver.server.assembly.conftest import call, call_over_socket
 
 SECURE = AccessConfig(tls=True, authorization_modes=("RBAC",))
@@ -99,6 +105,54 @@ async def test_a_certificate_of_another_ca_fails_the_handshake(secure, tmp_path)
     context = trusting(secure.credentials.ca, issue_client(make_ca(), "root", ["system:masters"]), tmp_path)
     with pytest.raises((aiohttp.ClientError, ConnectionError)):
         await call_over_socket(secure, "GET", "/readyz", context=context)
+
+
+@contextmanager
+def days_from_now(days: float):
+    with mock.patch.object(unpatched, "time", return_value=unpatched.time() + days * 86_400):
+        yield
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+async def test_an_expired_client_certificate_is_explained_to_the_client_and_in_the_log(
+    secure, tmp_path, caplog, version
+):
+    authority = find_pair(tmp_path / "pki", "ca")
+    with days_from_now(-400):
+        context = trusting(authority.certificate, issue_client(authority, "ada", ["system:masters"]), tmp_path)
+    context.maximum_version = version
+    address = "127.0.0.1", int(secure.url.rpartition(":")[2])
+
+    def request() -> None:
+        with context.wrap_socket(socket.create_connection(address, 30), server_hostname=address[0]) as connection:
+            connection.recv(1)
+
+    for _ in range(2):
+        with pytest.raises(ssl.SSLError, match="CERTIFICATE_EXPIRED"):
+            await asyncio.to_thread(request)
+    assert caplog.text.count("rejected a client certificate in the TLS handshake: certificate has expired") == 1
+
+
+@pytest.mark.parametrize(("days", "problem"), [(-3700, "expired at"), (1, "is not valid before")])
+def test_a_ca_that_is_not_valid_now_names_its_file_and_a_way_out_that_works(tmp_path, days, problem):
+    config = SECURE._replace(cert_dir=str(tmp_path))
+    with days_from_now(days):
+        ApiServerTls(config, "127.0.0.1")
+    with pytest.raises(PkiError, match=f"{tmp_path}/ca.crt {problem}") as raised:
+        ApiServerTls(config, "127.0.0.1")
+    for name in str(raised.value).partition("new ones: ")[2].partition(". Clients")[0].split():
+        (tmp_path / name).unlink()
+    ApiServerTls(config, "127.0.0.1")
+    assert is_valid_for(find_pair(tmp_path, "apiserver"), ["localhost"])
+
+
+def test_a_serving_certificate_from_the_future_is_replaced(tmp_path):
+    write_pair(tmp_path, "ca", make_ca())
+    write_pair(tmp_path, "front-proxy-ca", make_ca())
+    config = SECURE._replace(cert_dir=str(tmp_path))
+    with days_from_now(1):
+        future = ApiServerTls(config, "127.0.0.1").identity.serving
+    assert ApiServerTls(config, "127.0.0.1").identity.serving != future
 
 
 def test_the_server_has_an_explicit_certificate_chain(tmp_path):

@@ -10,7 +10,7 @@ import logging
 import math
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 from urllib.parse import urlencode, urlsplit
 
@@ -23,6 +23,7 @@ from apiserver.objects.meta import split_lines
 from kvcluster.support.http_writes import IdleCheckingConnector, send_writes_once
 from kvcluster.support.kubeconfig import Kubeconfig
 from kvcluster.support.process.dialing import new_tcp_socket
+from kvcluster.support.process.user_files import read_text_file
 from kvcluster.support.security.trust import build_client_context
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 
@@ -34,6 +35,8 @@ REQUEST_TIMEOUT_S = 55.0
 
 A server gives up on a write after 34 s, and on other requests after 60 s.
 """
+TOKEN_FILE_S = 60.0
+"""How long the token from a file is used before the file is read again, as in client-go."""
 CONNECT_TIMEOUT_S = 10.0
 """It allows for three retransmitted SYNs (after 1, 3 and 7 s). Then the request fails."""
 MAX_WATCH_TIMEOUT_S = 30
@@ -70,6 +73,7 @@ class HttpTransport:
     Args:
         url: Such as "http://127.0.0.1:8001" or "https://…", optionally with a path prefix.
         token: A bearer token.
+        token_file: A file whose token replaces `token`. It is read again once a minute, because such a token is renewed.
         ssl_context: The TLS settings for https. Defaults to the system's CAs.
         user_agent: Sent with every request that has no User-Agent of its own.
         request_timeout_s: The timeout of non-streaming requests, in seconds.
@@ -91,6 +95,7 @@ class HttpTransport:
         url: str,
         *,
         token: str = "",
+        token_file: str = "",
         ssl_context: ssl.SSLContext | None = None,
         user_agent: str = USER_AGENT,
         request_timeout_s: float = REQUEST_TIMEOUT_S,
@@ -110,6 +115,8 @@ class HttpTransport:
         self._headers = {"User-Agent": user_agent, "Accept": "application/json"}
         if token:
             self._headers["Authorization"] = f"Bearer {token}"
+        self._token_file = token_file
+        self._token_read_s = -math.inf
         self._request_timeout = aiohttp.ClientTimeout(total=request_timeout_s, sock_connect=CONNECT_TIMEOUT_S)
         self.watch_timeout_s = watch_timeout_s
         self._clock: TimerClock = clock if clock is not None else LoopClock()
@@ -121,7 +128,12 @@ class HttpTransport:
     @classmethod
     def from_kubeconfig(cls, kubeconfig: Kubeconfig) -> HttpTransport:
         """Returns a transport with the server URL, token and TLS settings of a kubeconfig."""
-        return cls(kubeconfig.server, token=kubeconfig.token, ssl_context=kubeconfig.ssl_context)
+        return cls(
+            kubeconfig.server,
+            token=kubeconfig.token,
+            token_file=kubeconfig.token_file,
+            ssl_context=kubeconfig.ssl_context,
+        )
 
     @property
     def url(self) -> str:
@@ -220,6 +232,11 @@ class HttpTransport:
                 trust_env=False,
                 middlewares=(send_writes_once,),
             )
+        if self._token_file and self._clock.monotonic_s() - self._token_read_s >= TOKEN_FILE_S:
+            self._token_read_s = self._clock.monotonic_s()
+            with suppress(OSError, ValueError):  # as in client-go, the last token stays in use
+                if token := read_text_file(self._token_file).strip():
+                    self._session.headers["Authorization"] = f"Bearer {token}"
         return self._session
 
     def _build_url(self, path: str, query: Pairs) -> str:

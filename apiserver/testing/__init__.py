@@ -27,5 +27,6 @@ pod_logs          chooses a container, and reads its log
 node_handles      nodes, devices and pod rules, as asynchronous and as blocking objects
 handles           the request log, as an asynchronous and as a blocking object
 webhooks          points webhook manifests at a local server
+renewed_tokens    renews the ServiceAccount tokens of the clients under test
 service_accounts  the kubeconfig of a ServiceAccount, and the check that a client has used it
 """

@@ -59,6 +59,9 @@ class Backend(Protocol):
     def now_s(self) -> float:
         """Returns the time of the cluster's clock, in seconds since the epoch."""
 
+    def write_account_kubeconfig(self, path: Path, kubeconfig: dict[str, Any]) -> None:
+        """Writes the kubeconfig of a ServiceAccount into a directory of its own. The fake cluster renews its token."""
+
     def expect_use(self, service_account: str) -> AccountUse | None:
         """Begins to check that clients use a ServiceAccount. Returns None if the cluster does not show their requests."""
 

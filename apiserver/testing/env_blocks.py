@@ -26,7 +26,7 @@ from apiserver.testing.client_defaults import list_default_kubeconfigs, list_def
 from apiserver.testing.connection_guard import forbidding_connections, list_user_servers
 from apiserver.testing.service_accounts import AccountUse, build_account_kubeconfig
 from kvcluster.support.kubeconfig import list_servers
-from kvcluster.support.process.private_dir import PrivateDir, write_private_file
+from kvcluster.support.process.private_dir import PrivateDir
 from kvcluster.support.process.unstarted_calls import UnstartedCalls
 from kvcluster.support.process.user_files import read_file
 
@@ -69,13 +69,13 @@ class ClientEnvironment:
         The file exists until `close`, because a process that was started in the block may read it afterwards.
         """
         backend = self._backend
-        content = await build_account_kubeconfig(
+        kubeconfig = await build_account_kubeconfig(
             backend.objects.client, backend.kubeconfig(), service_account, backend.account_token_s
         )
         if self._account_dir is None:
             self._account_dir = PrivateDir()
         file = Path(tempfile.mkdtemp(dir=self._account_dir.name), "kubeconfig")
-        write_private_file(file, content)
+        backend.write_account_kubeconfig(file, kubeconfig)
         return Account(file, None if optional else backend.expect_use(service_account))
 
     def redirect(self, account: Account | None, undo: ExitStack) -> Path:

@@ -74,6 +74,7 @@ from apiserver.testing.client_files import ClientFiles
 from apiserver.testing.installation import InstallingCommands
 from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.packages import reject_bundles, render_charts
+from apiserver.testing.renewed_tokens import RenewedTokens, write_renewed_kubeconfig
 from apiserver.testing.service_accounts import AccountUse
 from kvcluster.client import Client as KvClient
 from kvcluster.client import TlsConfig
@@ -139,7 +140,7 @@ class LocalBackend:
     """A fake Kubernetes cluster with access to its parts. `async with` starts and stops it, and it can be started only once."""
 
     account_token_s = 365 * 86_400
-    """The lifetime of a ServiceAccount's token. It is long, because a test may advance the clock by months."""
+    """The lifetime of a ServiceAccount's token. It is long, because some clients never read the renewed one."""
 
     @checked_except("version", "scheduler")
     def __init__(
@@ -325,6 +326,8 @@ class LocalBackend:
         self._restoring = asyncio.Lock()
         self._is_simulated = runtime == "simulated" and not etcd_servers
         self._account_uses: list[AccountUse] = []
+        timers = self._clock if self._virtual_clock is None else self._virtual_clock.deferred_timers
+        self.renewed_tokens = RenewedTokens(timers, lambda: self.api_server.account_tokens)
         self.lifecycle = Lifecycle("the cluster", self._list_stop_steps(), stop_timeout_s)
         self.ledger = Ledger(is_strict=strict_simulation)
         """The faults that have had no effect yet, and the failures of the simulation."""
@@ -434,6 +437,7 @@ class LocalBackend:
     def _build_plane(self, front: Front, kv: KvClient) -> ControlPlane:
         plane = ControlPlane(front, kv)
         plane.builtin.on_client_request = self._note_client_request
+        plane.server.account_tokens.find_first = self.renewed_tokens.find_first
         return plane
 
     def _has_own_nodes(self) -> bool:
@@ -496,6 +500,7 @@ class LocalBackend:
         """Only `_stop_components` waits for the user's callbacks. If it hangs, the later steps still release everything."""
         return [
             self._close_operators,
+            self.renewed_tokens.close,
             self._stop_dashboard,
             self._stop_components,
             self._stop_server,
@@ -744,6 +749,10 @@ class LocalBackend:
         # The listener outlives a control plane, so none may stop while it pauses the listener.
         async with self._restoring:
             return await self.fault_injector.faults.outage()
+
+    def write_account_kubeconfig(self, path: Path, kubeconfig: dict[str, Any]) -> None:
+        """Writes the kubeconfig of a ServiceAccount, and renews its token until the cluster stops."""
+        write_renewed_kubeconfig(path, kubeconfig, self.renewed_tokens.keep(kubeconfig["users"][0]["user"]["token"]))
 
     def expect_use(self, service_account: str) -> AccountUse:
         """Begins to check that clients use a ServiceAccount, which is given as "NAMESPACE/NAME"."""

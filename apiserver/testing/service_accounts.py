@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 from apiserver.client import Client, Object, path_of
 from kvcluster.support.faults.ledger import Ledger
 
@@ -15,8 +13,10 @@ _UNKNOWN_USER_ACCESS = {
 """Asks whether a user without roles may do everything, which means that the cluster does not authorize requests."""
 
 
-async def build_account_kubeconfig(client: Client, admin_kubeconfig: Object, service_account: str, token_s: int) -> str:
-    """Returns a kubeconfig, as JSON, with a new token of the ServiceAccount and no other credentials.
+async def build_account_kubeconfig(
+    client: Client, admin_kubeconfig: Object, service_account: str, token_s: int
+) -> Object:
+    """Returns a kubeconfig with a new token of the ServiceAccount and no other credentials.
 
     It uses only the Kubernetes API, so it also works with a real cluster.
 
@@ -47,14 +47,12 @@ async def build_account_kubeconfig(client: Client, admin_kubeconfig: Object, ser
     namespace = (await client.get("serviceaccounts", name, namespace))["metadata"]["namespace"]
     request = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {"expirationSeconds": token_s}}
     issued = await client.raw(path_of("serviceaccounts", namespace, name, "token"), method="POST", body=request)
-    return json.dumps(
-        {
-            **admin_kubeconfig,
-            "current-context": name,
-            "users": [{"name": name, "user": {"token": issued["status"]["token"]}}],
-            "contexts": [{"name": name, "context": {"cluster": cluster["name"], "user": name, "namespace": namespace}}],
-        }
-    )
+    return {
+        **admin_kubeconfig,
+        "current-context": name,
+        "users": [{"name": name, "user": {"token": issued["status"]["token"]}}],
+        "contexts": [{"name": name, "context": {"cluster": cluster["name"], "user": name, "namespace": namespace}}],
+    }
 
 
 class AccountUse:

@@ -55,6 +55,7 @@ class Kubeconfig(NamedTuple):
         certificate: The client certificate in PEM, or b"".
         key: The client certificate's private key in PEM, or b"".
         server_name: The cluster's tls-server-name, or "".
+        token_file: The file that has the token after a renewal, or "".
     """
 
     server: str
@@ -65,6 +66,7 @@ class Kubeconfig(NamedTuple):
     certificate: bytes = b""
     key: bytes = b""
     server_name: str = ""
+    token_file: str = ""
 
     def __repr__(self) -> str:
         return f"Kubeconfig({self.server})"
@@ -102,8 +104,9 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
     if not server.startswith(("http://", "https://")):
         raise KubeconfigError(f"{cluster_location}: server {server!r} is not an http:// or https:// URL")
     token, namespace = _token(file, user_location, user), str(chosen.get("namespace") or "default")
+    token_file = str(file.absolute().parent / user["tokenFile"]) if user.get("tokenFile") else ""
     if server.startswith("http://"):
-        return Kubeconfig(server, token, None, namespace)
+        return Kubeconfig(server, token, None, namespace, token_file=token_file)
     authority = _read_data_or_file(file, cluster_location, cluster, "certificate-authority")
     certificate, key = (
         _read_data_or_file(file, user_location, user, "client-certificate"),
@@ -118,7 +121,7 @@ def load_kubeconfig(path: str | os.PathLike[str], *, context: str = "") -> Kubec
         )
     if certificate:
         _load_pair(tls, user_location, certificate, key)
-    return Kubeconfig(server, token, tls, namespace, authority, certificate, key, server_name)
+    return Kubeconfig(server, token, tls, namespace, authority, certificate, key, server_name, token_file)
 
 
 def find_context(context: str) -> Path:

@@ -42,7 +42,15 @@ from apiserver.server.assembly.initial_objects import InitialObject, initial_obj
 from apiserver.server.assembly.lease_renewals import renew_leases
 from apiserver.server.assembly.listener import SHUTDOWN_S, Listener
 from apiserver.server.assembly.repair import RepairLoop
-from apiserver.server.auth import ALWAYS_ALLOW, EXTENDED_SECONDS, LOOPBACK_USER, PublicKey, User, issue_for_secret
+from apiserver.server.auth import (
+    ALWAYS_ALLOW,
+    EXTENDED_SECONDS,
+    LOOPBACK_USER,
+    PublicKey,
+    ServiceAccountTokens,
+    User,
+    issue_for_secret,
+)
 from apiserver.server.configuration import (
     API_SERVICES,
     ConfigurationWatches,
@@ -358,6 +366,11 @@ class ApiServer:
                 await self._access.start()
             self._set_up_admission()
             self.pipeline.auth = self._access.auth
+
+    @property
+    def account_tokens(self) -> ServiceAccountTokens:
+        """What issues and verifies the tokens of ServiceAccounts."""
+        return self._access.auth.accounts
 
     def issue_process_token(self, account: dict[str, Any], process: str) -> str:
         """Returns a token of a ServiceAccount whose ID is the name of a process. It lasts for a year, as a pod's does."""

@@ -26,6 +26,7 @@ from apiserver.server.auth.service_account_tokens import (
     EXTENDED_SECONDS,
     MAX_SECONDS,
     MIN_SECONDS,
+    InvalidTokenError,
     ServiceAccountTokens,
     find_token_id,
     issue_for_secret,

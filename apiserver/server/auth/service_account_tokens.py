@@ -84,6 +84,10 @@ class ServiceAccountTokens:
         now_s: Returns the current time in seconds since the epoch.
         max_seconds: The maximum lifetime of new tokens, or 0 for no limit.
         extends_expiration: Whether the tokens of pods are valid for a year; see WARN_ONLY_SECONDS.
+
+    Attributes:
+        find_first: Only a fake cluster sets it, for the tokens that it renews. Given a token whose times do not count, it
+            returns the token to verify in its place. For all others it returns None.
     """
 
     def __init__(
@@ -98,6 +102,7 @@ class ServiceAccountTokens:
         max_seconds: int = 0,
         extends_expiration: bool = True,
     ) -> None:
+        self.find_first: Callable[[str], str | None] = lambda token: None
         self.keys = keys
         self.issuer = issuers[0]
         self.audiences = tuple(audiences)
@@ -152,6 +157,11 @@ class ServiceAccountTokens:
         }
         return self.keys.sign(claims), float(now + seconds)
 
+    def renew(self, token: str) -> str:
+        """Returns a token with the same claims and lifetime, which begins now. Raises InvalidTokenError."""
+        claims, now = self._read_claims(token), int(self._now_s())
+        return self.keys.sign({**claims, "iat": now, "nbf": now, "exp": now + claims["exp"] - claims["iat"]})
+
     # ---- verify ----
 
     def has_known_issuer(self, token: str) -> bool:
@@ -174,18 +184,15 @@ class ServiceAccountTokens:
 
         Call it only if `has_known_issuer` is true. Raises InvalidTokenError.
         """
-        claims = self._signed.get(token)
-        if claims is None:
-            claims = self._check_signature(token)
-            if len(self._signed) >= MAX_CACHED:
-                self._signed.clear()
-            self._signed[token] = claims
+        first = self.find_first(token)
+        claims = self._read_claims(first or token)
         is_legacy = claims["iss"] == LEGACY_ISSUER
-        now = self._now_s()
-        if not is_legacy and claims.get("exp", 0) < now:
-            raise InvalidTokenError("service account token has expired")
-        if claims.get("nbf", 0) > now + 1:
-            raise InvalidTokenError("service account token is not valid yet")
+        if first is None:
+            now = self._now_s()
+            if not is_legacy and claims.get("exp", 0) < now:
+                raise InvalidTokenError("service account token has expired")
+            if claims.get("nbf", 0) > now + 1:
+                raise InvalidTokenError("service account token is not valid yet")
         claimed = self.audiences if is_legacy else _audiences_of(claims)
         common = tuple(audience for audience in audiences if audience in claimed)
         if not common:
@@ -196,6 +203,16 @@ class ServiceAccountTokens:
             return VerifiedToken(await self._check_objects(claims), common)
         user, warning = await self._check_legacy(token, claims)
         return VerifiedToken(user, common, warning)
+
+    def _read_claims(self, token: str) -> Claims:
+        """Returns the claims of a token with a valid signature. Raises InvalidTokenError."""
+        claims = self._signed.get(token)
+        if claims is None:
+            claims = self._check_signature(token)
+            if len(self._signed) >= MAX_CACHED:
+                self._signed.clear()
+            self._signed[token] = claims
+        return claims
 
     def _check_signature(self, token: str) -> Claims:
         import jwt  # noqa: PLC0415 - PyJWT is slow to load

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import json
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -16,7 +17,7 @@ from apiserver.testing.real.run import NAMESPACES, Scope
 from apiserver.testing.real.transport import USER_AGENT, KubeconfigTransport, ScopedTransport, save_kubeconfig
 from kvcluster.support.kubeconfig import ContextDocument
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle
-from kvcluster.support.process.private_dir import PrivateDir
+from kvcluster.support.process.private_dir import PrivateDir, write_private_file
 from kvcluster.support.timing import unpatched
 
 LABELS = {"app.kubernetes.io/managed-by": "kvcluster"}
@@ -109,6 +110,9 @@ class RealNamespace:
 
     def now_s(self) -> float:
         return unpatched.time()
+
+    def write_account_kubeconfig(self, path: Path, kubeconfig: dict[str, Any]) -> None:
+        write_private_file(path, json.dumps(kubeconfig))  # No test can advance this clock, so the token is not renewed.
 
     def expect_use(self, service_account: str) -> None:
         """Returns None, because a real cluster does not show the requests of its clients."""

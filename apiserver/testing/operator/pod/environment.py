@@ -11,6 +11,7 @@ import re
 from pathlib import Path
 from typing import Any
 
+from apiserver.testing.renewed_tokens import RenewedToken, write_renewed_kubeconfig
 from kvcluster.support.process.private_dir import write_private_file
 
 CLUSTER_VARIABLES = re.compile(r"KUBE(?!_FEATURE_|BUILDER_)|K8S_|HELM_KUBE|ETCDCTL_")
@@ -42,11 +43,14 @@ def list_caches() -> list[str]:
     return [*filter(os.path.isabs, named), *(os.path.expanduser(f"~/{shared}") for shared in SHARED_PATHS)]
 
 
-def build_environment(home: Path, kubeconfig: dict[str, Any]) -> dict[str, str]:
-    """Fills an empty private directory, and returns an environment in which it is HOME."""
+def build_environment(home: Path, kubeconfig: dict[str, Any], token: RenewedToken | None = None) -> dict[str, str]:
+    """Fills an empty private directory, and returns an environment in which it is HOME. `token` is that of the kubeconfig."""
     path = home / ".kube" / "config"
     path.parent.mkdir()
-    write_private_file(path, json.dumps(kubeconfig))
+    if token is None:
+        write_private_file(path, json.dumps(kubeconfig))
+    else:
+        write_renewed_kubeconfig(path, kubeconfig, token)
     own_home = Path(os.path.expanduser("~"))
     for shared in SHARED_PATHS:
         if os.path.exists(own_home / shared):

@@ -52,6 +52,7 @@ from apiserver.testing.operator.pod.process import OperatorProcess
 from apiserver.testing.operator.pod.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
 from apiserver.testing.operator.pod.token_secrets import TokenSecrets
 from apiserver.testing.operator.pod.volumes import Mount, PodVolumes
+from apiserver.testing.renewed_tokens import RenewedToken
 from kvcluster.support.process.dialing import dial_socket, dial_streams
 from kvcluster.support.process.listening import set_connection_options
 from kvcluster.support.process.private_dir import PrivateDir
@@ -132,6 +133,7 @@ class OperatorPod:
         self._diagnostics: socket.socket | None = None
         self._volumes: PodVolumes | None = None
         self._changes_at_start = 0
+        self._tokens: list[RenewedToken] = []  # those of the present process
         self._tasks = Tasks(self._on_failure, expected=ORDINARY_ERRORS)
 
     @property
@@ -171,15 +173,17 @@ class OperatorPod:
         """
         services = self._services or await self._open()
         variables: dict[str, str] = {}
-        if self._volumes is not None:
+        token = None
+        if self._volumes is not None:  # without a Deployment, the process has a client certificate
+            token = self._keep_token(kubeconfig["users"][0]["user"]["token"])
             try:
-                command, variables = await self._prepare(self._volumes, name, command, env, kubeconfig)
+                command, variables = await self._prepare(self._volumes, name, command, env, kubeconfig, token)
             except RuntimeFailure as error:
                 raise OperatorStartError(f"the operator's pod cannot start: {error.message}") from None
         self.has_webhooks = await self.serves_webhooks()
         self.process = OperatorProcess(
             command, env, kubeconfig, self._directory, self.log, clock=clock, now_s=self._cluster.timers.now_s(),
-            container_env=variables, namespaces=self._namespaces,
+            token=token, container_env=variables, namespaces=self._namespaces,
         )  # fmt: skip
         self.webhook_problem = "its webhooks have not been called yet" if self.has_webhooks else ""
         self._tasks.keep_running(partial(self._await_webhooks, services), "wait for the operator's webhooks")
@@ -196,7 +200,14 @@ class OperatorPod:
         if self._namespaces is not None:
             self._namespaces.close()
         self._tasks.cancel()
+        while self._tokens:
+            self._cluster.renewed_tokens.release(self._tokens.pop())
         self.process, self._namespaces = None, None
+
+    def _keep_token(self, token: str) -> RenewedToken:
+        """Renews a token until the process is killed."""
+        self._tokens.append(self._cluster.renewed_tokens.keep(token))
+        return self._tokens[-1]
 
     def _on_failure(self, error: Exception) -> None:
         """Kills the process, whose supervisor then reports the exit."""
@@ -229,6 +240,7 @@ class OperatorPod:
                 self._downward,
                 choose_container(pod),
                 self._directory / "volumes",
+                self._cluster.renewed_tokens,
                 self._on_failure,
             )
             self._cleanup.push_async_callback(self._volumes.close)
@@ -246,15 +258,16 @@ class OperatorPod:
         command: Sequence[str],
         env: Mapping[str, str],
         kubeconfig: dict[str, Any],
+        token: RenewedToken,
     ) -> tuple[list[str], dict[str, str]]:
         """Prepares the files and the namespaces, and returns the whole command and the container's variables."""
         registry, pod = self._cluster.registry, self._downward.pod
         container = choose_container(pod)
         services = await registry.list_cached("services", pod["metadata"]["namespace"])
         linked = [service for service in services if service["metadata"]["name"] != "kubernetes"]
-        token_secrets = TokenSecrets(self._cluster, process)
+        token_secrets = TokenSecrets(self._cluster, process, self._keep_token)
         variables = await build_environment(self._downward, container, linked, token_secrets.find)
-        mounts = await volumes.mount(kubeconfig["users"][0]["user"].get("token", ""), token_secrets, variables)
+        mounts = await volumes.mount(token, token_secrets, variables)
         mounts = [mount for mount in mounts if not _hides(mount.target, [command[0], self._directory])]
         self._changes_at_start = volumes.changes
         arguments = [] if command[1:] else find_arguments(container, command[0], variables)
@@ -268,7 +281,7 @@ class OperatorPod:
             )
         if self._is_isolated:
             settings = " ".join([*command, *env.values()])
-            own = await self._isolate(mounts, kubeconfig, settings, has_account=is_automounted)
+            own = await self._isolate(mounts, kubeconfig, token, settings, has_account=is_automounted)
             return [*command, *arguments], own | variables
         paths = self._link_temporary(mounts)
         arguments = [relocate(argument, paths) for argument in omit_leader_election(arguments)]
@@ -284,8 +297,14 @@ class OperatorPod:
                     link.symlink_to(mount.source)
         return {mount.target: mount.source for mount in mounts}
 
+    def _write_account(self, token: RenewedToken, ca: bytes) -> None:
+        """Writes the files that a pod has in ACCOUNT_DIR."""
+        namespace = self._downward.pod["metadata"]["namespace"]
+        account = {"token": token.current.encode(), "ca.crt": ca, "namespace": namespace.encode()}
+        write_files(self._directory / "account", {name: File(content, 0o600) for name, content in account.items()})
+
     async def _isolate(
-        self, mounts: list[Mount], kubeconfig: dict[str, Any], settings: str, *, has_account: bool
+        self, mounts: list[Mount], kubeconfig: dict[str, Any], token: RenewedToken, settings: str, *, has_account: bool
     ) -> dict[str, str]:
         """Prepares the namespaces, and returns their variables. URLs and paths in `settings` lead to the host."""
         pod, cluster = self._downward.pod, kubeconfig["clusters"][0]["cluster"]
@@ -294,12 +313,9 @@ class OperatorPod:
         api_address, server = service["spec"]["clusterIP"], urlsplit(cluster["server"])
         if "." not in api_address:  # the pod has only IPv4, and the server's certificate is also valid for this
             api_address = LOCALHOST
-        account = {
-            "token": kubeconfig["users"][0]["user"].get("token", "").encode(),
-            "ca.crt": base64.b64decode(cluster["certificate-authority-data"]),
-            "namespace": pod["metadata"]["namespace"].encode(),
-        }
-        write_files(self._directory / "account", {name: File(content, 0o600) for name, content in account.items()})
+        write_account = partial(self._write_account, token, base64.b64decode(cluster["certificate-authority-data"]))
+        write_account()
+        token.writers.append(write_account)
         hosts = hosts_file(pod, self._address, ClusterDns().domain) + "\t".join([api_address, *SERVICE_NAMES]) + "\n"
         (self._directory / "hosts").write_text(hosts)
         own = [

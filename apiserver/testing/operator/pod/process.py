@@ -16,6 +16,7 @@ from apiserver.testing.operator.faster_clock import LEFTOVERS, FasterClock
 from apiserver.testing.operator.pod.environment import build_environment
 from apiserver.testing.operator.pod.threads import ThreadSampler
 from apiserver.testing.operator.samples import ProcessUsage as ProcessUsage
+from apiserver.testing.renewed_tokens import RenewedToken
 from kvcluster.support.process import guard
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.inspection import read_usage
@@ -42,6 +43,7 @@ class OperatorProcess:
         kubeconfig: The credentials of this process.
         directory: A private directory for temporary files, and for the HOME of each process.
         log: The file to which the output is appended.
+        token: The token in `kubeconfig`, if it is renewed.
         clock: A faster clock for the process, or None.
         now_s: The time at which that clock starts, in seconds since the epoch.
         container_env: The variables of its container. They replace those of the host, and `env` replaces them.
@@ -62,12 +64,13 @@ class OperatorProcess:
         directory: Path,
         log: Path,
         *,
+        token: RenewedToken | None = None,
         clock: FasterClock | None = None,
         now_s: float = 0.0,
         container_env: Mapping[str, str] = {},
         namespaces: HostPod | None = None,
     ) -> None:
-        variables = build_environment(Path(tempfile.mkdtemp(prefix="home-", dir=directory)), kubeconfig)
+        variables = build_environment(Path(tempfile.mkdtemp(prefix="home-", dir=directory)), kubeconfig, token)
         variables["TMPDIR"] = str(directory)  # a killed process does not remove its temporary files
         if namespaces is not None:  # the host's proxies are out of reach, and clients would send API requests there
             variables = {name: value for name, value in variables.items() if not name.lower().endswith("_proxy")}

@@ -8,6 +8,7 @@ pod's files and variables get another token of the same ServiceAccount. The stor
 from __future__ import annotations
 
 from base64 import b64encode
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from apiserver.client import Object
@@ -21,11 +22,12 @@ ACCOUNT_NAME = "kubernetes.io/service-account.name"
 
 
 class TokenSecrets:
-    """The token Secrets as the process with this name sees them."""
+    """The token Secrets as the process with this name sees them. `keep_token` keeps a token valid, like that of a Secret."""
 
-    def __init__(self, cluster: LocalBackend, process: str) -> None:
+    def __init__(self, cluster: LocalBackend, process: str, keep_token: Callable[[str], object]) -> None:
         self._cluster = cluster
         self._process = process
+        self._keep_token = keep_token
         self._data: dict[str, dict[str, str]] = {}  # by ServiceAccount; a new token would count as a changed file
 
     @property
@@ -46,8 +48,10 @@ class TokenSecrets:
         if account not in self._data:
             with ignoring("NotFound"):  # without its ServiceAccount, the Secret has no valid token
                 kubeconfig = await self._cluster.admit_process(self._process, account)
+                token = kubeconfig["users"][0]["user"]["token"]
+                self._keep_token(token)
                 self._data[account] = {
-                    "token": b64encode(kubeconfig["users"][0]["user"]["token"].encode()).decode(),
+                    "token": b64encode(token.encode()).decode(),
                     "ca.crt": kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"],
                     "namespace": b64encode(namespace.encode()).decode(),
                 }

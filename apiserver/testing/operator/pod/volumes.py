@@ -25,10 +25,12 @@ from apiserver.nodes.pods import (
     mount_failure,
 )
 from apiserver.nodes.pods.atomic_writer import write_files
+from apiserver.nodes.pods.volume_files import Files
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.sandbox.safe_open import resolve_beneath
 from apiserver.server.auth import EXTENDED_SECONDS
 from apiserver.testing.operator.pod.token_secrets import TokenSecrets
+from apiserver.testing.renewed_tokens import RenewedToken, RenewedTokens
 from kvcluster.support.process.tasks import Tasks
 
 
@@ -54,6 +56,7 @@ class PodVolumes:
         downward: DownwardApiSource,
         container: Object,
         directory: Path,
+        renewed_tokens: RenewedTokens,
         on_failure: Callable[[Exception], None],
     ) -> None:
         self.changes = 0
@@ -66,20 +69,27 @@ class PodVolumes:
             volume["name"]: volume for volume in downward.pod["spec"]["volumes"] if volume["name"] in names
         }
         self._directory = directory
-        self._tokens: dict[str, str] = {}  # by audience
+        self._renewed_tokens = renewed_tokens
+        self._tokens: dict[str, RenewedToken] = {}  # by audience
+        self._files: dict[str, Files] = {}  # by volume; each token is the first of its series
         self._is_stale = asyncio.Event()
         self._writing = asyncio.Lock()
         self._tasks = Tasks(on_failure, expected=ORDINARY_ERRORS)
         self._is_following = False
 
     async def close(self) -> None:
-        """Stops following the objects."""
+        """Stops following the objects, and renewing the tokens."""
         await self._tasks.stop()
+        for token in self._tokens.values():
+            self._renewed_tokens.release(token)
         await self._sources.__aexit__()
 
-    async def mount(self, token: str, token_secrets: TokenSecrets, variables: Mapping[str, str]) -> list[Mount]:
+    async def mount(
+        self, token: RenewedToken, token_secrets: TokenSecrets, variables: Mapping[str, str]
+    ) -> list[Mount]:
         """Writes the files for a new process with these tokens and variables. Raises RuntimeFailure."""
         self._tokens[""] = token
+        token.writers.append(self._write_renewed)
         self._token_secrets = token_secrets
         if not self._is_following:
             await self._sources.__aenter__()
@@ -125,8 +135,21 @@ class PodVolumes:
                 downward = downward._replace(pod={**downward.pod, "metadata": pod["metadata"]})
             files = await build_files(downward, volume, self._find, self._issue)
             # The files belong to this user, whereas a pod may read them as a member of their group.
-            readable = {name: file._replace(mode=file.mode | 0o400) for name, file in files.items()}
-            return write_files(self._directory / volume["name"], readable)
+            self._files[volume["name"]] = {name: file._replace(mode=file.mode | 0o400) for name, file in files.items()}
+            return self._write_files(volume["name"])
+
+    def _write_files(self, volume_name: str) -> bool:
+        """Writes the files of a volume with the current tokens. Returns whether they have changed."""
+        current = {token.first.encode(): token.current.encode() for token in self._tokens.values()}
+        files = {}
+        for name, file in self._files[volume_name].items():
+            files[name] = file._replace(content=current.get(file.content, file.content))
+        return write_files(self._directory / volume_name, files)
+
+    def _write_renewed(self) -> None:
+        """Writes a renewed token. That is not one of the `changes`, for which an operator may need a restart."""
+        for volume_name in self._files:
+            self._write_files(volume_name)
 
     async def _find(self, resource: str, namespace: str, name: str) -> Object | None:
         obj = await self._sources.get_and_watch("operator", self._is_stale.set, resource, namespace, name)
@@ -134,12 +157,13 @@ class PodVolumes:
 
     async def _issue(self, source: Object) -> str:
         audience = source.get("audience") or ""
-        if audience not in self._tokens:  # it is never renewed, and a test may advance the clock by months
+        if audience not in self._tokens:
             issued = await self._client.request_token(
                 self._downward.pod, audience=audience, duration_s=EXTENDED_SECONDS
             )
-            self._tokens[audience] = issued["token"]
-        return self._tokens[audience]
+            self._tokens[audience] = self._renewed_tokens.keep(issued["token"])
+            self._tokens[audience].writers.append(self._write_renewed)
+        return self._tokens[audience].first
 
 
 def _has_files(volume: Object) -> bool:

@@ -100,8 +100,9 @@ class Cache:
         pods: The pods that have a node, even if that node is unknown.
         changes: The changes of nodes and of their pods.
         node_changes: Only the changes of Node objects.
-        selected_labels: The label keys by which pods select other pods. It only grows.
-        topology_keys: The topology keys of the pods' affinity terms. It only grows.
+        selected_labels: The label keys by which pods select other pods, each with the number of these pods.
+        topology_keys: The topology keys of the pods' affinity terms, each with the number of these terms.
+        keys_added: How often one of these two has got a new key. Cached results stay valid when a key is dropped.
         nominated: The nominated pods of each node.
     """
 
@@ -113,8 +114,10 @@ class Cache:
         self.pods = PodIndex()
         self.changes = ChangeLog()
         self.node_changes = ChangeLog()
-        self.selected_labels: dict[str, None] = {}
-        self.topology_keys: dict[str, None] = {}
+        self.selected_labels: dict[str, int] = {}
+        self.topology_keys: dict[str, int] = {}
+        self.keys_added = 0
+        self._selecting: dict[PodKey, PodInfo] = {}  # the pods that these keys are from, also pending ones
         self.nominated: dict[str, dict[PodKey, PodInfo]] = {}
         self._nominations: dict[PodKey, str] = {}
         self._priorities: Counter[int] = Counter()
@@ -169,6 +172,8 @@ class Cache:
                 pods.pop(old.key, None)
             if new is not None:
                 pods[new.key] = new
+            if not pods:
+                del self._pods_of_unknown_nodes[node_name]
             return
         info = self.nodes[node_name] = info.copy()
         if old is not None:
@@ -179,11 +184,28 @@ class Cache:
         self.changes.record(NodeChange(node_name, slot, old, new), len(self.nodes))
 
     def note_selectors(self, pod: PodInfo) -> None:
-        """Adds the keys that a pod uses to `selected_labels` and `topology_keys`."""
-        for key in pod.selects:
-            self.selected_labels[key] = None
-        for term in pod.terms:
-            self.topology_keys[term.topology_key] = None
+        """Adds the keys that a pod uses to `selected_labels` and `topology_keys`, until `drop_selectors`."""
+        if not (pod.selects or pod.terms) or self._selecting.get(pod.key) is pod:
+            return
+        self._count_keys(pod, +1)  # first, so that a key of both versions is not dropped and added again
+        if pod.key in self._selecting:
+            self._count_keys(self._selecting[pod.key], -1)
+        self._selecting[pod.key] = pod
+
+    def drop_selectors(self, key: PodKey) -> None:
+        """Undoes `note_selectors` for a pod that is not pending anymore, unless it is on a node."""
+        if key in self._selecting and key not in self.pods.all:
+            self._count_keys(self._selecting.pop(key), -1)
+
+    def _count_keys(self, pod: PodInfo, change: int) -> None:
+        topology_keys = [term.topology_key for term in pod.terms]
+        for counts, keys in ((self.selected_labels, pod.selects), (self.topology_keys, topology_keys)):
+            for key in keys:
+                if key not in counts:
+                    self.keys_added += 1
+                counts[key] = counts.get(key, 0) + change
+                if not counts[key]:
+                    del counts[key]
 
     def _place(self, pod: PodInfo) -> None:
         self.clear_nomination(pod.key)
@@ -235,6 +257,7 @@ class Cache:
         if known is not None:
             self._uncount(known)
             self._replace(known.node_name, known, None)
+        self.drop_selectors(key)
 
     def _uncount(self, pod: PodInfo) -> None:
         self._priorities[pod.priority] -= 1

@@ -295,7 +295,7 @@ class SchedulingCycle:
         cache.note_selectors(pod)
         selected = cache.selected_labels
         labels = frozenset([item for item in pod.labels.items() if item[0] in selected])
-        identity = pod.key.namespace, labels, len(selected), len(cache.topology_keys)
+        identity = pod.key.namespace, labels, cache.keys_added
 
         for plugin in self._plugins.cached:
             signature = call_plugin(plugin.name, plugin.sign, pod)

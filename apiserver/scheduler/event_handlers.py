@@ -134,6 +134,7 @@ class EventHandlers:
         self._permits.resolve(key, Status(Code.UNSCHEDULABLE, "pod was deleted"))
         if self._cache.nominated_node(key):
             self.set_nomination(PodInfo(pod), "")
+        self._cache.drop_selectors(key)
         assigned = self._cache.pods.all.get(key)
         if assigned is not None:
             self._cache.remove_pod(key)

@@ -50,7 +50,7 @@ def _create_signed(plugin: Any, cache: Cache, shortcuts: Shortcuts, pod: PodInfo
 
 
 def _create_tracked(plugin: Any, cache: Cache, pod: PodInfo) -> PluginResults | None:
-    tracker = call_plugin(plugin.name, plugin.track, pod, cache.topology_keys)
+    tracker = call_plugin(plugin.name, plugin.track, pod, tuple(cache.topology_keys))
     return TrackedResults(plugin.name, tracker, cache) if tracker else None
 
 

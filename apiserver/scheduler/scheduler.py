@@ -245,7 +245,10 @@ class Scheduler:
                 self._handle_unschedulable(queued, profile, ScheduleResult(None, {}, status.reason, failed=True))
                 return False
             prepared.append(name)
-        return info.key in self.queue  # another client may have bound or deleted it meanwhile
+        if info.key not in self.queue:  # another client has bound or deleted it meanwhile
+            self.cache.drop_selectors(info.key)
+            return False
+        return True
 
     async def _next_pod(self) -> QueuedPod:
         while True:

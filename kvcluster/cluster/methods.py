@@ -27,10 +27,10 @@ class ClusterMethods(ABC, Generic[Id]):
 
     @property
     def url(self) -> str:
-        """The client URL of the first member. Raises RuntimeError if that member has no port."""
+        """The client URL of the first member that has a port. Raises RuntimeError if there is none."""
         self._caller.check_running()
-        urls = self.urls
-        if not urls or not urls[0]:
+        urls = [url for url in self.urls if url]
+        if not urls:
             raise RuntimeError("the cluster has no port: it is not running, or it is an AsyncCluster without port=0")
         return urls[0]
 

@@ -55,6 +55,11 @@ class MemoryNetwork:
         for other in self._observers.values():
             other.unreachable(member_id)
 
+    def forget(self, member_id: int) -> None:
+        """Drops the name of an unregistered member that was removed, and the messages that wait for it or come from it."""
+        name = self._names.pop(member_id, None)
+        self._held = {names: held for names, held in self._held.items() if name not in names}
+
     def _send(self, sender: int, messages: Sequence[PeerMessage]) -> None:
         loop = asyncio.get_running_loop()
         for message in messages:
@@ -66,6 +71,8 @@ class MemoryNetwork:
         if message.to not in self._deliver and sender in self._observers:
             self._observers[sender].unreachable(message.to)
         if not self.links.are_healthy and message.to in self._names:
+            if sender not in self._names:  # forgotten, so the faults of its links are unknown
+                return
             names = self._names[sender], self._names[message.to]
             if self.links.is_cut(*names) and is_for_client(message):
                 held = self._held.setdefault(names, [])

@@ -107,6 +107,8 @@ class DeviceDriver:
         if uid == slice["metadata"]["uid"]:
             del self._published[name]
             self._stored.get(key, {}).pop(name, None)
+            if not self._stored.get(key):
+                self._stored.pop(key, None)
             self._on_slice_deleted(key[1])
 
     async def remove(self, devices: NodeDevices) -> None:

@@ -274,7 +274,7 @@ class Fleet:
             name: The name of the node, such as "node-0".
 
         Raises:
-            ValueError: The fleet has never had such a node.
+            ValueError: The fleet has no such node, and does not remember a deleted one.
             RuntimeError: The fleet has stopped.
         """
         await self.registered.wait()

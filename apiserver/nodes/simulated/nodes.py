@@ -151,6 +151,8 @@ class SimulatedNodes:
         self.device_status = DeviceStatus(client, informers, clock, self._is_healthy, self.failure.set)
         self._random = Random(seed)
         self._nodes: dict[str, SimulatedNode] = {}
+        self._deleted: dict[str, None] = {}  # The nodes whose Node was deleted, oldest first.
+        self._largest_size = 0
         for index in indexes:
             self._add(self._build_spec(f"node-{index}", index))
         self.socket = ""
@@ -171,6 +173,7 @@ class SimulatedNodes:
     def _add(self, spec: NodeSpec) -> SimulatedNode:
         node = SimulatedNode(spec, NodeRegistration(self._client, self._clock, spec.name), self._variant)
         self._nodes[node.name] = node
+        self._deleted.pop(node.name, None)
         return node
 
     def node_specs(self) -> list[NodeSpec]:
@@ -243,6 +246,7 @@ class SimulatedNodes:
                 del self._nodes[name]
                 if known is not None:
                     self._nodes[name] = known
+                    self._deleted[name] = None
             raise
 
     async def register_if_deleted(self, name: str) -> None:
@@ -264,6 +268,8 @@ class SimulatedNodes:
                 if node.failed:
                     if stored is not None:
                         node.uid, node.present = stored["metadata"]["uid"], True
+                    else:
+                        self._deleted[node.name] = None
                     return
                 if stored is not None and is_ready(stored):
                     with suppress(StatusError, ServerUnreachableError):  # the registration then retries, or raises
@@ -330,6 +336,7 @@ class SimulatedNodes:
             return
         is_new = node.uid != stored["metadata"]["uid"]
         if is_new:
+            self._deleted.pop(node.name, None)
             node.uid, node.present = stored["metadata"]["uid"], True
         status = stored.get("status") or {}
         if is_healthy(status) and status.get("addresses") == build_addresses(node.name, node.address):
@@ -345,6 +352,19 @@ class SimulatedNodes:
             node.present = False
             node.uid = ""
             log.info("node %s was deleted; it is no longer simulated", node.name)
+            self._remember_deleted(node.name)
+
+    def _remember_deleted(self, name: str) -> None:
+        """Keeps a deleted node, because it may come back. Drops the oldest ones beyond the fleet's largest size.
+
+        So a test can replace all its nodes at once, and an autoscaler can use new names forever.
+        """
+        self._overwritten.discard(name)
+        self._largest_size = max(self._largest_size, len(self._nodes) - len(self._deleted))
+        self._deleted[name] = None
+        while len(self._deleted) > self._largest_size:
+            oldest = next(iter(self._deleted))
+            del self._deleted[oldest], self._nodes[oldest]
 
     async def _register(self, node: SimulatedNode) -> None:
         stored = await node.registration.register(lambda: self._build(node), preserve_existing=True)

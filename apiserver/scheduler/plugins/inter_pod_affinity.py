@@ -175,13 +175,21 @@ class InterPodAffinity(ClusterPlugin):
 
     def use(self, informers: InformerFactory) -> None:
         """Watches namespaces, to match their labels against each term's namespaceSelector."""
-        informers.informer("namespaces").add_handler(on_change=self.set_namespace)
+        informers.informer("namespaces").add_handler(
+            on_add=self.set_namespace,
+            on_update=lambda old, new: self.set_namespace(new),
+            on_delete=self._drop_namespace,
+        )
 
     def set_namespace(self, namespace: dict[str, Any]) -> None:
         name, labels = namespace["metadata"]["name"], namespace["metadata"].get("labels") or {}
         # The pods of a namespace may arrive before it. They were then counted as if it had no labels.
         self._relabeled += self._namespaces.get(name, {}) != labels
         self._namespaces[name] = labels
+
+    def _drop_namespace(self, namespace: dict[str, Any]) -> None:
+        self._namespaces.pop(namespace["metadata"]["name"], None)
+        self._relabeled += 1  # Its pods may still be counted, with the labels that it had.
 
     def sign(self, pod: PodInfo) -> Hashable:
         return pod.terms, self._relabeled
@@ -208,7 +216,7 @@ class InterPodAffinity(ClusterPlugin):
         return any(term.matches(other.key.namespace, other.labels, self._namespaces) for term in terms)
 
     def create_results(self, pod: PodInfo, cache: Cache) -> AffinityCounts | None:
-        if not cache.topology_keys:  # no pod has ever had a term
+        if not cache.topology_keys:  # no pod has a term
             return None
         is_scored = not self._needs_own_preferences or any(term.weight for term in pod.terms)
         return AffinityCounts(pod, cache, self._namespaces, self._required_weight, is_scored)

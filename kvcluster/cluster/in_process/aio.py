@@ -408,8 +408,9 @@ class AsyncCluster(ClusterMethods[int]):
 
     @property
     def urls(self) -> list[str]:
-        """The first client URL of each member, by number. An entry is empty until `listen` opens a port."""
-        return [member.ports.opened[0].url if member.ports.opened else "" for member in self._members.all]
+        """The first client URL of each member, by number. It is empty until `listen` opens a port, and after a removal."""
+        urls = {member.number: member.ports.opened[0].url for member in self._members if member.ports.opened}
+        return [urls.get(number, "") for number in range(self._members.next_number)]
 
     @property
     def _intercepted(self) -> RequestFaults:
@@ -647,7 +648,7 @@ class AsyncCluster(ClusterMethods[int]):
     async def add_member(self, *, learner: bool = False) -> int:
         """Adds a member as a learner, and promotes it once it has caught up. See `Cluster.add_member`."""
         first = self._members[await self.wait_leader()]
-        number = len(self._members.all)
+        number = self._members.next_number
         name = f"m{number}"
         id = (await self._embed_client().member_add([_peer_url(name)], is_learner=True)).id
         leading = self._find_leader().member
@@ -683,7 +684,7 @@ class AsyncCluster(ClusterMethods[int]):
         local_member.is_removed = True
         if local_member.driver is not None:
             await self._stop(local_member)
-        local_member.ports.release()
+        self._members.drop(local_member)
 
     @in_cluster_loop
     async def move_leader(self, member: MemberRef | None = None) -> int:

@@ -166,7 +166,8 @@ class LocalMember:
     build_services: Callable[[], RpcServices]
     """Each start sets it."""
 
-    def __init__(self, config: MemberConfig, storage: MemoryStorage, server: ServerConfig) -> None:
+    def __init__(self, number: int, config: MemberConfig, storage: MemoryStorage, server: ServerConfig) -> None:
+        self.number = number
         self.config = config
         self.name = config.record.name
         self.storage = storage
@@ -233,7 +234,9 @@ class LocalMembers:
         on_failure: Callable[[LocalMember, Driver], object],
     ) -> None:
         self.all: list[LocalMember] = []
-        """All members, by number. The numbers and names of removed members are not reused."""
+        """The members, and removed ones until they have stopped. It is replaced and never changed, for other threads."""
+        self.next_number = 0
+        """The number of the next new member. The numbers and names of removed members are not reused."""
         self.network = MemoryNetwork()
         self.is_stopped = False
         """Whether the cluster was stopped permanently."""
@@ -245,8 +248,8 @@ class LocalMembers:
         self._on_failure = on_failure
         self.intercept: Callable[[str, Driver, bytes, RpcMethod], RpcMethod] | None = None
         """Wraps each method of the members that start from now on (interceptor.py)."""
-        self._histories: dict[int, tuple[LocalMember, ...]] = {}
-        """By the ID of each member that ever was added: `all` at that moment, which a restore may need again."""
+        self._in_snapshots: dict[int, LocalMember] = {}
+        """The members that are part of a snapshot, by ID. A restore brings them back with their names and ports."""
 
     def __iter__(self) -> Iterator[LocalMember]:
         return iter([member for member in self.all if not member.is_removed])
@@ -256,16 +259,21 @@ class LocalMembers:
 
     def __getitem__(self, member: MemberRef) -> LocalMember:
         """Returns a member by number, name or role. Raises ValueError if there is none."""
-        return self.all[self.index_of(member)]
+        number = self.index_of(member)
+        return next(local_member for local_member in self.all if local_member.number == number)
 
     def index_of(self, member: MemberRef, *, may_be_removed: bool = False) -> int:
         """Returns a member's number. Raises TypeError, or ValueError if there is no such member."""
         name = name_of(member)
         if name in ROLES:
             (name,) = self.resolve(name)
-        for number, local_member in enumerate(self.all):
-            if local_member.name == name and (may_be_removed or not local_member.is_removed):
-                return number
+        for local_member in self:
+            if local_member.name == name:
+                return local_member.number
+        if may_be_removed:
+            for number in range(self.next_number):
+                if name_of(number) == name:
+                    return number
         names = ", ".join(local_member.name for local_member in self)
         raise ValueError(f"there is no member {member}; there are: {names}, numbered from 0")
 
@@ -277,10 +285,10 @@ class LocalMembers:
     def leader(self) -> int | None:
         """Returns the number of the leader with the highest term, or None. A paused leader does not count."""
         leading = []
-        for number, member in enumerate(self.all):
+        for member in self.all:
             driver = member.driver  # only once, because `etcd.aio.leader()` calls this from another thread
             if driver is not None and driver.member.is_leader and not driver.is_paused:
-                leading.append((driver.member.term, number))
+                leading.append((driver.member.term, member.number))
         return max(leading)[1] if leading else None
 
     def followed_leader(self) -> int | None:
@@ -357,17 +365,40 @@ class LocalMembers:
 
     def add(self, config: MemberConfig, storage: MemoryStorage) -> LocalMember:
         """Adds a member without starting it."""
-        member = LocalMember(config, storage, self._server)
-        self.all.append(member)
-        self._histories[config.id] = tuple(self.all)
+        member = LocalMember(self.next_number, config, storage, self._server)
+        self.all = [*self.all, member]
+        self.next_number += 1
         return member
 
-    def find_history(self, ids: Collection[int]) -> list[LocalMember]:
-        """Returns `all` as it was when the last of these members was added. Raises ValueError for an unknown ID."""
-        if any(id not in self._histories for id in ids):
+    def drop(self, member: LocalMember) -> None:
+        """Frees the data and the ports of a removed member that has stopped."""
+        assert member.driver is None
+        member.is_removed = True
+        member.storage, member.services, member.newest = MemoryStorage(), None, None
+        member.ports.release()
+        self.network.forget(member.config.id)
+        self.all = [other for other in self.all if other is not member]
+
+    def keep_for_snapshot(self) -> None:
+        """Lets `find_by_ids` find the present members even after their removal."""
+        self._in_snapshots.update({member.config.id: member for member in self.all})
+
+    def find_by_ids(self, ids: Collection[int]) -> list[LocalMember]:
+        """Returns the members of a snapshot, in the order of their numbers. Raises ValueError for an unknown ID."""
+        known = self._in_snapshots | {member.config.id: member for member in self.all}
+        if any(id not in known for id in ids):
             raise ValueError("the snapshot is from a cluster with other members")
-        longest = max((self._histories[id] for id in ids), key=len)
-        return list(longest)
+        return sorted((known[id] for id in ids), key=lambda member: member.number)
+
+    def replace_all(self, members: list[LocalMember]) -> None:
+        """Replaces the members, which must all be stopped, by a result of `find_by_ids`."""
+        for member in self.all:
+            if member not in members:
+                self.drop(member)
+        for member in members:
+            member.is_removed = False
+        self.all = members
+        self.next_number = members[-1].number + 1  # the number that a new member would have got then
 
     def start(self, member: LocalMember, *, holds_calls: bool = False) -> Driver:
         """Starts a member from its storage. Raises ValueError if the cluster was stopped.

@@ -21,7 +21,7 @@ from kvcluster import pb
 from kvcluster.client import prefix_end
 from kvcluster.cluster.in_process.clients import ClientIdentity
 from kvcluster.cluster.in_process.members import LocalMembers
-from kvcluster.cluster.roles import MemberRef
+from kvcluster.cluster.roles import MemberRef, name_of
 from kvcluster.cluster.shortcuts import to_bytes, to_string
 from kvcluster.support.faults.request_log import compile_pattern, describe_difference
 from kvcluster.support.faults.rules import FaultFrequency, FaultOptions
@@ -127,7 +127,7 @@ class RequestMatcher:
     ) -> None:
         self._member = ""
         if member is not None:  # the log may have requests to a member that was removed since
-            self._member = members.all[members.index_of(member, may_be_removed=True)].name
+            self._member = name_of(members.index_of(member, may_be_removed=True))
         if client == "" or user == "":  # a variable that was never set must not widen a fault to all clients
             raise ValueError("client and user must not be empty; omit them to select every client")
         if client is not None:

@@ -56,6 +56,7 @@ class Snapshots:
         source = self._members.find_unstalled() or leader  # a stalled leader lacks writes that others have acknowledged
         source.running.member.finish_applying()
         source.running.member.log.snapshot_now()
+        self._members.keep_for_snapshot()
         return source.storage.snapshot()
 
     async def restore(self, snapshot: Snapshot) -> None:
@@ -64,25 +65,19 @@ class Snapshots:
         See `Cluster.restore`.
         """
         self._members.check_loop()
-        member_ids = {*snapshot.conf_state.voters, *snapshot.conf_state.learners}
-        history = self._members.find_history(member_ids)
+        members = self._members.find_by_ids({*snapshot.conf_state.voters, *snapshot.conf_state.learners})
         async with self._lock:
             with self._restoring():
-                await self._restore(snapshot, history, member_ids)
+                await self._restore(snapshot, members)
 
-    async def _restore(self, snapshot: Snapshot, history: list[LocalMember], member_ids: Collection[int]) -> None:
+    async def _restore(self, snapshot: Snapshot, members: list[LocalMember]) -> None:
         for member in self._members.all:
             if member.driver is not None:
                 await self._members.stop(member)
         self._members.network.links.heal()
         for client in list(self._clients):
             client.fail_watches(CompactedError())
-        for member in (*self._members.all, *history):
-            member.is_removed = member.config.id not in member_ids
-            if member.is_removed:
-                member.storage, member.services, member.newest = MemoryStorage(), None, None
-                member.ports.release()
-        self._members.all = history  # the next new member gets the number that it would have got then
+        self._members.replace_all(members)
         for member in self._members:
             member.storage = MemoryStorage.from_snapshot(snapshot)
             self._members.start(member)

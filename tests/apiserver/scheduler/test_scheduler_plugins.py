@@ -428,7 +428,7 @@ def test_topology_keys_that_a_node_does_not_have_cost_nothing_there():
     cache = cache_of(pod, node_info("a", {"zone": "a"}))
     calls = []
     for keys in (["zone"], [f"key-{number}" for number in range(1000)]):
-        cache.topology_keys.update(dict.fromkeys(keys))
+        cache.topology_keys.update(dict.fromkeys(keys, 1))
         with CountedCalls("apiserver") as counted:
             found = InterPodAffinity().create_results(pod, cache)
             list(found.catch_up(1))

@@ -19,7 +19,10 @@ CONTAINERS = (dict, list, set, frozenset, tuple, deque)
 
 
 def count_entries(root: object, packages: tuple[str, ...]) -> Counter[str]:
-    """Returns the entries of all containers below each attribute, in the objects of these packages that `root` leads to."""
+    """Returns the size of the largest container at each path, such as "Cache.nominated[]".
+
+    It follows the objects of these packages from `root`. A sum would vary with the pods that a bounded record happens to hold.
+    """
     counts: Counter[str] = Counter()
     seen: set[int] = set()
     pending: deque[tuple[str, object]] = deque([("", root)])
@@ -29,9 +32,9 @@ def count_entries(root: object, packages: tuple[str, ...]) -> Counter[str]:
             continue
         seen.add(id(value))
         if isinstance(value, CONTAINERS):
-            counts[attribute] += len(value)
+            counts[attribute] = max(counts[attribute], len(value))
             items = [*value, *value.values()] if isinstance(value, dict) else list(value)
-            pending += [(attribute, item) for item in items]
+            pending += [(f"{attribute}[]", item) for item in items]
         elif type(value).__module__.startswith(packages):
             slots = [name for base in type(value).__mro__ for name in getattr(base, "__slots__", ())]
             for name in [*getattr(value, "__dict__", ()), *slots]:
@@ -42,10 +45,11 @@ def count_entries(root: object, packages: tuple[str, ...]) -> Counter[str]:
 def find_growth(churn: Callable[[list[str]], None], count: Callable[[], Counter[str]]) -> dict[str, int]:
     """Returns the attributes that grow with a second round of names. The first round fills the caches."""
     churn([f"first-{number}" for number in range(NAMES)])
-    before = count()
+    before = +count()  # A leaking container is not empty by now.
     assert before
     churn([f"second-{number}" for number in range(NAMES)])
-    return {attribute: added for attribute, added in (count() - before).items() if added >= NAMES}
+    added = count() - before
+    return {attribute: added[attribute] for attribute in before if added[attribute] >= NAMES}
 
 
 def test_the_scheduler_and_the_nodes_forget_deleted_things(monkeypatch):
@@ -84,7 +88,7 @@ def test_the_scheduler_and_the_nodes_forget_deleted_things(monkeypatch):
         fleet = backend_of(kube).fleet
         return count_entries(scheduler, ("apiserver.scheduler",)) + count_entries(fleet, ("apiserver.nodes",))
 
-    with LocalCluster(nodes=1, time="manual", devices="h100") as kube:
+    with LocalCluster(nodes=1, time="manual", seed=0, devices="h100") as kube:
         assert find_growth(churn, count) == {}
 
 

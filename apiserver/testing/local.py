@@ -56,7 +56,6 @@ class LocalCluster(KubeCluster):
         with LocalCluster(nodes=1) as kube:
             kube.apply("site.yaml")
             kube.wait("deployment/blog", "Available")
-            kube.fail(verb="list", resource="pods", status=500, probability=0.1)
             kube.node("node-0").fail()
             kube.advance(minutes=6)
             print(kube.why())  # what is not ready, and why

@@ -159,6 +159,12 @@ def the_container_crashes_before_it_is_ready(kube):
     launch(kube)
 
 
+@without_effect(Pods.not_ready, "would be ready without it", **ONE_NODE)
+def the_readiness_probe_fails_anyway(kube):
+    kube.pods().not_ready()
+    launch(kube, containers=[{"name": "main", "image": "nginx", "readinessProbe": {"exec": {"command": ["false"]}}}])
+
+
 @with_effect(Pods.use, **ONE_NODE)
 def a_sidecar_is_measured(kube):
     kube.pods().use(cpu="1", memory="2Mi", together=True)

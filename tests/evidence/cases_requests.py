@@ -131,6 +131,12 @@ def the_later_crd_lacks_the_subresource(kube: LocalCluster) -> None:
     kube.apply(WIDGET_CRD)
 
 
+@without_effect(LocalCluster.fail, "no resource 'tfjobs' is served", **BARE)
+def custom_resources_may_resemble_built_in_ones(kube: LocalCluster) -> None:
+    for name in ("clusters", "machinedeployments", "nodeclasses", "tfjobs"):
+        kube.fail(503, resource=name)
+
+
 @rejected(LocalCluster.fail, "Did you mean pods", **BARE)
 def the_resource_is_misspelled(kube: LocalCluster) -> None:
     kube.fail(503, resource="pdos", optional=True)
@@ -182,7 +188,7 @@ def a_component_waits_in_the_time_of_the_clock(kube: LocalCluster) -> None:
 
 @without_effect(LocalCluster.delay, "the clock skipped the delay", time="auto", **BARE)
 def the_clock_skips_a_long_delay(kube: LocalCluster) -> None:
-    fault = kube.delay(3000)
+    fault = kube.delay(3000, probability=1.0)
     send(kube)
     assert fault.hits == 0
 
@@ -234,6 +240,17 @@ def one_of_two_writes_is_applied(kube: LocalCluster) -> None:
 def the_response_of_a_read_is_lost(kube: LocalCluster) -> None:
     kube.lose_response(verb="get")
     send_and_lose(kube, "GET", f"{SECRETS}/absent")
+
+
+@with_effect(LocalCluster.lose_response, **BARE)
+def the_fault_ends_while_its_write_is_under_way(kube: LocalCluster) -> None:
+    fault = kube.lose_response(verb="create")
+    with ThreadPoolExecutor(1) as pool, kube.hang(verb="create"):
+        lost = pool.submit(send_and_lose, kube, "POST", SECRETS, secret("login"))
+        fault.wait(timeout_s=WAIT_S)
+        fault.end()
+    lost.result()
+    assert kube.get("secret/login")
 
 
 @without_effect(LocalCluster.lose_response, "rejected with status 409", **BARE)

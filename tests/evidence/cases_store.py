@@ -119,6 +119,17 @@ def the_response_of_a_read_is_lost(etcd: Cluster) -> None:
     send_and_lose(etcd, "kv/txn", {"success": [{"request_range": {"key": KEY}}]})
 
 
+@with_effect(Cluster.lose_response)
+def the_fault_ends_while_its_write_is_under_way(etcd: Cluster) -> None:
+    fault = etcd.lose_response()
+    with ThreadPoolExecutor(1) as pool, etcd.hang():
+        lost = pool.submit(send_and_lose, etcd, "kv/put", PUT)
+        fault.wait(timeout_s=WAIT_S)
+        fault.end()
+    lost.result()
+    assert etcd.get("key") == "value"
+
+
 @without_effect(Cluster.lose_response, "the Txn wrote nothing")
 def the_comparison_fails(etcd: Cluster) -> None:
     etcd.put("key", "older")

@@ -336,6 +336,8 @@ class Fleet:
     def _node_added(self, node: Object) -> None:
         """Resyncs the pods of a recreated Node, because their changes were ignored while the Node was missing."""
         for pod in self._pods_on(node["metadata"]["name"]):
+            if self._is_on_own_node(pod):
+                self._check_new_pod(pod)
             self._pod_changed(pod)
 
     def _node_updated(self, old: Object, node: Object) -> None:
@@ -367,6 +369,7 @@ class Fleet:
                         self._runs.restore(pod, node)
 
     def _is_simulated(self, pod: Object) -> bool:
+        """Returns whether a working node of the fleet runs a pod."""
         return self._nodes.find(pod["spec"].get("nodeName") or "") is not None and not is_mirror(pod)
 
     def _pods_on(self, node: str) -> list[Object]:
@@ -413,18 +416,22 @@ class Fleet:
 
     def _pod_added(self, pod: Object) -> None:
         self._sizes.adopt(pod)
-        if self._is_simulated(pod):
+        if self._is_on_own_node(pod):
             self._inputs.adopt(pod)
-            if not (pod.get("status") or {}).get("startTime"):  # otherwise it was checked before a restore
-                self._check_annotations(pod, None, validate_pod_annotations, f"pod {key_of(pod)}")
+            self._check_new_pod(pod)
         self._pod_changed(pod)
 
+    def _check_new_pod(self, pod: Object) -> None:
+        if not (pod.get("status") or {}).get("startTime"):  # otherwise it was checked before a restore
+            self._check_annotations(pod, None, validate_pod_annotations, f"pod {key_of(pod)}")
+
     def _pod_updated(self, old: Object, pod: Object) -> None:
-        if _have_annotations_changed(old, pod) and self._is_simulated(pod):
+        if _have_annotations_changed(old, pod) and self._is_on_own_node(pod):
             self._check_annotations(pod, old, validate_pod_annotations, f"pod {key_of(pod)}")
         self._pod_changed(pod, old)
 
-    def _is_simulated(self, pod: Object) -> bool:
+    def _is_on_own_node(self, pod: Object) -> bool:
+        """Like `_is_simulated`, but the node may have failed."""
         return self._nodes.find_present(pod["spec"].get("nodeName") or "") is not None and not is_mirror(pod)
 
     def _pod_changed(self, pod: Object, old: Object | None = None) -> None:

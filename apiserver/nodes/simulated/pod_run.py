@@ -598,7 +598,7 @@ class PodRun:
                 ):
                     continue  # The state machine runs the probe and gets the error.
                 tracker.set_probe_results(is_started=is_started, is_ready=is_ready and not stages)
-                if not is_ready:
+                if not is_ready and _find_probe_failure(tracker.spec, predictions, "readiness") is None:
                     self._context.on_effect(Effect.IS_UNREADY, self._behaviors[name])
                 if not is_ready and name not in self._unready:
                     failure = _find_exec_failure(tracker.spec, predictions, "readiness")

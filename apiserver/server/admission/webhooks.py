@@ -13,8 +13,9 @@ Upstream: apiserver/pkg/admission/plugin/webhook.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
+from typing import Protocol
 from uuid import uuid4
 
 from apiserver.errors import StatusError, bad_request, forbidden, internal_error
@@ -45,8 +46,11 @@ from apiserver.server.admission.reviews import (
 from apiserver.server.auth import Decide
 from kvcluster.support.process.tasks import run_all
 
-Call = Callable[[Object, Object, float], Awaitable[object]]
-"""A function from (clientConfig, AdmissionReview, timeout in seconds) to the response body. It raises CallError."""
+
+class Call(Protocol):
+    """Posts an AdmissionReview to the webhook with this clientConfig, and returns the response body. Raises CallError."""
+
+    async def __call__(self, client: Object, review: Object, timeout_s: float, *, may_fail: bool = False) -> object: ...
 
 
 class CallError(Exception):
@@ -102,7 +106,7 @@ class Webhook:
         uid = str(uuid4())
         review = build_review(build_request(attributes, version, uid), self._review_version, objects.obj, objects.old)
         try:
-            body = await call(self._client, review, min(self._timeout_s, remaining_s()))
+            body = await call(self._client, review, min(self._timeout_s, remaining_s()), may_fail=self._may_fail)
             response = read_response(body, uid, self._review_version, may_patch=may_patch)
             self._record_response(attributes, response)
             if not response.allowed:

@@ -74,10 +74,11 @@ class WebhookClient:
         self._addresses = addresses
         self._idle: list[tuple[tuple[Upstream, str], aiohttp.ClientSession]] = []  # each with one connection
 
-    async def __call__(self, client: Object, review: Object, timeout_s: float) -> object:
+    async def __call__(self, client: Object, review: Object, timeout_s: float, *, may_fail: bool = False) -> object:
         """Posts a review, and returns the decoded response body. `client` is a `clientConfig`. Raises CallError.
 
-        The call ends early if the deadline of the request is cancelled.
+        The call ends early if the deadline of the request is cancelled. With `may_fail`, as for failurePolicy Ignore, a
+        simulated pod counts as a webhook that is down: many charts have such a webhook, and their clients notice nothing.
         """
         service, body = client.get("service"), encode(review)
         query = f"?timeout={ceil(timeout_s)}s"
@@ -90,6 +91,10 @@ class WebhookClient:
                 else:
                     port = service.get("port") or 443
                     upstream = await self._addresses.resolve(service["namespace"], service["name"], port)
+                    if upstream.pod and not may_fail:
+                        upstream = upstream.needed_for(
+                            f"a webhook behind service {service['namespace']}/{service['name']}"
+                        )
                     target = f"{upstream.url}{service.get('path') or '/'}"
                 post = partial(self._post, upstream, client.get("caBundle") or "", f"{target}{query}", body)
                 response = await post()

@@ -180,9 +180,7 @@ class ApiFaults:
         """Serves matching requests, but breaks the connection in the middle of the response. See `LocalCluster.cut`."""
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
-            response = await serve(request)
-            _record_loss(rule, request, response)
-            return cut_response(request, response)
+            return cut_response(request, await _serve_for_loss(rule, request, serve))
 
         return self._add("cut", action, requests)
 
@@ -194,9 +192,7 @@ class ApiFaults:
         """
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
-            response = await serve(request)
-            _record_loss(rule, request, response)
-            return lost_response(response)
+            return lost_response(await _serve_for_loss(rule, request, serve))
 
         return self._add("lose_response", action, requests)
 
@@ -217,7 +213,7 @@ class ApiFaults:
                 response = await serve(request)
             finally:
                 fence.apply()
-            _record_loss(fence, request, response)
+            _discount_unapplied(fence, request, response)
             return lost_response(response, ended)
 
         trigger = self._add_trigger("fence", action, requests)
@@ -331,13 +327,23 @@ class ApiFaults:
         self.rules.reject_all(partial(service_unavailable, "the server is shutting down"))
 
 
-def _record_loss(rule: FaultRule[RequestMatcher], request: Request, response: Response) -> None:
-    """Counts a lost response as a hit, unless it is that of a write which was not applied. A retry of that is harmless."""
+async def _serve_for_loss(rule: ApiRule, request: Request, serve: Serve) -> Response:
+    """Serves a request whose response the rule is going to lose."""
+    rule.confirm()
+    try:
+        response = await serve(request)
+    except BaseException:
+        rule.discount(f"the request {request.method} {request.path} was given up before it had a response")
+        raise
+    _discount_unapplied(rule, request, response)
+    return response
+
+
+def _discount_unapplied(rule: FaultRule[RequestMatcher], request: Request, response: Response) -> None:
+    """Takes a hit back if its lost response is that of a write which was not applied. A retry of that is harmless."""
     is_write = request.method not in ("GET", "HEAD")
     write = f"{request.method} {request.path}"
     if is_write and response.status >= HTTPStatus.BAD_REQUEST:
         rule.discount(f"the write {write} was not applied, because it was rejected with status {response.status}")
     elif is_write and is_dry_run(request):
         rule.discount(f"the write {write} was not applied, because it was a dry run")
-    else:
-        rule.confirm()

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from difflib import get_close_matches
+from os.path import commonprefix
 from typing import Literal, Protocol, TypedDict, get_args
 
 from apiserver.objects.kinds.catalogs import Catalog
@@ -28,8 +29,6 @@ from kvcluster.support.faults.rules import FaultFrequency
 
 Verb = Literal["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"]
 VERBS = get_args(Verb)
-MISSPELLING_RATIO = 0.75
-"""From this similarity on (difflib's ratio), a name is a misspelled built-in resource: that of "pdos" and "pods"."""
 
 
 class Match(TypedDict, total=False):
@@ -258,7 +257,16 @@ def _may_be_custom(name: str, catalog: Catalog) -> bool:
         return "." in group and all(resource.group != group for resource in builtins)
     spellings = {spelling for resource in builtins for spelling in (resource.plural, resource.kind.lower())}
     spellings.update(short_name for resource in builtins for short_name in resource.short_names)
-    return not get_close_matches(name, spellings, n=1, cutoff=MISSPELLING_RATIO)
+    # A looser measure would reject real names, such as tfjobs. A worse misspelling is found when its fault ends.
+    return not any(_differs_by_one_typo(name, spelling) for spelling in spellings)
+
+
+def _differs_by_one_typo(name: str, spelling: str) -> bool:
+    """Returns whether two names are equal but for at most one added, omitted or wrong letter, or two swapped ones."""
+    common = len(commonprefix([name, spelling]))
+    rest, other = name[common:], spelling[common:]
+    is_swapped = rest[:2] == other[:2][::-1] and rest[2:] == other[2:]
+    return is_swapped or rest[1:] in (other, other[1:]) or rest == other[1:]
 
 
 def _check_subresource(pattern: str, owner: str, resources: Sequence[Resource]) -> None:

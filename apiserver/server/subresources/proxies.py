@@ -72,8 +72,8 @@ def build_handlers(kubelets: Kubelets, addresses: ServiceAddresses) -> Handlers:
                 return Response(204, allowed)
             request.headers = without_origin(request.headers)
         upstream = await _find_upstream(kubelets, registry, request, target, addresses)
-        if upstream.purpose or target.resource.plural == "pods":
-            upstream = upstream._replace(purpose=purpose)
+        if upstream.pod:
+            upstream = upstream.needed_for(purpose)
         tls = kubelets.tls if target.resource.plural == "nodes" and not upstream.socket else tls_context(verifies=False)
         from apiserver.server.http.reverse_proxy import forward  # noqa: PLC0415 - aiohttp is slow to load
 

@@ -39,6 +39,7 @@ class Upstream(NamedTuple):
         ca_bundle: What a webhook's certificate is verified with, instead of its caBundle; "" for that.
         purpose: Why the API server connects to `pod`, as a noun phrase. A simulated node, which must reject the connection,
             reports that as a failure of the simulation, unless this is "".
+        was_replaced: Whether a process of the test took the place of `pod`, and has stopped. The pod then counts as down.
     """
 
     url: str
@@ -48,6 +49,11 @@ class Upstream(NamedTuple):
     dial: Callable[[int], Awaitable[Socket]] | None = None
     ca_bundle: str = ""
     purpose: str = ""
+    was_replaced: bool = False
+
+    def needed_for(self, purpose: str) -> Upstream:
+        """Returns the server for a client's request, which must not fail only because the pod is simulated."""
+        return self if self.was_replaced else self._replace(purpose=purpose)
 
 
 Resolver = Callable[[str, str, Object | None, int | str, str], Upstream | None]
@@ -139,12 +145,8 @@ class ServiceAddresses:
         socket = "" if node is None else self._socket_of(node)
         if not socket:
             return upstream
-        upstream = upstream._replace(socket=socket, pod=f"{namespace}/{target['name']}")
-        if (namespace, name) in self._taken_over:
-            return (
-                upstream  # The test has stopped the process that took the place of this pod, so the pod counts as down.
-            )
-        return upstream._replace(purpose=f"a webhook or an APIService behind service {namespace}/{name}")
+        was_replaced = (namespace, name) in self._taken_over
+        return upstream._replace(socket=socket, pod=f"{namespace}/{target['name']}", was_replaced=was_replaced)
 
 
 def _ready_endpoints(slices: list[Object], port_name: str) -> Iterator[tuple[Object, int]]:

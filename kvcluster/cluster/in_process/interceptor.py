@@ -87,9 +87,8 @@ class Exchange:
 
     def lose(self, code: int = codes.OK, message: bytes = b"") -> None:
         """Breaks the call instead of sending a response."""
-        if self._call.is_active:  # otherwise the client has given up, or has lost an earlier response of its stream
-            for callback in self.on_loss:
-                callback(code, message)
+        for callback in self.on_loss:
+            callback(code, message)
         break_call(self._call)
         self._on_close()
 

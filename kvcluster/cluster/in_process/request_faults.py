@@ -125,7 +125,8 @@ class RequestFaults:
         """Serves matching requests, but tells the client only that the connection was lost. See `Cluster.lose_response`."""
 
         async def action(rule: StoreRule, exchange: Exchange, entry: LoggedRequest) -> None:
-            exchange.on_loss.append(partial(_record_loss, rule, entry))
+            rule.confirm()
+            exchange.on_loss.append(partial(_discount_unapplied, rule, entry))
 
         return self._add("lose_response", action, requests)
 
@@ -253,17 +254,15 @@ class RequestFaults:
             self.log.clear()
 
 
-def _record_loss(rule: StoreRule, entry: LoggedRequest, code: int, response: bytes) -> None:
-    """Counts a lost response as a hit, unless it is that of a write which was not applied. A retry of that is harmless."""
+def _discount_unapplied(rule: StoreRule, entry: LoggedRequest, code: int, response: bytes) -> None:
+    """Takes a hit back if its lost response is that of a write which was not applied. A retry of that is harmless."""
     is_read = entry.method in (*READS, *PROPOSED_READS, "MemberList") or is_read_only_txn(entry)
     if is_read:
-        rule.confirm()
-    elif code != codes.OK:
+        return
+    if code != codes.OK:
         rule.discount(f"the {entry.method} was not applied, because it failed with {codes.NAMES[code]}")
     elif entry.method == "Txn" and not _has_write(pb.TxnResponse.FromString(response)):
         rule.discount("the Txn wrote nothing, because its comparisons chose a branch without a write")
-    else:
-        rule.confirm()
 
 
 def _has_write(txn: pb.TxnResponse) -> bool:

@@ -4,7 +4,6 @@
         etcd.url                                 # http://127.0.0.1:PORT, for any etcd client
         etcd.put("greeting", "hello")            # shortcuts for a test's setup and assertions
         etcd.partition("m0", "m1,m2")
-        etcd.lose_response(method="Txn", probability=0.1)
         etcd.advance(seconds=10)                 # leases expire
 
 Calls block until they are done; `await etcd.aio.lose_leader()` is the same for coroutines.

@@ -166,8 +166,9 @@ class FaultRule(Generic[Selection]):
             return self._trigger.matcher.problem
         return self.matcher.problem
 
-    # Most faults affect a request at once, and call `hit`. The others call `apply`, and `confirm` or `discount` when
-    # they know the outcome. A delay confirms at once, because its client is waiting, and may be discounted later.
+    # Most faults affect a request at once, and call `hit`. A test may end a fault as soon as `wait` returns, while its
+    # request is still under way. So a delay or a lost response is confirmed at its start too, and is discounted if it
+    # turns out to have had no effect. Only a late write is not confirmed before its rule ends.
 
     def hit(self, count: int = 1) -> None:
         """Counts requests or events that the fault has affected."""
@@ -311,7 +312,7 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
         self.action = action
         self._nth = nth
         self._limit = 1 if nth is not None else times
-        self._probability = probability
+        self._probability = probability or 1.0
         self._matched = 0
         self._in_flight = 0
         self._held: dict[asyncio.Future[None], None] = {}
@@ -331,10 +332,9 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
         self._matched += 1
         if self._nth is not None and self._matched != self._nth:
             return False
-        if self._probability is not None:
-            self.waive()  # a match is enough, because chance may spare every request
-            if self._probability < 1 and self._rules.random.random() >= self._probability:
-                return False
+        if self._probability < 1 and self._rules.random.random() >= self._probability:
+            self.waive()  # the match is enough, because chance may spare every request
+            return False
         self.apply()
         return True
 

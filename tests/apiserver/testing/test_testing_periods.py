@@ -126,7 +126,7 @@ def test_delayed_bookmarks_do_not_make_the_clock_run_ahead(kube, api, clock):
     """The delay is longer than their interval, so a skip to one bookmark would always pass the next."""
     events = watch(api.list_namespaced_secret, allow_watch_bookmarks=True, timeout_seconds=HOUR_S)
     started_s = clock.now_s()
-    with kube.delay_watches(90, resource="secrets"):
+    with kube.delay_watches(90, resource="secrets", optional=True):  # time="auto" skips the delay
         create_secrets(kube, "late")
         assert next(events)["type"] == "ADDED"
         kube.settle()

@@ -53,6 +53,18 @@ webhooks:
     sideEffects: None
     admissionReviewVersions: [v1]
 """
+API_SERVICE = """
+apiVersion: apiregistration.k8s.io/v1
+kind: APIService
+metadata: {name: v1.example.com}
+spec:
+  service: {namespace: default, name: web}
+  group: example.com
+  version: v1
+  insecureSkipTLSVerify: true
+  groupPriorityMinimum: 100
+  versionPriority: 100
+"""
 UPGRADES = [
     f"{PODS}/p/exec?command=./stop&stdout=true",
     f"{PODS}/p/attach?stdout=true",
@@ -128,12 +140,21 @@ def test_the_proxy_of_a_node_that_has_no_pods_yet(kube: LocalCluster):
     assert "/proxy/healthz was rejected" in take_failures(kube)
 
 
-def test_an_optional_webhook_in_a_simulated_pod_is_not_skipped_silently(kube: LocalCluster):
+def test_a_required_webhook_in_a_simulated_pod(kube: LocalCluster):
     start_server(kube)
-    kube.create(WEBHOOK)
+    kube.create(WEBHOOK.replace("Ignore", "Fail"))
     kube.settle()
+    with pytest.raises(StatusError, match="failed calling webhook"):
+        kube.create({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}})
+    assert "a webhook behind service default/web" in take_failures(kube)
+
+
+def test_a_chart_may_have_an_optional_webhook_and_an_api_service(kube: LocalCluster):
+    start_server(kube)
+    kube.create([WEBHOOK, API_SERVICE])
+    kube.wait("apiservice/v1.example.com", lambda obj: "FailedDiscoveryCheck" in str(obj.get("status")))
     kube.create({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}})
-    assert "a webhook or an APIService behind service default/web" in take_failures(kube)
+    assert take_failures(kube) == ""
 
 
 @pytest.mark.parametrize("state", ["absent", "pending", "finished", "node down", "injected fault"])
@@ -307,6 +328,16 @@ def test_an_invalid_annotation_of_a_new_or_a_running_pod(kube: LocalCluster):
             kube.settle()
             assert (problem in take_failures(kube)) == is_reported
         kube.reset()
+
+
+def test_an_invalid_annotation_of_a_pod_whose_node_comes_later(kube: LocalCluster):
+    waiting = annotated({"nodes.kvcluster/simulate": "crashloop"})
+    waiting["spec"]["nodeName"] = "later"
+    kube.create(waiting)
+    kube.advance(1)
+    kube.add_node("later")
+    kube.advance(1)
+    assert "pod default/p has an invalid annotation" in take_failures(kube)
 
 
 def test_an_invalid_annotation_is_not_reported_again(kube: LocalCluster):

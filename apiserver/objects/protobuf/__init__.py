@@ -23,6 +23,14 @@ from apiserver.objects.protobuf.envelope import (
     watch_frame,
     wrap,
 )
-from apiserver.objects.protobuf.gnostic import V2_MEDIA_TYPE, V3_MEDIA_TYPE, encode_openapi_v2, encode_openapi_v3
+from apiserver.objects.protobuf.gnostic import (
+    V2_MEDIA_TYPE,
+    V3_MEDIA_TYPE,
+    encode_openapi_v2,
+    encode_openapi_v3,
+    encode_v2_definition,
+    encode_v2_path,
+    join_openapi_v2,
+)
 from apiserver.objects.protobuf.table import fields_of, has_message, messages
 from apiserver.objects.protobuf.wire import ProtobufError

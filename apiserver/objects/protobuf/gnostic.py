@@ -17,7 +17,8 @@ Upstream: github.com/google/gnostic-models (openapiv2, openapiv3).
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import cache
 from typing import Any
 
 import orjson
@@ -108,7 +109,27 @@ _V3: dict[str, dict[str, str]] = {
 
 
 def encode_openapi_v2(document: dict[str, Any]) -> bytes:
-    return _Writer(_V2, {"Parameter": _v2_parameter}, "Schema").message("Document", document)
+    return _v2_writer().message("Document", document)
+
+
+def encode_v2_path(path: str, item: dict[str, Any]) -> bytes:
+    """Encodes one entry of `paths`, for `join_openapi_v2`."""
+    return _v2_writer().message("Paths", {path: item})
+
+
+def encode_v2_definition(name: str, schema: dict[str, Any]) -> bytes:
+    """Encodes one entry of `definitions`, for `join_openapi_v2`."""
+    return delimited(1, _named(name, _v2_writer().message("Schema", schema)))
+
+
+def join_openapi_v2(head: dict[str, Any], paths: Iterable[bytes], definitions: Iterable[bytes]) -> bytes:
+    """Returns the same bytes as `encode_openapi_v2`, from encoded entries. `head` has the fields before them."""
+    return b"".join((encode_openapi_v2(head), delimited(8, b"".join(paths)), delimited(9, b"".join(definitions))))
+
+
+@cache
+def _v2_writer() -> _Writer:
+    return _Writer(_V2, {"Parameter": _v2_parameter}, "Schema")
 
 
 def encode_openapi_v3(document: dict[str, Any]) -> bytes:
@@ -116,7 +137,7 @@ def encode_openapi_v3(document: dict[str, Any]) -> bytes:
 
 
 class _Writer:
-    """Encodes one document.
+    """Encodes the documents of one version of OpenAPI.
 
     Args:
         tables: The fields of each message.

@@ -236,7 +236,7 @@ class ApiAggregator:
                 document = add_openapi_index(await _read(own, "/openapi/v3"), extensions)
                 return Response(200, {"Content-Type": _JSON, "Vary": "Accept"}, encode(document))
             case ["openapi", "v2"] if any(extension.openapi for extension in extensions):
-                return openapi_v2_response(request, await self._merge_openapi(own, extensions))
+                return await openapi_v2_response(request, await self._merge_openapi(own, extensions))
             case ["apis", group, version, *_] | ["openapi", "v3", "apis", group, version]:
                 remote = self._remotes.get(f"{version}.{group}")
                 return None if remote is None else await self._proxy(request, remote)

@@ -3,8 +3,8 @@
     head ──▶ some objects ──▶ more objects ──▶ … ──▶ tail
 
 A chunk is encoded when the client has read the previous one. So a list of 100 MB takes little memory, other requests
-are served between its chunks, and nothing is encoded for a client that has disconnected. Clients that read the same
-list share its chunks until it changes.
+are served between its chunks (storage/long_work.py), and nothing is encoded for a client that has disconnected. Clients
+that read the same list share its chunks until it changes.
 
 Upstream: the feature gates StreamingCollectionEncodingToJSON and StreamingCollectionEncodingToProtobuf.
 """
@@ -16,8 +16,7 @@ from typing import NamedTuple, Protocol
 
 from apiserver.objects.meta import offload
 from apiserver.server.http.compression import GZIP_HEADER, GzipTrailer, crc32, create_compressor, deflate_chunk
-from apiserver.server.storage import EncodedLines, SharedChunks, Stored, end_of_chunk
-from kvcluster.support.timing import unpatched
+from apiserver.server.storage import EncodedLines, LongWork, SharedChunks, Stored, end_of_chunk
 
 CHUNKED_LIST_BYTES = 1024 * 1024
 """The size of the stored objects above which a list is sent in chunks.
@@ -37,7 +36,7 @@ class Encoding(NamedTuple):
     """The encoding of a list: a head, the objects with separators between them, and a tail.
 
     `encode` encodes a batch of objects, with separators. `chunk_bytes` is the stored size of a batch that can be
-    encoded without delaying other requests.
+    encoded in one step of long work. `is_slow` finds the objects of which fewer fit into a batch.
     """
 
     head: bytes
@@ -45,6 +44,7 @@ class Encoding(NamedTuple):
     separator: bytes
     tail: bytes
     chunk_bytes: int
+    is_slow: Callable[[Stored], bool] | None = None
 
 
 class _StreamSink(Protocol):
@@ -55,10 +55,16 @@ class ChunkedList:
     """A chunked list response (a BodyStream). `shared` caches the chunks under `key`, for other readers of the list."""
 
     def __init__(
-        self, items: Sequence[Stored], encoding: Encoding, shared: SharedChunks | None = None, key: Hashable = None
+        self,
+        items: Sequence[Stored],
+        encoding: Encoding,
+        long_work: LongWork,
+        shared: SharedChunks | None = None,
+        key: Hashable = None,
     ) -> None:
         self._items = items
         self._encoding = encoding
+        self._long_work = long_work
         self._shared = shared
         self._key = key
 
@@ -77,12 +83,13 @@ class ChunkedList:
         while start < len(items):
             chunk_and_end = None if shared is None else shared.find((self._key, start))
             if chunk_and_end is None:
-                end = end_of_chunk(items, start, encoding.chunk_bytes)
+                end = end_of_chunk(items, start, encoding.chunk_bytes, encoding.is_slow)
                 chunk = await encoding.encode(items[start:end])
                 chunk_and_end = (encoding.separator + chunk if start else chunk), end
                 if shared is not None:
                     shared.put((self._key, start), *chunk_and_end)
             chunk, end = chunk_and_end
+            self._long_work.count_step()
             yield chunk, range(start, end)
             start = end
 
@@ -112,7 +119,7 @@ class CompressedList(ChunkedList):
             if compressed:
                 yield EncodedLines(0, compressed, 1)
             else:
-                await unpatched.sleep(0)  # as the writing of a chunk does, so that other requests are served
+                await self._long_work.give_way()  # as the sender of a chunk does
         yield EncodedLines(0, compressor.flush(), 1)
 
     async def _compress_chunks(self, shared: SharedChunks) -> AsyncIterator[EncodedLines]:

@@ -33,13 +33,14 @@ from apiserver.objects.kinds.documents.discovery import (
     find_api_group,
     find_api_resource_list,
 )
-from apiserver.objects.meta import Object, encode
+from apiserver.objects.meta import Object, encode, offload
 from apiserver.objects.protobuf import V2_MEDIA_TYPE, V3_MEDIA_TYPE, encode_openapi_v2, encode_openapi_v3
 from apiserver.server.auth import ServiceAccountTokens
 from apiserver.server.http.health import CHECKS
 from apiserver.server.http.media import AGGREGATED, JSON, OBJECT, ResponseFormat, negotiate
 from apiserver.server.http.requests import Request
 from apiserver.server.http.responses import Response, bytes_response, encode_as, json_response
+from apiserver.server.storage import LongWork
 
 YEAR = timedelta(days=365)
 OPENID_PATH, KEYS_PATH = "/.well-known/openid-configuration", "/openid/v1/jwks"
@@ -149,7 +150,9 @@ def find_document(request: Request, catalog: Catalog, address: str) -> Response 
 # OpenAPI --------------------------------------------------------------------------------------------------------------
 
 
-def find_openapi_document(request: Request, catalog: Catalog, now_s: Callable[[], float]) -> Response | None:
+async def find_openapi_document(
+    request: Request, catalog: Catalog, now_s: Callable[[], float], long_work: LongWork
+) -> Response | None:
     """Serves /openapi/v2, and /openapi/v3 with a document for each group version. Raises NotAcceptable.
 
     The index of /openapi/v3 has URLs with the hash of their document: clients may cache such a response forever, and a URL with
@@ -157,7 +160,9 @@ def find_openapi_document(request: Request, catalog: Catalog, now_s: Callable[[]
     """
     path = request.path.rstrip("/")
     if path == "/openapi/v2":
-        return openapi_v2_response(request, kinds.openapi_v2_document(catalog))
+        is_protobuf = _openapi_media(request.headers.get("accept", ""), V2_MEDIA_TYPE) != JSON
+        document = await kinds.openapi_v2_document(catalog, long_work.finish_step, with_protobuf=is_protobuf)
+        return await openapi_v2_response(request, document)
     if path == "/openapi/v3":
         body, etag = _cached(catalog, "openapi/v3", JSON, lambda: kinds.openapi_index(catalog))
         return _not_modified(request, etag) or Response(
@@ -174,18 +179,18 @@ def find_openapi_document(request: Request, catalog: Catalog, now_s: Callable[[]
         document = kinds.openapi_document(catalog, group, version)
     except KeyError:
         return None
-    return _openapi_v3(request, document, now_s)
+    return await _openapi_v3(request, document, now_s)
 
 
-def openapi_v2_response(request: Request, document: kinds.OpenApiDocument) -> Response:
+async def openapi_v2_response(request: Request, document: kinds.OpenApiDocument) -> Response:
     """Responds with the OpenAPI v2 document, in JSON or protobuf. Raises NotAcceptable."""
     media = _openapi_media(request.headers.get("accept", ""), V2_MEDIA_TYPE)
-    body = document.body if media == JSON else _encode_openapi(document, encode_openapi_v2)
+    body = document.body if media == JSON else await _encode_openapi(document, encode_openapi_v2)
     etag = f'"{document.digest}"'
     return _not_modified(request, etag) or Response(200, {"Content-Type": media, "ETag": etag, "Vary": "Accept"}, body)
 
 
-def _openapi_v3(request: Request, document: kinds.OpenApiDocument, now_s: Callable[[], float]) -> Response:
+async def _openapi_v3(request: Request, document: kinds.OpenApiDocument, now_s: Callable[[], float]) -> Response:
     media = _openapi_media(request.headers.get("accept", ""), V3_MEDIA_TYPE)
     digest = request.query.get("hash", "")
     if digest and digest != document.digest:
@@ -196,13 +201,14 @@ def _openapi_v3(request: Request, document: kinds.OpenApiDocument, now_s: Callab
         expires = datetime.fromtimestamp(now_s(), UTC) + YEAR
         headers["Cache-Control"] = "public, immutable"
         headers["Expires"] = expires.strftime("%a, %d %b %Y %H:%M:%S GMT")
-    body = document.body if media == JSON else _encode_openapi(document, encode_openapi_v3)
+    body = document.body if media == JSON else await _encode_openapi(document, encode_openapi_v3)
     return _not_modified(request, etag) or Response(200, headers, body)
 
 
-def _encode_openapi(document: kinds.OpenApiDocument, build: Callable[[Object], bytes]) -> bytes:
+async def _encode_openapi(document: kinds.OpenApiDocument, build: Callable[[Object], bytes]) -> bytes:
     if not document.protobuf:
-        document.protobuf.append(build(orjson.loads(document.body)))
+        encoded = await offload(len(document.body), lambda: build(orjson.loads(document.body)))
+        document.protobuf[:] = [encoded]  # another request may have been faster
     return document.protobuf[0]
 
 

@@ -35,7 +35,6 @@ from apiserver.server.http.switch import PipelineSwitch
 from apiserver.server.http.timeouts import RequestTimeout
 from apiserver.server.http.uploads import BodyReader
 from apiserver.server.storage import EncodedLines
-from kvcluster.support.timing import unpatched
 
 STALLED_S = REQUEST_TIMEOUT_S
 """The interval at which the server checks that the client of a live stream is reading."""
@@ -241,9 +240,11 @@ class Exchange:
                     self._shared.count_large_write(size)
             else:
                 channel.send_head(response.status, common, own, has_length=True)
+                long_work = self._shared.switch.registry.long_work
                 for offset in range(0, size, CHUNK_BYTES):
                     self._shared.count_large_write(channel.write(response.body[offset : offset + CHUNK_BYTES]))
-                    await unpatched.sleep(0)
+                    long_work.count_step()
+                    await long_work.give_way()
                     await channel.drain()  # last, because it also decides whose turn it is to encode a chunk
                 channel.end()
             await channel.drain()
@@ -285,7 +286,7 @@ class Exchange:
                 if lines.data:
                     written_bytes = channel.write_lines(lines) if is_watch else channel.write(lines.data)
                     self._shared.count_large_write(written_bytes)
-                    await unpatched.sleep(0)
+                    await self._shared.switch.registry.long_work.give_way()
                     await channel.drain()  # last, because it also decides whose turn it is to encode a chunk
             self.lift_deadline()
             live = _LiveWatch(self, channel)

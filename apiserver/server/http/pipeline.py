@@ -126,10 +126,18 @@ class Pipeline:
         intercept = self.interceptor
         serve = self._handle if self.auditor is None else self._audit
         token = CURRENT_FEATURES.set(self.registry.features)  # an in-process client calls this in its own task
+        long_work = self.registry.long_work
+        is_short = request.info.verb not in ("list", "watch")  # these may be long work themselves
+        if is_short:
+            long_work.waiting_requests += 1
         try:
             response = await (serve(request) if intercept is None else intercept(request, serve))
         finally:
             CURRENT_FEATURES.reset(token)
+            if is_short:
+                long_work.waiting_requests -= 1
+        if long_work.paused_tasks:
+            long_work.count_response(len(response.body))
         return indented(response) if wants_pretty(request, response.status) else response
 
     async def _audit(self, request: Request) -> Response:
@@ -294,7 +302,7 @@ class Pipeline:
             find_root(request, discovered)
             or await self._serve_health(request)
             or find_document(request, discovered, self._address)
-            or find_openapi_document(request, catalog, self.registry.clock.now_s)
+            or await find_openapi_document(request, catalog, self.registry.clock.now_s, self.registry.long_work)
             or find_openid_document(request, self.auth.accounts, self._url)
             or text_response("404 page not found\n", 404)
         )

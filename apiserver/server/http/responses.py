@@ -71,7 +71,9 @@ from apiserver.server.http.requests import Request
 from apiserver.server.registry import Registry
 from apiserver.server.storage import (
     MAX_SHARED_BYTES,
+    SLOW_WEIGHT,
     EncodedLines,
+    LongWork,
     Page,
     Stored,
     end_of_chunk,
@@ -81,7 +83,6 @@ from apiserver.server.storage import (
 from kvcluster.errors import ConnectionLostError, EtcdError
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.process.failed_checks import report_bug
-from kvcluster.support.timing import unpatched
 
 WATCH_BUFFER_BYTES = 4 * 1024 * 1024
 """The size of the write buffer above which a watch is terminated.
@@ -98,11 +99,6 @@ ROW_DIVISOR = 2
 
 It is an estimate. With it, a chunk of SLOW_CHUNK_BYTES is encoded on the event loop: starting a thread for each chunk
 cost more than the chunk itself.
-"""
-ENCODE_BATCH_SIZE = 200
-"""The number of objects of a list that are encoded in protobuf before other requests are served.
-
-A larger batch delays them longer; a smaller one needs more turns of the event loop.
 """
 SHARED_CHUNK_BYTES, CHUNK_BYTES, SLOW_CHUNK_BYTES = 4 * CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES, CHUNKED_LIST_BYTES // 8
 """The chunk sizes of a long list: for stored JSON with shared chunks, for stored JSON, and for slower encodings."""
@@ -241,7 +237,7 @@ class Responder:
     BadRequest for an unknown includeObject.
     """
 
-    __slots__ = ("format", "_request", "_resource", "_clock", "_headers")
+    __slots__ = ("format", "_request", "_resource", "_clock", "_long_work", "_headers")
 
     def __init__(
         self,
@@ -258,6 +254,7 @@ class Responder:
         self._request = request
         self._resource = resource
         self._clock = registry.clock
+        self._long_work = registry.long_work
         self._headers = {"Content-Type": self.format.media}
 
     def object(self, stored: Stored, status: int = 200) -> Response:
@@ -368,7 +365,7 @@ class Responder:
                 return await self._chunked_list(page, metadata)
             if shared is None:
                 if form == OBJECT and media == PROTOBUF:
-                    await encode_messages(resource, page.items)
+                    await encode_messages(resource, page.items, self._long_work)
                 return await offload(self.encoding_cost(page.items), self.list, page.items, metadata)
             cached = _join_items(resource, page.items), len(page.items)
             shared.put(resource, *cached)
@@ -394,7 +391,7 @@ class Responder:
         headers, kind = self._headers, ChunkedList
         if accepts_gzip(request.headers.get("accept-encoding", "")):
             headers, kind = {**headers, "Content-Encoding": "gzip", "Vary": "Accept-Encoding"}, CompressedList
-        body = kind(page.items, encoding, shared, (self._resource, media, is_indented))
+        body = kind(page.items, encoding, self._long_work, shared, (self._resource, media, is_indented))
         return Response(200, headers, stream=body)
 
     def _text_encoding(self, metadata: Object, *, is_indented: bool) -> Encoding:
@@ -421,8 +418,10 @@ class Responder:
             end = empty.rindex(b"]")
             head, separator = empty[:end], b","
             tail = b"\n  " + empty[end:] if is_indented else empty[end:]
-        is_quick = form == OBJECT and media == JSON and not is_indented
-        return Encoding(head, encode_batch, separator, tail, CHUNK_BYTES if is_quick else SLOW_CHUNK_BYTES)
+        if form == OBJECT and media == JSON and not is_indented:
+            return Encoding(head, encode_batch, separator, tail, CHUNK_BYTES)
+        is_slow = Stored.needs_decoding if form == TABLE else None
+        return Encoding(head, encode_batch, separator, tail, SLOW_CHUNK_BYTES, is_slow)
 
     async def _protobuf_encoding(self, page: Page, metadata: Object) -> Encoding:
         """Returns the protobuf encoding of a list. It is length-prefixed, so all items are encoded up front.
@@ -440,17 +439,23 @@ class Responder:
         async def encode_batch(batch: Sequence[Stored]) -> bytes:
             return encode_items(await offload(self.encoding_cost(batch), list_messages, batch))
 
+        if is_full_object:
+            await encode_messages(resource, page.items, self._long_work)
+            step_bytes, is_slow = CHUNK_BYTES, None
+        else:
+            step_bytes, is_slow = SLOW_CHUNK_BYTES, Stored.needs_decoding
+
         # The readers of one list share this pass. Each batch is measured by the first reader that reaches it.
         measured = page.shared.measured if is_full_object and page.shared is not None else {}
         size = start = 0
         while start < len(page.items):
             key = (resource, start)
             if key not in measured:
-                end = end_of_chunk(page.items, start, SLOW_CHUNK_BYTES)
+                end = end_of_chunk(page.items, start, step_bytes, is_slow)
                 batch = page.items[start:end]
                 messages = await offload(self.encoding_cost(batch), list_messages, batch)
                 measured[key] = measure_items(messages), end
-                await unpatched.sleep(0)
+                await self._long_work.finish_step()
             batch_bytes, start = measured[key]
             size += batch_bytes
 
@@ -537,12 +542,17 @@ def _protobuf_parts(resource: Resource, stored: Stored) -> MessageParts:
     return around_spec[0], spec, around_spec[1]
 
 
-async def encode_messages(resource: Resource, items: Sequence[Stored]) -> None:
-    """Encodes the protobuf messages of a long list in batches, yielding to other requests between them."""
-    for start in range(0, len(items) - ENCODE_BATCH_SIZE, ENCODE_BATCH_SIZE):
-        for stored in items[start : start + ENCODE_BATCH_SIZE]:
-            _protobuf_parts(resource, stored)
-        await unpatched.sleep(0)
+async def encode_messages(resource: Resource, items: Sequence[Stored], long_work: LongWork) -> None:
+    """Encodes the protobuf messages that the objects lack, and gives way to other requests between the steps."""
+    step_bytes = 0
+    for stored in items:
+        if stored.message is not None:  # it is cached, or another reader has encoded it meanwhile
+            continue
+        if step_bytes >= SLOW_CHUNK_BYTES:
+            await long_work.finish_step()
+            step_bytes = 0
+        _protobuf_parts(resource, stored)
+        step_bytes += SLOW_WEIGHT * stored.size_bytes
 
 
 # Objects that are not stored ------------------------------------------------------------------------------------------

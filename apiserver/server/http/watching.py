@@ -24,7 +24,7 @@ Upstream: apiserver/pkg/endpoints/handlers/watch.go.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from http import HTTPStatus
 
@@ -32,10 +32,10 @@ from apiserver.errors import ServerUnreachableError, StatusError, expired, expir
 from apiserver.features import current_features, using_features
 from apiserver.objects.kinds.resource import Resource
 from apiserver.server.http.cold_caches import has_cache
-from apiserver.server.http.media import OBJECT, PARTIAL, PARTIAL_LIST, ResponseFormat, watch_content_type
+from apiserver.server.http.media import OBJECT, PARTIAL, PARTIAL_LIST, PROTOBUF, ResponseFormat, watch_content_type
 from apiserver.server.http.query import SelectionPredicate, parse_bool, requested_revision
 from apiserver.server.http.requests import Request, is_builtin_component, is_from_client
-from apiserver.server.http.responses import BodyStream, Response, StreamSink
+from apiserver.server.http.responses import SLOW_CHUNK_BYTES, BodyStream, Response, StreamSink
 from apiserver.server.http.watch_events import build_renderer, encode_bookmark, encode_error
 from apiserver.server.http.watch_timers import WatchTimer, choose_timeout_s
 from apiserver.server.registry import Registry
@@ -43,6 +43,7 @@ from apiserver.server.storage import (
     ADDED,
     CHUNK_BYTES,
     CHUNK_EVENTS,
+    SLOW_WEIGHT,
     CacheLag,
     EncodedLines,
     LaggingRead,
@@ -51,6 +52,7 @@ from apiserver.server.storage import (
     Render,
     SharedMetadataRender,
     SharedRender,
+    Stored,
     Subscriber,
     WatchCache,
     end_of_chunk,
@@ -104,7 +106,7 @@ class WatchBodyStream:
         page, self.page = self.page, None
         try:
             if page is not None:
-                for chunk in self._initial_chunks(page):
+                async for chunk in self._initial_chunks(page):
                     yield chunk
             elif self.lag is not None:  # the cache has these changes; the fault holds back all that follow `initial`
                 for chunk in self.subscriber.take_missed(self.lag.revision):
@@ -118,7 +120,7 @@ class WatchBodyStream:
             line = encode_bookmark(self.resource, revision, self.format, ends_initial_events=True)
             yield EncodedLines(revision, line, 1)
 
-    def _initial_chunks(self, page: Page) -> Iterator[EncodedLines]:
+    async def _initial_chunks(self, page: Page) -> AsyncIterator[EncodedLines]:
         """Yields the initial events in chunks, which are cached for watches that start at the same state.
 
         After a restart, the watches of all informers start at the same state.
@@ -126,20 +128,45 @@ class WatchBodyStream:
         items = page.items
         render = self.subscriber.group.render
         shared = page.shared
+        long_work = self.cache.long_work
         start = 0
         while start < len(items):
             chunk_and_end = None if shared is None else shared.find((render.key, start))
             if chunk_and_end is not None:
                 data, start = chunk_and_end
+                long_work.count_step(len(data) / CHUNK_BYTES)
                 yield EncodedLines(page.revision, data, 1)
                 continue
             end = min(end_of_chunk(items, start, CHUNK_BYTES), start + CHUNK_EVENTS)
-            events = [render(ADDED, items[index], not index) for index in range(start, end)]
+            events = await self._render_initial(items, range(start, end))
             lines = join_lines(page.revision, events)
             if shared is not None and not lines.shared:
                 shared.put((render.key, start), lines.data, end)
             start = end
+            long_work.count_step(len(lines.data) / CHUNK_BYTES)
             yield lines
+
+    async def _render_initial(self, items: Sequence[Stored], positions: range) -> list[bytes]:
+        """Renders the events of one chunk. In a slow format, that takes several steps of long work."""
+        render = self.subscriber.group.render
+        form, media, _ = self.format
+        if isinstance(render, SharedRender) or (form == OBJECT and media != PROTOBUF):
+            return [render(ADDED, items[index], not index) for index in positions]
+
+        events = []
+        step_bytes = 0
+        for index in positions:
+            if step_bytes >= SLOW_CHUNK_BYTES:
+                await self.cache.long_work.finish_step()
+                step_bytes = 0
+            stored = items[index]
+            is_slow = stored.message is None if form == OBJECT else stored.needs_decoding()
+            if is_slow:
+                step_bytes += SLOW_WEIGHT * stored.size_bytes
+            elif form != OBJECT:
+                step_bytes += stored.size_bytes
+            events.append(render(ADDED, stored, not index))
+        return events
 
     def attach(self, sink: StreamSink) -> None:
         """Sends the changes since the initial events to the sink, and then all further ones.

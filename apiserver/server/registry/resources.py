@@ -23,6 +23,7 @@ from apiserver.server.storage import (
     NEWEST,
     CacheLag,
     InitialLists,
+    LongWork,
     ObjectStore,
     Page,
     PageRequest,
@@ -56,6 +57,7 @@ class ServedResources:
         self._store_watch = StoreWatch(kv, self._on_unclaimed)
         self._initial_lists = InitialLists(self._store_watch)
         self.expiry = RevisionExpiry(self._store_watch, self.bump_revision)
+        self.long_work = LongWork()
         self.writers = Writers(clock)
         # By storage prefix, because a custom resource whose CRD changes becomes another Resource with the same objects.
         self._stored: Mapping[str, Resource] = {}
@@ -152,7 +154,9 @@ class ServedResources:
     def _create_cache(self, resource: Resource) -> WatchCache:
         """Creates a watch cache. It is unlisted if the resource has no initial list."""
         prefix = resource.storage_prefix
-        cache = WatchCache(self.store(resource), self._store_watch, keeps_decoded=not resource.lifetime_s)
+        cache = WatchCache(
+            self.store(resource), self._store_watch, keeps_decoded=not resource.lifetime_s, long_work=self.long_work
+        )
         self._caches[prefix] = cache
         if (items := self._initial_lists.take(prefix)) is not None:
             cache.fill(items, self._initial_lists.revision)

@@ -12,6 +12,7 @@ stored           one stored object: its bytes and its revision
 pagination       pages of lists, shared chunks of encoded lists, and continue tokens
 interning        deduplicates equal subtrees of decoded objects
 lag              a view of the watch caches at an earlier revision, for fault injection
+long_work        lets waiting requests finish between the steps of a long list
 quorum           detects that the store has lost its quorum
 compaction       compacts the store's history
 expiry           expires old revisions on a virtual clock
@@ -26,6 +27,7 @@ from apiserver.server.storage.indexes import BY_LABELS, BY_NAME, BY_NAMESPACE, I
 from apiserver.server.storage.initial_lists import InitialLists, find_prefix
 from apiserver.server.storage.interning import clear_interned
 from apiserver.server.storage.lag import CacheLag, LaggingRead, PastCaches
+from apiserver.server.storage.long_work import LongWork
 from apiserver.server.storage.object_store import (
     ObjectStore,
     apply_deferred,
@@ -35,6 +37,7 @@ from apiserver.server.storage.object_store import (
 )
 from apiserver.server.storage.pagination import (
     MAX_SHARED_BYTES,
+    SLOW_WEIGHT,
     Page,
     SharedChunks,
     decode_continue,

@@ -33,6 +33,7 @@ from typing import NamedTuple
 from sortedcontainers import SortedList
 
 from apiserver.server.storage.changes import CacheEvent
+from apiserver.server.storage.long_work import LongWork
 from apiserver.server.storage.stored import Stored
 from kvcluster.support.timing import unpatched
 
@@ -238,13 +239,20 @@ class Indexes:
         keys: Their sorted keys.
         ring: The recent changes, the oldest first.
         limit: The maximum number of indexes. The terms of further indexers are ignored.
+        long_work: Paces the building of an index.
     """
 
-    __slots__ = ("_objects", "_keys", "_ring", "_limit", "by_name", "_oversized")
+    __slots__ = ("_objects", "_keys", "_ring", "_limit", "_long_work", "by_name", "_oversized")
 
     def __init__(
-        self, objects: Mapping[bytes, Stored], keys: SortedList[bytes], ring: deque[CacheEvent], limit: int
+        self,
+        objects: Mapping[bytes, Stored],
+        keys: SortedList[bytes],
+        ring: deque[CacheEvent],
+        limit: int,
+        long_work: LongWork,
     ) -> None:
+        self._long_work = long_work
         self._objects = objects
         self._keys = keys
         self._ring = ring
@@ -314,7 +322,8 @@ class Indexes:
                 self._add_objects(index)
                 on_growth()
                 if index.next_key is not None:
-                    await unpatched.sleep(0)
+                    self._long_work.count_step()
+                    await self._long_work.give_way()
 
     def _add_objects(self, index: _Index) -> None:
         """Adds objects to an index, until they have STEP_BYTES or the index has grown by that much."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import binascii
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -91,14 +91,29 @@ def size_of(items: Sequence[Stored]) -> int:
     return sum(map(_size_bytes, items))
 
 
-def end_of_chunk(items: Sequence[Stored], begin: int, size_bytes: int) -> int:
+SLOW_WEIGHT = 3
+"""The factor by which an object counts more toward the size of a chunk, if it is slow to encode.
+
+The real factor is larger. But under a flood of requests each chunk costs a busy turn of the event loop, so this is also
+the factor by which such a list can become slower.
+"""
+
+
+def end_of_chunk(
+    items: Sequence[Stored], begin: int, size_bytes: int, is_slow: Callable[[Stored], bool] | None = None
+) -> int:
     """Returns the end index of the chunk that starts at `begin`.
 
-    The chunk has as many objects as fit into `size_bytes`, but at least one.
+    The chunk has as many objects as fit into `size_bytes`, but at least one. An object for which `is_slow` returns
+    true counts SLOW_WEIGHT times.
     """
     remaining_bytes = size_bytes
     for end in range(begin, len(items)):
-        remaining_bytes -= items[end].size_bytes
+        stored = items[end]
+        if is_slow is not None and is_slow(stored):
+            remaining_bytes -= SLOW_WEIGHT * stored.size_bytes
+        else:
+            remaining_bytes -= stored.size_bytes
         if remaining_bytes < 0:
             return max(end, begin + 1)
     return len(items)

@@ -161,6 +161,10 @@ class Stored:
         """The length of the stored bytes."""
         return len(self._value)
 
+    def needs_decoding(self) -> bool:
+        """Returns whether `obj` would have to decode the stored bytes."""
+        return self._obj is None
+
     @property
     def is_packed(self) -> bool:
         return type(self._value) is Packed

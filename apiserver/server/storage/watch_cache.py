@@ -41,6 +41,7 @@ from apiserver.objects.meta import Object
 from apiserver.server.storage import indexes
 from apiserver.server.storage.changes import Accepts, CacheEvent
 from apiserver.server.storage.indexes import BY_NAMESPACE, Indexes, Term
+from apiserver.server.storage.long_work import LongWork
 from apiserver.server.storage.object_store import ObjectStore
 from apiserver.server.storage.pagination import ListPosition, Page, SharedChunks, encode_continue
 from apiserver.server.storage.store_watch import RETRY_S, StoreWatch
@@ -116,6 +117,7 @@ class WatchCache:
     """The objects of one resource, in memory.
 
     With `keeps_decoded`, objects stay decoded, at five times the memory. Use it for resources that are often read.
+    `long_work` is that of the server, if the cache serves requests.
     """
 
     def __init__(
@@ -125,7 +127,9 @@ class WatchCache:
         limits: WatchCacheLimits = WatchCacheLimits(),
         *,
         keeps_decoded: bool = True,
+        long_work: LongWork | None = None,
     ) -> None:
+        self.long_work = long_work or LongWork()
         self.store = store
         self.store_watch = store_watch
         self.changed_revision = 0
@@ -148,7 +152,7 @@ class WatchCache:
         self._keys: SortedList[bytes] = SortedList()
         self._ring: deque[CacheEvent] = deque()
         self._ring_bytes = 0
-        self.indexes = Indexes(self._objects, self._keys, self._ring, limits.indexes)
+        self.indexes = Indexes(self._objects, self._keys, self._ring, limits.indexes, self.long_work)
         self._oldest = 0  # the ring has all changes after this revision
         self._listed_revision = 0
         self._listing: asyncio.Task[None] | None = None
@@ -490,7 +494,8 @@ class WatchCache:
                 if not is_snapshot:  # the cache may change from now on
                     candidates = iter(list(candidates))
                     is_snapshot = True
-                await unpatched.sleep(0)
+                self.long_work.count_step()
+                await self.long_work.give_way()
         return Page(items, revision)
 
     def changes_after(self, revision: int) -> list[CacheEvent] | None:

@@ -38,6 +38,7 @@ from apiserver.objects.meta import (
     at,
     check_dns1123_subdomain,
     decode_typed,
+    encode,
     equal_json,
     find_field,
     invalid,
@@ -321,7 +322,7 @@ _declared = declare(
     prepare_update=_prepare_update,
     prepare_delete=_prepare_delete,
     validate_change=_validate_change,
-    validation_cost=lambda _: 0,  # unknown in advance: costly rules for its defaults raise TooSlowError
+    validation_cost=lambda crd: len(encode(crd)),  # in a small CRD, costly rules for its defaults raise TooSlowError
     canonicalize=_canonicalize,
     warn=_warn,
 )

@@ -1,8 +1,8 @@
 """OpenAPI documents: a v3 document for each group version, their index, and a single v2 document.
 
 A document is created when it is first requested, and cached until its resources change. A new custom resource changes
-only the document of its group version. The index has a hash of each document, so that clients can cache documents
-indefinitely. The hash is computed from the resources, so serving the index builds no document.
+only the document of its group version, and its own part of the v2 document. The index has a hash of each document, so
+that clients can cache documents indefinitely. The hash is computed from the resources, so serving the index builds no document.
 
 openapi_schemas and openapi_custom create the schemas, openapi_paths the operations.
 
@@ -12,7 +12,7 @@ Upstream: k8s.io/kube-openapi.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary, ref
 
@@ -35,12 +35,15 @@ from apiserver.objects.kinds.documents.openapi_schemas import (
 )
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.kinds.schemas import openapi_name, types
-from apiserver.objects.meta import Object, join_api_version
+from apiserver.objects.meta import Object, join_api_version, shrink_to_fit
+from apiserver.objects.protobuf import encode_v2_definition, encode_v2_path, join_openapi_v2
 
 T = TypeVar("T")
 
 _FORMAT_VERSION = 4
 """The format version. Increase it when documents change for the same resources, so that their hashes change too."""
+DEFINITIONS_PER_STEP = 20
+"""The number of built-in types whose definitions are encoded in one step. In protobuf, that takes about 2 ms."""
 _ALWAYS = ("meta.v1.DeleteOptions", "meta.v1.Status", "meta.v1.ListMeta", "meta.v1.ObjectMeta")
 
 
@@ -93,15 +96,96 @@ def openapi_document(catalog: Catalog, group: str, version: str) -> OpenApiDocum
     return _document(_resources(catalog, group, version))
 
 
-def openapi_v2_document(catalog: Catalog) -> OpenApiDocument:
-    """Returns the v2 document."""
+async def openapi_v2_document(
+    catalog: Catalog, finish_step: Callable[[], Awaitable[None]], *, with_protobuf: bool = False
+) -> OpenApiDocument:
+    """Returns the v2 document, which it joins from the cached parts of the resources.
+
+    Args:
+        catalog: The resources to describe.
+        finish_step: Lets other requests run. It is called after each resource, and each DEFINITIONS_PER_STEP definitions.
+        with_protobuf: Whether the result must have its `protobuf`.
+    """
     document = catalog.documents.get("openapi/v2")
-    if document is None:
-        resources = tuple(catalog.resources())
-        document = OpenApiDocument(orjson.dumps(build_v2(resources)), _compute_digest(resources), [])
-        catalog.documents["openapi/v2"] = document
-    assert isinstance(document, OpenApiDocument)
+    if isinstance(document, OpenApiDocument) and (document.protobuf or not with_protobuf):
+        return document
+
+    resources = tuple(catalog.resources())
+    paths: dict[str, _Entry] = {}
+    definitions: dict[str, _Entry] = {}
+    for number, (name, schema) in enumerate(_shared_schemas(resources, V2).items(), start=1):
+        entry = definitions[name] = _shared_entry(name, schema)
+        if with_protobuf:
+            entry.encode_protobuf()
+        if number % DEFINITIONS_PER_STEP == 0:
+            await finish_step()
+    hashed = _start_digest()
+    for resource in resources:
+        own_paths, own_definitions = _v2_part((resource,))
+        paths |= own_paths
+        definitions |= own_definitions
+        hashed.update(_digest_input(resource))
+        if with_protobuf:
+            for entry in (*own_paths.values(), *own_definitions.values()):
+                entry.encode_protobuf()
+        await finish_step()
+
+    # Another request may have finished the document meanwhile, or an earlier one has asked for JSON.
+    head = {"swagger": "2.0", "info": _info()}
+    document = catalog.documents.get("openapi/v2")
+    if not isinstance(document, OpenApiDocument):
+        body = orjson.dumps({**head, "paths": _as_fragments(paths), "definitions": _as_fragments(definitions)})
+        document = catalog.documents["openapi/v2"] = OpenApiDocument(body, hashed.hexdigest().upper(), [])
+    if with_protobuf and not document.protobuf:
+        encoded_paths = [entry.encode_protobuf() for entry in paths.values()]
+        encoded_definitions = [entry.encode_protobuf() for entry in definitions.values()]
+        document.protobuf.append(join_openapi_v2(head, encoded_paths, encoded_definitions))
     return document
+
+
+class _Entry:
+    """A path or a definition of the v2 document, in JSON. `encode` encodes its name and its value in protobuf."""
+
+    __slots__ = ("json", "_name", "_encode", "_protobuf")
+
+    def __init__(self, name: str, value: Object, encode: Callable[[str, Object], bytes]) -> None:
+        self.json = shrink_to_fit(orjson.dumps(value))
+        self._name = name
+        self._encode = encode
+        self._protobuf = b""
+
+    def encode_protobuf(self) -> bytes:
+        """Returns the entry in protobuf, which it encodes only once."""
+        if not self._protobuf:
+            self._protobuf = self._encode(self._name, orjson.loads(self.json))
+        return self._protobuf
+
+
+@_ResourceCache
+def _v2_part(resources: tuple[Resource, ...]) -> tuple[dict[str, _Entry], dict[str, _Entry]]:
+    """Returns the paths and the definitions that belong to a single resource."""
+    (resource,) = resources
+    paths = {path: _Entry(path, item, encode_v2_path) for path, item in resource_paths(resource, V2).items()}
+    schemas = _own_schemas(resource, V2)
+    return paths, {name: _Entry(name, schema, encode_v2_definition) for name, schema in schemas.items()}
+
+
+_shared_entries: dict[str, _Entry] = {}
+"""The newest entry of each built-in type."""
+
+
+def _shared_entry(name: str, schema: Object) -> _Entry:
+    """Returns the entry of a built-in type. It is new only if the schema has changed, as that of DeleteOptions does."""
+    entry = _Entry(name, schema, encode_v2_definition)
+    known = _shared_entries.get(name)
+    if known is not None and known.json == entry.json:
+        return known
+    _shared_entries[name] = entry
+    return entry
+
+
+def _as_fragments(entries: dict[str, _Entry]) -> Object:
+    return {name: orjson.Fragment(entry.json) for name, entry in entries.items()}
 
 
 def _resources(catalog: Catalog, group: str, version: str) -> tuple[Resource, ...]:
@@ -116,38 +200,44 @@ def _document(resources: tuple[Resource, ...]) -> OpenApiDocument:
     return OpenApiDocument(orjson.dumps(_build_v3(resources)), _digest(resources), [])
 
 
-def _compute_digest(resources: tuple[Resource, ...]) -> str:
+@_ResourceCache
+def _digest(resources: tuple[Resource, ...]) -> str:
     """Returns the hash of everything that a document depends on."""
-    release = current_features().release
-    hashed = hashlib.sha512(orjson.dumps([_FORMAT_VERSION, release, descriptions.has_descriptions()]))
+    hashed = _start_digest()
     for resource in resources:
-        inputs = [
-            resource.group, resource.version, resource.plural, resource.kind, resource.list_kind, resource.schema_name,
-            resource.namespaced, resource.grace_s is not None, resource.verbs, *map(list, resource.subresources),
-            resource.openapi_schema, list(resource.field_labels),
-        ]  # fmt: skip
-        hashed.update(orjson.dumps(inputs, option=orjson.OPT_SORT_KEYS))
+        hashed.update(_digest_input(resource))
     return hashed.hexdigest().upper()
 
 
-_digest = _ResourceCache(_compute_digest)
+def _start_digest() -> hashlib._Hash:
+    release = current_features().release
+    return hashlib.sha512(orjson.dumps([_FORMAT_VERSION, release, descriptions.has_descriptions()]))
+
+
+def _digest_input(resource: Resource) -> bytes:
+    inputs = [
+        resource.group, resource.version, resource.plural, resource.kind, resource.list_kind, resource.schema_name,
+        resource.namespaced, resource.grace_s is not None, resource.verbs, *map(list, resource.subresources),
+        resource.openapi_schema, list(resource.field_labels),
+    ]  # fmt: skip
+    return orjson.dumps(inputs, option=orjson.OPT_SORT_KEYS)
 
 
 def _build_v3(resources: Sequence[Resource]) -> Object:
-    return {"openapi": "3.0.0", **_describe(resources, V3), "components": {"schemas": _schemas(resources, V3)}}
+    paths: Object = {}
+    schemas = _shared_schemas(resources, V3)
+    for resource in resources:
+        paths |= resource_paths(resource, V3)
+        schemas |= _own_schemas(resource, V3)
+    return {"openapi": "3.0.0", "info": _info(), "paths": paths, "components": {"schemas": schemas}}
 
 
-def build_v2(resources: Sequence[Resource]) -> Object:
-    return {"swagger": "2.0", **_describe(resources, V2), "definitions": _schemas(resources, V2)}
+def _info() -> Object:
+    return {"title": "Kubernetes", "version": f"v{current_features().release}"}
 
 
-def _describe(resources: Iterable[Resource], dialect: str) -> Object:
-    """Returns the fields that v2 and v3 documents have in common."""
-    paths = {path: item for resource in resources for path, item in resource_paths(resource, dialect).items()}
-    return {"info": {"title": "Kubernetes", "version": f"v{current_features().release}"}, "paths": paths}
-
-
-def _schemas(resources: Sequence[Resource], dialect: str) -> Object:
+def _shared_schemas(resources: Sequence[Resource], dialect: str) -> Object:
+    """Returns the schemas of the built-in types that the resources use."""
     schemas: dict[str, Object] = {PATCH: {"type": "object"}}
     names = list(_ALWAYS)
     kinds: dict[str, Object] = {}  # by schema name
@@ -168,12 +258,17 @@ def _schemas(resources: Sequence[Resource], dialect: str) -> Object:
     served = dict.fromkeys((core, *((resource.group, resource.version) for resource in resources)))
     for name, versions in (("DeleteOptions", tuple(served)), ("Status", (core,))):
         schemas[f"{META}.{name}"] = schemas[f"{META}.{name}"] | {GVK: [gvk(*version, name) for version in versions]}
-    for resource in resources:
-        name = definition_name(resource)
-        if resource.is_custom:
-            schemas[name] = published_schema(resource, dialect)
-        if "list" in resource.verbs:
-            kind = gvk(resource.group, resource.version, resource.list_kind)
-            listed = list_schema(name, kind, dialect)
-            schemas[f"{name}List"] = complete_list_schema(listed, resource) if resource.is_custom else listed
+    return schemas
+
+
+def _own_schemas(resource: Resource, dialect: str) -> Object:
+    """Returns the schemas that no other resource uses: that of its list, and that of a custom resource itself."""
+    schemas = {}
+    name = definition_name(resource)
+    if resource.is_custom:
+        schemas[name] = published_schema(resource, dialect)
+    if "list" in resource.verbs:
+        kind = gvk(resource.group, resource.version, resource.list_kind)
+        listed = list_schema(name, kind, dialect)
+        schemas[f"{name}List"] = complete_list_schema(listed, resource) if resource.is_custom else listed
     return schemas

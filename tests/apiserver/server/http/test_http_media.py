@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 
 import pytest
 import yaml
 
 from apiserver.errors import StatusError
-from apiserver.objects.kinds.builtin import catalog
 from apiserver.objects.protobuf import decode_message, decode_object, encode_message, encode_object, open_envelope, wrap
 from apiserver.objects.protobuf.wire import delimited
 from apiserver.server.http.media import JSON, PROTOBUF, YAML, check_route, negotiate
-from apiserver.server.http.responses import MAX_WARNINGS_CHARS, encode_messages, warning_values
-from apiserver.server.storage import Stored, encode_value
+from apiserver.server.http.responses import MAX_WARNINGS_CHARS, warning_values
 from tests import builders
 from tests.apiserver.http2_clients import each_protocol
 from tests.apiserver.server.http.conftest import CONFIGMAPS
@@ -295,29 +292,6 @@ async def test_custom_resource_crds_in_protobuf(http):
     assert created["spec"]["versions"][0]["schema"]["openAPIV3Schema"] == schema
     status, as_json, _ = await http.call("GET", f"{path}/hats.example.com")
     assert as_json["spec"] == created["spec"]
-
-
-@pytest.mark.usefixtures("default_version")
-async def test_encoding_a_long_list_lets_other_tasks_run():
-    resource = catalog.find("", "v1", "configmaps")
-    assert resource is not None
-    value = encode_value({"kind": "ConfigMap", "apiVersion": "v1", "metadata": {"name": "a"}})
-    items = [Stored(b"/registry/configmaps/default/a", value, revision) for revision in range(1, 452)]
-    turns = 0
-
-    async def others() -> None:
-        nonlocal turns
-        while True:
-            await asyncio.sleep(0)
-            turns += 1
-
-    task = asyncio.create_task(others())
-    await encode_messages(resource, items)
-    task.cancel()
-    assert turns >= 1
-    assert [stored.message is not None for stored in items] == [True] * 400 + [False] * 51, (
-        "the items were not encoded in steps"
-    )
 
 
 async def test_json_is_indented_for_curl_and_on_request(http):

@@ -2,19 +2,29 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from apiserver.objects.kinds.builtin import catalog
 from apiserver.objects.kinds.catalogs import Catalog
-from apiserver.objects.kinds.documents.openapi import openapi_document, openapi_index, openapi_v2_document
+from apiserver.objects.kinds.documents.openapi import (
+    OpenApiDocument,
+    openapi_document,
+    openapi_index,
+    openapi_v2_document,
+)
 from apiserver.objects.kinds.documents.openapi_custom import published_schema
 from apiserver.objects.kinds.documents.openapi_schemas import V2, V3
 from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.protobuf import encode_openapi_v2
+from tests.call_counter import CountedCalls
 
 SCHEMA = {
     "type": "object",
@@ -60,8 +70,34 @@ def references(value: Any) -> Iterator[str]:
             yield from references(inner)
 
 
-def test_v2_document_is_consistent():
-    document = json.loads(openapi_v2_document(catalog).body)
+async def v2_document(catalog: Catalog, *, with_protobuf: bool = False) -> OpenApiDocument:
+    return await openapi_v2_document(catalog, partial(asyncio.sleep, 0), with_protobuf=with_protobuf)
+
+
+async def test_the_v2_document_encodes_only_the_changed_resource():
+    shirts = custom(SCHEMA)
+    await v2_document(Catalog([*catalog.resources(), shirts]), with_protobuf=True)
+    changed = Catalog([*catalog.resources(), shirts, custom(SCHEMA, "v2")])
+    with CountedCalls("apiserver.objects") as calls:
+        document = await v2_document(changed, with_protobuf=True)
+    assert calls.names.count("published_schema") == calls.names.count("resource_paths") == 1
+    assert calls.names.count("encode_v2_definition") == 3, "Shirt, ShirtList, and DeleteOptions with the new version"
+    assert document.protobuf == [encode_openapi_v2(json.loads(document.body))]
+
+
+async def test_the_v2_document_gives_way_after_each_resource_and_is_built_once():
+    fresh = Catalog([custom(SCHEMA, f"v{number}") for number in range(1, 6)])
+    finish_step = AsyncMock()
+    document = await openapi_v2_document(fresh, finish_step)
+    assert finish_step.await_count >= 5
+    assert not document.protobuf
+    first, second = await asyncio.gather(*(v2_document(fresh, with_protobuf=True) for _ in range(2)))
+    assert first is second is document
+    assert len(document.protobuf) == 1
+
+
+async def test_v2_document_is_consistent():
+    document = json.loads((await v2_document(catalog)).body)
     assert set(references(document)) <= set(document["definitions"])
     operations = [
         operation for path in document["paths"].values() for operation in path.values() if isinstance(operation, dict)
@@ -83,7 +119,7 @@ def test_v2_document_is_consistent():
     assert quantity == {"type": "string"}
 
 
-def test_documents_and_hashes_change_only_with_their_own_resources():
+async def test_documents_and_hashes_change_only_with_their_own_resources():
     with_shirts = Catalog([*catalog.resources(), custom(SCHEMA)])
     assert openapi_document(with_shirts, "apps", "v1") is openapi_document(catalog, "apps", "v1")
     before, after = openapi_index(catalog)["paths"], openapi_index(with_shirts)["paths"]
@@ -93,7 +129,7 @@ def test_documents_and_hashes_change_only_with_their_own_resources():
     assert openapi_index(other)["paths"][path] != after[path]
     again = Catalog([*catalog.resources(), custom(json.loads(json.dumps(SCHEMA)))])
     assert openapi_index(again)["paths"][path] == after[path]
-    assert openapi_v2_document(with_shirts).digest != openapi_v2_document(catalog).digest
+    assert (await v2_document(with_shirts)).digest != (await v2_document(catalog)).digest
 
 
 def test_v3_document_of_a_custom_resource():
@@ -137,9 +173,9 @@ def test_plain_schemas_are_published_as_they_are(dialect: str):
     assert published == schema
 
 
-def test_each_field_of_metadata_has_a_description():
+async def test_each_field_of_metadata_has_a_description():
     """This holds without kubernetes-validate, because `kubectl explain` shows them for custom resources."""
-    metadata = json.loads(openapi_v2_document(catalog).body)["definitions"][
+    metadata = json.loads((await v2_document(catalog)).body)["definitions"][
         "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"
     ]
     assert metadata["properties"]["creationTimestamp"]["description"].startswith("CreationTimestamp is a timestamp")

@@ -160,7 +160,7 @@ kinds: | $(BIN)/pip  ## Rebuild the tables about Kubernetes from the packages in
 bench: export ETCD ?= $(shell command -v etcd)
 
 bench: $(INTEGRATION_STAMP)  ## Compare with etcd and Kubernetes (NAME=ordinary or all, PAIRS=3, BEFORE=COMMIT; without NAME, it lists the cases)
-	@$(if $(filter all kubernetes% scale startup% growth%,$(NAME)),$(BIN)/python tools/binaries kube-apiserver kube-controller-manager kube-scheduler || true)
+	@$(if $(filter all kubernetes% tail scale startup% growth%,$(NAME)),$(BIN)/python tools/binaries kube-apiserver kube-controller-manager kube-scheduler || true)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m benchmarks $(or $(NAME),--help) $(PAIRS:%=--pairs %) $(BEFORE:%=--before %) $(ARGS)
 
 sim: $(TEST_STAMP)  ## A long run of the deterministic simulation (SEEDS=200)

@@ -50,14 +50,20 @@ class ControlPlane:
         pids: A function that returns the IDs of its current processes.
         restart_api_server: A function that kills the API server, waits until a new one is ready, and returns its process ID.
             The port in `kubeconfig` may change. None if that is not supported.
+        store: HOST:PORT of its store, if that is a process of its own.
     """
 
     def __init__(
-        self, kubeconfig: Path, pids: Callable[[], Collection[int]], restart_api_server: Callable[[], int] | None = None
+        self,
+        kubeconfig: Path,
+        pids: Callable[[], Collection[int]],
+        restart_api_server: Callable[[], int] | None = None,
+        store: str = "",
     ) -> None:
         self.kubeconfig = kubeconfig
         self.pids = pids
         self.restart_api_server = restart_api_server
+        self.store = store
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[Client]:
@@ -133,7 +139,7 @@ def serve(*flags: str, packages: Path, meter: Meter = CPU_TIME) -> Iterator[Cont
 
         try:
             start()
-            yield ControlPlane(kubeconfig, lambda: [*store.pids, processes[-1].pid], restart)
+            yield ControlPlane(kubeconfig, lambda: [*store.pids, processes[-1].pid], restart, store.endpoint)
         finally:
             stop(processes)
             for process in processes:
@@ -201,7 +207,7 @@ def kubernetes(
                 start(name)
             if controllers and not only_api:  # pods need the default ServiceAccount, which a controller creates
                 _wait_for("serviceaccount/default", directory, processes.values())
-            yield ControlPlane(directory / "kubeconfig", list_pids, restart)
+            yield ControlPlane(directory / "kubeconfig", list_pids, restart, store.endpoint)
         finally:
             stop(list(processes.values()))
 
@@ -225,8 +231,13 @@ def kubernetes_name() -> str:
     if tuple(int(number) for number in re.findall(r"\d+", etcd)) < OLDEST_ETCD:
         oldest = ".".join(map(str, OLDEST_ETCD))
         raise RuntimeError(f"{etcd} would slow kube-apiserver down: set ETCD to a binary of version {oldest} or newer")
+    return f"Kubernetes {kubernetes_version()} on {etcd}"
+
+
+def kubernetes_version() -> str:
+    """Returns the version of kube-apiserver, such as "1.34.3". Raises RuntimeError if it is missing."""
     output = subprocess.check_output([find_binary("kube-apiserver"), "--version"], text=True)
-    return f"Kubernetes {output.split()[-1].removeprefix('v')} on {etcd}"
+    return output.split()[-1].removeprefix("v")
 
 
 def find_binary(binary: str) -> str:

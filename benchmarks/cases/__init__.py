@@ -12,6 +12,7 @@ from benchmarks.cases import (
     scale,
     simulate,
     startup,
+    tail,
     watchers,
 )
 
@@ -22,6 +23,7 @@ CASES = (
     memory.CASE,
     *kubernetes.CASES,
     fleet.CASE,
+    tail.CASE,
     simulate.CASE,
     scale.CASE,
     *startup.CASES,

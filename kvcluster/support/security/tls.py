@@ -253,7 +253,7 @@ def _load_revocations(context: Any, files: TlsFiles) -> None:
 
     explain_rejections(context)  # also drops the check of an earlier list
 
-    class CheckedConnection(context.sslobject_class):  # type: ignore[misc]
+    class CheckedConnection(context.sslobject_class):
         def do_handshake(self) -> None:
             super().do_handshake()
             serial = int(str((self.getpeercert() or {}).get("serialNumber", "0")), 16)

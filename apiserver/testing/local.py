@@ -67,7 +67,11 @@ class LocalCluster(KubeCluster):
     def __init__(self, *, time: Time = "real", **options: Any) -> None:
         clock = build_clock(time)
         backend = LocalBackend(time=clock, **options)
-        thread = LoopThread("the cluster", clock.new_event_loop, backend.lifecycle.timeout_s, self._release_files)
+        is_repeatable = clock.mode == "manual" and backend.is_seeded
+        thread = LoopThread(
+            "the cluster", clock.new_event_loop, backend.lifecycle.timeout_s, self._release_files,
+            before_call=clock.wait_at_rest if is_repeatable else None,
+        )  # fmt: skip
         self._aio = AsyncLocalCluster._for_backend(backend, ThreadCaller(thread))
         self._caller = BlockingCaller(thread)
         self._checks = self._aio._checks

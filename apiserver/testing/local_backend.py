@@ -854,6 +854,10 @@ class LocalBackend:
         return self._clock
 
     @property
+    def is_seeded(self) -> bool:
+        return self._settings.seed is not None
+
+    @property
     def clock(self) -> VirtualClock:
         """The virtual clock that all components share.
 

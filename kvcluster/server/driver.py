@@ -311,7 +311,10 @@ class Driver:
         self.events.on_tick()
         for on_tick in self.on_tick:
             on_tick()
-        self.wake()
+        # A tick comes at a random moment. A turn that it scheduled would also serve the requests that arrive before that turn,
+        # earlier than their own turn would. Tasks would then run in another order in each run.
+        if not self._is_scheduled:
+            self._turn()
 
     def _turn(self) -> None:
         # A turn may have been scheduled before the pause. `resume` schedules another.

@@ -54,6 +54,7 @@ class LoopThread:
         loop_factory: Creates the event loop.
         stop_timeout_s: The deadline of `stop`, in seconds. A call raises TimeoutError if a callback blocks the loop that long.
         on_blocked: Called in the stopping thread if the loop is blocked at that deadline, to release what it can.
+        before_call: Awaited in the loop before each call.
 
     Attributes:
         unstarted_calls: The calls whose results are still to be entered or awaited, of all objects that use this thread.
@@ -66,6 +67,7 @@ class LoopThread:
         loop_factory: Callable[[], asyncio.AbstractEventLoop] = unpatched.EventLoop,
         stop_timeout_s: float = STOP_TIMEOUT_S,
         on_blocked: Callable[[], object] = lambda: None,
+        before_call: Callable[[], Awaitable[object]] | None = None,
     ) -> None:
         self.name = name
         self.stop_timeout_s = stop_timeout_s
@@ -74,6 +76,7 @@ class LoopThread:
         self.loop: asyncio.AbstractEventLoop | None = None
         self._loop_factory = loop_factory
         self._on_blocked = on_blocked
+        self._before_call = before_call
         self._executor = DaemonExecutor(name)
         self._thread: threading.Thread | None = None
         self._pid = 0
@@ -135,6 +138,8 @@ class LoopThread:
             assert task is not None
             self._calls[task] = None
             try:
+                if self._before_call is not None:
+                    await self._before_call()
                 result = function(*arguments, **options)
                 return await result if inspect.isawaitable(result) else result
             except asyncio.CancelledError:

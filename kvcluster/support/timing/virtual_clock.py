@@ -34,6 +34,7 @@ import math
 import selectors
 from collections.abc import Callable
 from contextvars import copy_context
+from time import thread_time
 from typing import Any, Literal, NamedTuple, Protocol
 
 from kvcluster.support.timing import unpatched
@@ -54,6 +55,10 @@ A slower client sees the clock jump; a higher value slows down every long skip.
 """
 SETTLE_TIMEOUT_S = 30.0
 """The default timeout of `settle`, which is that of `kubectl wait`. Then it raises TimeoutError."""
+MAX_BUSY_S = 2.0
+"""The CPU time for which `wait_at_rest` waits, so that a busy host does not shorten it. It suffices to start hundreds of pods."""
+BUSY_CHECK_S = 0.1
+"""How often `wait_at_rest` checks that limit, in seconds of real time."""
 MIN_PURGE = 64
 """The minimum heap size for a purge. Cancelled timers are purged whenever the heap has doubled.
 
@@ -197,7 +202,7 @@ class VirtualClock(_Timers):
             one second are skipped when the loop is idle. With "auto", it passes normally, and all waits for pending
             work are skipped when the loop is idle. The clock never skips ahead to timers of `routine`, such as
             heartbeats.
-        start_s: The initial time, in seconds since the epoch. The default is the system time.
+        start_s: The initial time, in seconds since the epoch. The default is the system time; for "manual", its whole seconds.
 
     Raises:
         ValueError: The mode is unknown.
@@ -227,7 +232,10 @@ class VirtualClock(_Timers):
         self._loop: _Loop | None = None
         self._follows_real_time = mode != "manual"
         self._max_skip_s = {"real": 0.0, "manual": SHORT_S, "auto": float("inf")}[mode]
-        self._epoch_s = unpatched.time() if start_s is None else start_s
+        if start_s is None:
+            # Timestamps have whole seconds. With a random fraction, two of them would be equal only in some runs.
+            start_s = unpatched.time() if self._follows_real_time else math.floor(unpatched.time())
+        self._epoch_s = float(start_s)
         self._skipped_s = 0.0
         self._began_s = 0.0
         self._wall_began_s = unpatched.time()
@@ -238,6 +246,8 @@ class VirtualClock(_Timers):
         self._target_s: float | None = None
         self._advancing: asyncio.Future[None] | None = None
         self._settling: list[asyncio.Future[None]] = []
+        self._awaiting_rest: list[asyncio.Future[None]] = []
+        self._is_restless = False  # a wait for rest has given up, and the loop has not been at rest since
         self._quiet_check: asyncio.TimerHandle | None = None
         self._quiet_io_count = -1  # `loop.io_count` when the sockets had been quiet for QUIET_S
 
@@ -416,6 +426,32 @@ class VirtualClock(_Timers):
             if settled in self._settling:
                 self._settling.remove(settled)
 
+    async def wait_at_rest(self) -> None:
+        """Waits until the loop can do nothing more by itself, or until a running `advance` is between two timers.
+
+        Another thread's call arrives at a random turn of the loop. If it first waits here, it always finds the same state.
+        A loop may never come to rest, for example if a controller retries every second. Then one call waits for MAX_BUSY_S,
+        and the next ones do not wait.
+        """
+        if self._is_restless:
+            return
+        at_rest: asyncio.Future[None] = self.loop.create_future()
+        self._awaiting_rest.append(at_rest)
+        deadline_s = thread_time() + MAX_BUSY_S
+        while not at_rest.done():
+            if thread_time() > deadline_s:
+                self._is_restless = True
+                return
+            await asyncio.wait([at_rest], timeout=BUSY_CHECK_S)
+
+    def _announce_rest(self) -> bool:
+        """Ends the waits of `wait_at_rest`. Returns whether there were any."""
+        self._is_restless = False
+        waiting, self._awaiting_rest = self._awaiting_rest, []
+        for at_rest in waiting:
+            _wake(at_rest)
+        return bool(waiting)
+
     def _describe_work(self) -> str:
         due_s = self.next_due_s()
         if self.mode != "real" or due_s is None or due_s - self.monotonic_s() <= SHORT_S:
@@ -429,6 +465,8 @@ class VirtualClock(_Timers):
         """Skips time or wakes `settle` when the loop is idle. Returns True if it has scheduled something."""
         now_s, work_s = self.monotonic_s(), self.next_due_s()
         if self._advancing is not None and self._target_s is not None and not self._advancing.done():
+            if self._announce_rest():
+                return True
             due_s = _earliest(work_s, self.routine_timers.next_due_s(), *self._followers_due(now_s))
             if due_s is not None and due_s <= self._target_s:
                 self._skip_ahead(due_s - now_s)
@@ -453,6 +491,8 @@ class VirtualClock(_Timers):
                 self._quiet_check = self.loop.call_later(QUIET_S, self._end_quiet_check, self.loop.io_count)
                 return True  # so that the loop takes this timer into account
             return False
+        if self._announce_rest():
+            return True
         if self._settling and (work_s is None or not self._follows_real_time):
             settling, self._settling = self._settling, []
             for settled in settling:

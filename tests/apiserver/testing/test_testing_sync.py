@@ -237,3 +237,10 @@ def test_the_same_seed_gives_the_same_pods_and_requests():
         assert _run_scenario(kube) == first, "the run in a new cluster differs"
     with LocalCluster(nodes=3, time="manual", seed=8) as kube:
         assert _run_scenario(kube) != first
+
+
+@pytest.mark.integration
+def test_with_a_seed_and_manual_time_a_call_does_not_race_with_the_effects_of_the_previous_one():
+    with LocalCluster(nodes=3, time="manual", seed=7) as kube:
+        kube.create(DEPLOYMENT)
+        assert [pod["status"]["phase"] for pod in kube.list("pods")] == ["Running"] * 3

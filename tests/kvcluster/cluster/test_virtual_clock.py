@@ -6,6 +6,9 @@ import asyncio
 import weakref
 from contextvars import ContextVar
 
+import pytest
+
+from kvcluster.support.timing import virtual_clock
 from kvcluster.support.timing.virtual_clock import MIN_PURGE, VirtualClock
 
 
@@ -78,6 +81,43 @@ def test_a_wait_for_a_rounding_error_lets_time_pass():
         assert 0 < remaining_s < 1e-9
         await clock.sleep(remaining_s)
         assert clock.monotonic_s() - since_s >= 60
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(main())
+
+
+def test_a_manual_clock_starts_at_a_whole_second():
+    assert VirtualClock("manual").now_s() % 1 == 0
+
+
+def test_a_wait_for_rest_ends_after_the_short_timers():
+    clock = VirtualClock("manual")
+    ran: list[str] = []
+
+    async def main() -> None:
+        clock.call_later(0.5, clock.call_later, 0.5, ran.append, "short")
+        clock.call_later(60, ran.append, "long")
+        await clock.wait_at_rest()
+        assert ran == ["short"]
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(main())
+
+
+def test_only_one_call_waits_for_a_loop_that_never_rests(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(virtual_clock, "MAX_BUSY_S", 0.001)
+    monkeypatch.setattr(virtual_clock, "BUSY_CHECK_S", 0.001)
+    clock = VirtualClock("manual")
+
+    def retry() -> None:
+        clock.call_later(0.5, retry)
+
+    async def main() -> None:
+        retry()
+        await clock.wait_at_rest()
+        given_up_s = clock.monotonic_s()
+        await clock.wait_at_rest()
+        assert clock.monotonic_s() == given_up_s
 
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(main())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
@@ -80,6 +81,20 @@ async def test_on_tick_is_called_after_the_member_has_counted_the_tick():
     await driver.until(lambda: bool(ticks))
     driver.stop()
     assert ticks[0] == 1
+
+
+async def test_a_tick_does_not_change_when_a_request_is_served(driver: Driver):
+    """Ticks follow the real time, so the order of a cluster's tasks would differ from run to run."""
+    loop = asyncio.get_running_loop()
+    order: list[str] = []
+
+    def send_request() -> None:
+        loop.call_soon(order.append, "an earlier callback")
+        driver.mark_dirty(SimpleNamespace(flush=lambda: order.append("the response")))
+
+    driver.on_tick[:] = [lambda: (driver.on_tick.clear(), loop.call_soon(send_request))]
+    await driver.until(lambda: bool(order))
+    assert order == ["an earlier callback", "the response"]
 
 
 async def test_requests_of_a_turn_share_one_append(driver: Driver):

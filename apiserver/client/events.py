@@ -45,6 +45,11 @@ class _Queued:
     count: int = 1
 
 
+def _identify(obj: Object) -> tuple[str, str, str, str]:
+    metadata = obj["metadata"]
+    return obj.get("kind", ""), metadata.get("namespace", ""), metadata["name"], metadata.get("uid", "")
+
+
 class EventRecorder:
     """Writes Events in the background. Use it to report what a controller does, for `kubectl describe`.
 
@@ -108,8 +113,7 @@ class EventRecorder:
             self._dropping = True
             return
         self._dropping = self._dropping and len(self._queue) > MAX_QUEUED // 2
-        metadata, now_s = obj["metadata"], self._clock.monotonic_s()
-        involved = (obj.get("kind", ""), metadata.get("namespace", ""), metadata["name"], metadata.get("uid", ""))
+        involved, now_s = _identify(obj), self._clock.monotonic_s()
         dedup_key = message = message[:MAX_MESSAGE]
         if not self._instance:
             dedup_key, message = self._aggregator.combine((*involved, type, reason), message, now_s)
@@ -129,6 +133,10 @@ class EventRecorder:
         self._queue[key] = _Queued(built, self._clock.now_s(), self._clock.now_s())
         if self._writer is None or self._writer.done():
             self._writer = self._tasks.start(self._write(), f"events of {self._component}")
+
+    def find_muted_until_s(self, obj: Object) -> float:
+        """Returns the monotonic time until which Events about an object are dropped as spam. It may be in the past."""
+        return self._spam.find_next_token_s(_identify(obj), self._clock.monotonic_s())
 
     def build_first(self, obj: Object, type: str, reason: str, message: str) -> Object:
         """Returns the Event that `event` would write for a first occurrence now, without writing it."""
@@ -308,11 +316,17 @@ class SpamFilter:
         self._cache: OrderedDict[Key, tuple[float, float]] = OrderedDict()
 
     def try_take(self, key: Key, now_s: float) -> bool:
-        tokens, then_s = self._cache.get(key, (float(BURST), now_s))
+        bucket = tokens, then_s = self._cache.get(key, (float(BURST), now_s))
         tokens = min(tokens + (now_s - then_s) / REFILL_S, float(BURST))
         allowed = tokens >= 1.0
-        lru_put(self._cache, key, (tokens - 1.0 if allowed else tokens, now_s))
+        # A rejection leaves the bucket as it is, so that the number of rejections does not affect the rounding.
+        lru_put(self._cache, key, (tokens - 1.0, now_s) if allowed else bucket)
         return allowed
+
+    def find_next_token_s(self, key: Key, now_s: float) -> float:
+        """Returns the time from which `try_take` succeeds. It may be in the past."""
+        tokens, then_s = self._cache.get(key, (float(BURST), now_s))
+        return then_s + (1.0 - tokens) * REFILL_S
 
 
 def lru_put(cached: OrderedDict[Key, V], key: Key, value: V) -> None:

@@ -12,10 +12,11 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
 from apiserver.applications import load_hook
-from apiserver.client import Client, Informer, TimerClock
+from apiserver.client import Client, Informer, ResourceName, TimerClock
 from apiserver.cluster.components import Component, Components
 from apiserver.cluster.dormancy import Dormancy, Listed
 from apiserver.cluster.initial_state import aggregate_roles, refresh_nodes, store_initial_objects
+from apiserver.cluster.observers import Observers
 from apiserver.cluster.readiness import default_node_names, wait_nodes
 from apiserver.cluster.triggers import (
     CONTROLLERS,
@@ -42,6 +43,8 @@ from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.fault_injection import ApiFaultInjector
 from apiserver.server.fault_injection.matching import RequestMatcher
 from kvcluster.support.faults.ledger import Ledger
+from kvcluster.support.timing.skipping import Skipper, using_skipper
+from kvcluster.support.timing.virtual_clock import VirtualClock
 
 if TYPE_CHECKING:
     from apiserver.cluster.hooks import CreateRealNodes, RealNodes
@@ -150,6 +153,7 @@ class BuiltinComponents:
     gate: ObserverGate | None = field(default=None, init=False)
     """With `delays="observed"`, it makes the components wait for the client under test."""
     _manager: ControllerManager | None = field(default=None, init=False)
+    _skipper: Skipper = field(default_factory=Skipper, init=False)
     _state: ComponentState = field(default=ComponentState(), init=False)
     _prepared_s: float = field(default=0.0, init=False)
     _is_restored: bool = field(default=False, init=False)
@@ -216,6 +220,13 @@ class BuiltinComponents:
 
             self.gate = ObserverGate(self.server, self.clock, self.supervisor.on_fail)
             self.intercept_requests().requests.on_response = self.gate.on_response
+        if isinstance(self.clock, VirtualClock) and self.fault_injector is not None:
+            observers = Observers(
+                self.server, self.fault_injector.faults, self.supervisor, self.clock, CONTROLLERS_AGENT,
+                self._find_custom_inputs, has_real_nodes=settings.runtime != "simulated",
+            )  # fmt: skip
+            observers.start()
+            self._skipper = observers.skipper
         dormancy = self.supervisor.dormancy = Dormancy(state.dormant, self._wake, self.server.registry, self.clock)
         for name, uid in state.initial_nodes.items() if NODES in state.dormant else ():
             dormancy.ownership.add_owner(uid, "v1", "Node", name)
@@ -281,7 +292,8 @@ class BuiltinComponents:
             manager = self._build_manager({})
             self.supervisor.add(CONTROLLERS, manager, self._rebuild_manager)
         resumption = Resumption(self._prepared_s, tuple(self._state.initial_nodes))
-        return partial(_wait_synced, manager.resume(name, self._choose_controllers()[name], resumption))
+        with using_skipper(self._skipper):
+            return partial(_wait_synced, manager.resume(name, self._choose_controllers()[name], resumption))
 
     # -- requests -------------------------------------------------------------------------------------------------------
 
@@ -310,6 +322,14 @@ class BuiltinComponents:
                 dormancy.wake(name)
         await dormancy.wait_listed()
 
+    def _find_custom_inputs(self) -> set[ResourceName]:
+        """Returns the resources for which the user's own controllers have informers."""
+        resources: set[ResourceName] = set()
+        for controller in self.settings.controllers or ():
+            if isinstance(controller, type) and self._manager is not None:
+                resources |= self._manager.inputs.get(controller.__name__, set())
+        return resources
+
     def _connect(self, name: str, user_agent: str) -> Client:
         """Returns a client for a component. Its informers share the server's objects and never mutate them."""
         transport = self.server.in_process_transport(shares_objects=True, running=self.supervisor.running[name])
@@ -327,19 +347,20 @@ class BuiltinComponents:
         from apiserver.controllers import ControllerManager
 
         features = self.server.registry.features
-        self._manager = ControllerManager(
-            self._connect(CONTROLLERS, CONTROLLERS_AGENT),
-            self.clock,
-            names=(),
-            root_ca=self.server.ca.decode(),
-            signing=self.server.signing_key_pair if self.settings.signs_certificates else None,
-            sign_account_token=self.server.sign_account_token,
-            others=controllers,
-            version=features.version,
-            feature_gates=features.overrides,
-            delays=self.server.config.delays,
-            gate=self.gate,
-        )
+        with using_skipper(self._skipper):
+            self._manager = ControllerManager(
+                self._connect(CONTROLLERS, CONTROLLERS_AGENT),
+                self.clock,
+                names=(),
+                root_ca=self.server.ca.decode(),
+                signing=self.server.signing_key_pair if self.settings.signs_certificates else None,
+                sign_account_token=self.server.sign_account_token,
+                others=controllers,
+                version=features.version,
+                feature_gates=features.overrides,
+                delays=self.server.config.delays,
+                gate=self.gate,
+            )
         return self._manager
 
     def _rebuild_manager(self) -> ControllerManager:
@@ -375,6 +396,7 @@ class BuiltinComponents:
             socket=self.kubelet_socket,
             node_specs=node_specs,
             renew_leases=self._renew_leases,
+            skipper=self._skipper,
             ledger=self.ledger,
             version=features.version,
             feature_gates=features.overrides,

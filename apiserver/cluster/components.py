@@ -43,6 +43,8 @@ class Components:
     def __init__(self, clock: TimerClock, on_fail: Callable[[Exception], None]) -> None:
         self._clock = clock
         self.on_fail = on_fail
+        self.on_change: Callable[[], object] = lambda: None
+        """Called when a component fails, and before one is killed, paused, resumed or restarted."""
         self._builders: dict[str, Callable[[], Component]] = {}
         self.dormancy: Dormancy | None = None
         """The components that have not been needed yet. To a caller who kills or pauses one, they are running."""
@@ -72,7 +74,11 @@ class Components:
             states[name] = "running" if self.running[name].is_set() else "paused"
         return states
 
+    def is_paused(self, name: str) -> bool:
+        return name in self._tasks and not self.running[name].is_set()
+
     def _wake_all(self) -> None:
+        self.on_change()
         if self.dormancy is not None:
             self.dormancy.wake_all()
 
@@ -107,7 +113,7 @@ class Components:
     def start_one(self, name: str) -> None:
         """Restarts a killed or permanently failed component, or resumes a paused one. Raises ValueError."""
         self._wake_all()
-        if name in self._tasks and not self.running[name].is_set():
+        if self.is_paused(name):
             self.running[name].set()
             return
         if name in self._tasks or name not in self._builders:

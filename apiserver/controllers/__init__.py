@@ -3,6 +3,7 @@
 controller          the base classes, and shared API writes
 catalog             the names of the controllers, and their selection
 manager             runs their informers and workers
+polls               periodic checks that sleep during an `advance`
 initial_objects     the objects that controllers write when a cluster starts
 
 deployment/         Deployments

@@ -26,6 +26,7 @@ from apiserver.client import (
     InformerFactory,
     LoopClock,
     Object,
+    ResourceName,
     ServerUnreachableError,
     TimerClock,
 )
@@ -110,8 +111,13 @@ class ControllerManager:
         )  # fmt: skip
         self._added: asyncio.Queue[tuple[str, list[Informer]]] = asyncio.Queue()
         chosen = {**choose_controllers(names), **others}
-        self.controllers = {name: self._build(name, build, None) for name, build in chosen.items()}
-        for name in chosen:
+        self.controllers: dict[str, Controller] = {}
+        self.inputs: dict[str, set[ResourceName]] = {}
+        """The resources for which the constructor of each of these first controllers has requested informers."""
+        for name, build in chosen.items():
+            with self._informers.adding_consumer() as informers:
+                self.controllers[name] = self._build(name, build, None)
+            self.inputs[name] = {informer.resource for informer in informers}
             self._added.put_nowait((name, []))
 
     def _build(self, name: str, build: Factory, resumption: Resumption | None) -> Controller:

@@ -10,9 +10,11 @@ Upstream: pkg/controller/resourcequota.
 from __future__ import annotations
 
 from itertools import chain
+from math import inf
 
-from apiserver.client import Informer, Object, Objects, ResourceName, discover, key_of, split_key
+from apiserver.client import Informer, Object, Objects, ResourceName, discover, key_of, path_of, split_key
 from apiserver.controllers.controller import Controller, ControllerContext
+from apiserver.controllers.polls import DISCOVERY, Polls
 from apiserver.errors import StatusError
 from apiserver.objects.placement.quotas import (
     QUOTAS_IGNORE,
@@ -20,6 +22,7 @@ from apiserver.objects.placement.quotas import (
     DeviceObjects,
     add_usage,
     counted_resources,
+    counted_until_s,
     is_in_scope,
     usage_of,
 )
@@ -59,6 +62,7 @@ class ResourceQuotaController(Controller):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context, max_delay_s=CHECK_S)
+        self._polls = Polls(context, self.queue)
         self._informers = context.informers
         self._quotas = context.informers.informer(QUOTAS)
         self._served: dict[str, ResourceName] = {}
@@ -86,6 +90,8 @@ class ResourceQuotaController(Controller):
                 self.queue.add_after(key_of(quota), BATCH_PERIOD_S)
 
     async def reconcile(self, key: str) -> None:
+        if self._polls.skip(key):
+            return
         namespace, name = split_key(key)
         try:
             quota = await self._client.get(QUOTAS, name, namespace)
@@ -95,17 +101,23 @@ class ResourceQuotaController(Controller):
             return
         hard = (quota.get("spec") or {}).get("hard") or {}
         used: Object = {}
+        period_s, valid_s = RESYNC_S, inf
+        paths = [path_of(QUOTAS, namespace, name)]
         for resource_name in dict.fromkeys(chain.from_iterable(map(counted_resources, hard))):
             resource = await self._watch(resource_name)
             if resource is None:
                 self.queue.add_after(key, REDISCOVER_S, is_routine=True)
+                period_s = REDISCOVER_S
+                paths += DISCOVERY
                 continue
+            paths.append(path_of(resource, namespace))
             try:
-                total = await self._count(resource, resource_name, quota)
+                total, total_valid_s = await self._count(resource, resource_name, quota)
             except StatusError as error:
                 if error.reason == "NotFound":  # this version is not served any more
                     self._served.pop(resource_name, None)
                 raise
+            valid_s = min(valid_s, total_valid_s)
             used = add_usage(
                 used, {name: total.get(name, "0") for name in hard if resource_name in counted_resources(name)}
             )
@@ -113,8 +125,10 @@ class ResourceQuotaController(Controller):
         if status != quota.get("status"):
             await self._update_status(QUOTAS, quota, status)
         self.queue.add_after(key, RESYNC_S, is_routine=True)
+        self._polls.mark_idle(key, period_s, paths, until_s=self._clock.monotonic_s() + valid_s)
 
-    async def _count(self, resource: ResourceName, resource_name: str, quota: Object) -> Object:
+    async def _count(self, resource: ResourceName, resource_name: str, quota: Object) -> tuple[Object, float]:
+        """Returns the usage of a resource, and the seconds for which it stays the same unless an object changes."""
         needs_full_objects = resource_name in _FULL_OBJECT_RESOURCES
         objects, _ = await self._client.list_all(
             resource, quota["metadata"]["namespace"], metadata_only=not needs_full_objects
@@ -125,7 +139,9 @@ class ResourceQuotaController(Controller):
         for obj in objects:
             if is_in_scope(quota, resource_name, obj):
                 total = add_usage(total, usage_of(resource_name, obj, now_s, devices))
-        return total
+        pods = objects if devices is None else devices.pods.values()
+        ends_s = [end_s for end_s in map(counted_until_s, pods) if end_s >= now_s]
+        return total, min(ends_s, default=inf) - now_s
 
     async def _list_device_objects(self, claims: Objects, quota: Object) -> DeviceObjects:
         if not claims:

@@ -558,6 +558,9 @@ class LocalCluster(KubeCluster):
         Every timer on the way runs at its own time, and the next one runs when the cluster is idle. The cluster keeps serving
         requests meanwhile. If this call is cancelled, the clock stays at the time that it has reached.
 
+        Idle time costs nothing: the nodes' heartbeats and the controllers' idle polls run only at the start and at the end,
+        unless a watch, a fault, a webhook, a policy or an audit rule matches them.
+
         A client's watch whose timeout passes ends at the end of the call, after all its events and a bookmark.
 
         Args:

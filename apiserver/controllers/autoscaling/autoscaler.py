@@ -9,14 +9,27 @@ Upstream (the messages are the same): pkg/controller/podautoscaler/horizontal.go
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from functools import partial
+from math import inf
 from typing import NamedTuple
 
-from apiserver.client import Object, ResourceName, ServerUnreachableError, discover, key_of, split_key
-from apiserver.controllers.autoscaling.limits import ScalingHistory, apply_limits
-from apiserver.controllers.autoscaling.metrics_client import MetricsClient
+from apiserver.client import (
+    Object,
+    ResourceName,
+    ServerUnreachableError,
+    discover,
+    find_condition,
+    key_of,
+    path_of,
+    split_key,
+)
+from apiserver.controllers.autoscaling.limits import ScalingHistory, apply_limits, is_rate_settled
+from apiserver.controllers.autoscaling.metrics_client import MetricsClient, build_metric_path
 from apiserver.controllers.autoscaling.proposals import FailedMetric, MetricProposal, ScaleTarget, propose
-from apiserver.controllers.autoscaling.replicas import MetricError, ScaledWorkload, Tolerance
+from apiserver.controllers.autoscaling.replicas import MetricError, ScaledWorkload, Tolerance, is_initializing
 from apiserver.controllers.controller import Controller, ControllerContext
+from apiserver.controllers.polls import DISCOVERY, Polls
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
 from apiserver.objects.meta import LabelSelector, format_time, milli_value, parse_label_selector, set_condition
@@ -26,6 +39,8 @@ PERIOD_S = 15.0
 """kube-controller-manager's --horizontal-pod-autoscaler-sync-period."""
 ZERO = "ScaledToZero"
 """The condition that records whether the HPA, and not a user, scaled the target to zero."""
+_STEADY_REASONS = ("ReadyForNewScale", "SucceededGetScale", "FailedGetScale")
+"""The reasons of the condition AbleToScale if the HPA neither scales nor waits for a stabilization window."""
 
 
 class _Desired(NamedTuple):
@@ -54,6 +69,7 @@ class HorizontalPodAutoscalerController(Controller):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
+        self._polls = Polls(context, self.queue)
         self._autoscalers = context.informers.informer(AUTOSCALERS)
         self._pods = context.informers.informer("pods")
         self._recorder = context.recorder("horizontal-pod-autoscaler")
@@ -72,18 +88,60 @@ class HorizontalPodAutoscalerController(Controller):
         self._selectors.pop(key_of(autoscaler), None)
 
     async def reconcile(self, key: str) -> None:
+        if self._polls.skip(key):
+            return
         autoscaler = self._autoscalers.store.find(key)
         if autoscaler is None:
             return
         self.queue.add_after(key, PERIOD_S, is_routine=True)
         before = autoscaler.get("status") or {}
         status = {**before, "conditions": list(before.get("conditions") or ())}
+        began_s, is_aborted = self._clock.now_s(), False
         try:
             await self._scale(key, autoscaler, status)
         except _SyncAbortedError:
-            pass
+            is_aborted = True
         if status != before:
             await self._update_status(AUTOSCALERS, autoscaler, status)
+        elif self._is_steady(key, autoscaler, status, began_s):
+            has_warned = is_aborted or {"type": ""} in (status.get("currentMetrics") or ())
+            until_s = self._recorder.find_muted_until_s(autoscaler) if has_warned else inf
+            on_skipped = partial(self._repeat_recommendation, key, began_s)
+            self._polls.mark_idle(key, PERIOD_S, self._list_paths(autoscaler), until_s=until_s, on_skipped=on_skipped)
+
+    def _is_steady(self, key: str, autoscaler: Object, status: Object, now_s: float) -> bool:
+        """Returns whether the passing of time alone cannot change the result of the sync that has just ended."""
+        able = find_condition({"status": status}, "AbleToScale") or {}
+        if able.get("reason") not in _STEADY_REASONS:
+            return False
+        if key in self._histories and not is_rate_settled(self._histories[key], autoscaler["spec"], now_s):
+            return False
+        selector = self._selectors.get(key)
+        if selector is None:
+            return True
+        pods = self._pods.list(autoscaler["metadata"]["namespace"])
+        return not any(is_initializing(pod, now_s) for pod in pods if selector.matches(pod["metadata"].get("labels")))
+
+    def _list_paths(self, autoscaler: Object) -> Iterator[str]:
+        """Yields the paths that a sync reads."""
+        reference, namespace = autoscaler["spec"]["scaleTargetRef"], autoscaler["metadata"]["namespace"]
+        group = reference.get("apiVersion", "v1").rpartition("/")[0]
+        resource = self._resources.get((group, reference["kind"]))
+        if resource is None:
+            yield from DISCOVERY
+        else:
+            yield path_of(resource, namespace, reference["name"], "scale")
+        for metric in autoscaler["spec"]["metrics"]:
+            yield build_metric_path(metric["type"], namespace)
+
+    def _repeat_recommendation(self, key: str, since_s: float, skipped: int) -> None:
+        """Records the recommendation of skipped syncs. Only the last of them matters for a stabilization window."""
+        history = self._histories.get(key)
+        if history is None or not history.recommendations:
+            return
+        at_s, replicas = history.recommendations[-1]
+        if at_s >= since_s:  # otherwise the last sync has ended before it made one
+            history.recommendations.append((at_s + skipped * PERIOD_S, replicas))
 
     async def _scale(self, key: str, autoscaler: Object, status: Object) -> None:
         """Scales the HPA's target and fills in `status`. Raises _SyncAbortedError."""

@@ -72,6 +72,16 @@ def apply_limits(history: ScalingHistory, spec: Object, current: int, desired: i
     return LimitedReplicas(allowed, able, ("False" if allowed == stable else "True", reason, message))
 
 
+def is_rate_settled(history: ScalingHistory, spec: Object, now_s: float) -> bool:
+    """Returns whether all scale events have left the periods of the policies, so that the limits no longer change."""
+    behavior = spec.get("behavior")
+    if behavior is None:
+        return True
+    policies = [*behavior["scaleUp"]["policies"], *behavior["scaleDown"]["policies"]]
+    longest_s = max(policy["periodSeconds"] for policy in policies)
+    return all(at_s <= now_s - longest_s for at_s, _ in history.changes)
+
+
 def _stabilize(history: ScalingHistory, behavior: Object | None, current: int, desired: int, now_s: float) -> int:
     def recent(window_s: float) -> list[int]:
         return [desired, *(replicas for at_s, replicas in history.recommendations if at_s > now_s - window_s)]

@@ -24,6 +24,15 @@ _WINDOW_S = 60.0
 """The default window, for metrics that specify none. Upstream: metricServerDefaultMetricWindow."""
 
 
+def build_metric_path(metric_type: str, namespace: str) -> str:
+    """Returns the path of the first request for a type of metric, such as "Resource"; for "External", its beginning."""
+    if metric_type in ("Resource", "ContainerResource"):
+        return f"{RESOURCES}/namespaces/{quote(namespace)}/pods"
+    if metric_type == "External":
+        return f"{EXTERNAL}/namespaces/{quote(namespace)}"
+    return CUSTOM
+
+
 class MetricsClient:
     """Reads the metrics APIs. Every method raises MetricError if the metric cannot be read."""
 
@@ -38,7 +47,7 @@ class MetricsClient:
         Pods without a value are omitted.
         """
         try:
-            path = f"{RESOURCES}/namespaces/{quote(namespace)}/pods"
+            path = build_metric_path("Resource", namespace)
             samples = {}
             for pod in await self._items("resource", self._client.raw(path, query={"labelSelector": selector})):
                 name = pod["metadata"]["name"]

@@ -183,12 +183,18 @@ def _group_pods(
     return counted, starting, missing
 
 
+def is_initializing(pod: Object, now_s: float) -> bool:
+    """Returns whether a pod has started so recently that it depends on the time whether its CPU usage counts."""
+    started = (pod.get("status") or {}).get("startTime")
+    return bool(started) and parse_time(started) + CPU_INITIALIZATION_S > now_s
+
+
 def _is_starting(pod: Object, sample: Sample, now_s: float) -> bool:
     ready, started = find_condition(pod, "Ready"), pod["status"].get("startTime")
     if ready is None or not started:
         return True
     started_s, changed_s = parse_time(started), parse_time(ready.get("lastTransitionTime") or started)
-    if started_s + CPU_INITIALIZATION_S > now_s:
+    if is_initializing(pod, now_s):
         return ready["status"] == "False" or sample.at_s < changed_s + sample.window_s
     return ready["status"] == "False" and started_s + INITIAL_READINESS_S > changed_s
 

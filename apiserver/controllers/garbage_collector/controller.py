@@ -30,6 +30,7 @@ from apiserver.controllers.garbage_collector.dependency_graph import (
     ObjectLocation,
     waits_for_dependents,
 )
+from apiserver.controllers.polls import DISCOVERY, Polls
 from apiserver.errors import StatusError
 
 ORPHAN = "orphan"
@@ -62,6 +63,7 @@ class GarbageCollector(Controller):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
+        self._polls = Polls(context, self.queue)
         self._graph = DependencyGraph(self._client, context.informers, self.queue.add, self._crd_changed)
         self._recorder = context.recorder("garbage-collector-controller")
         # For each owner whose dependents are being deleted: the time from which each of them may be deleted, by UID.
@@ -75,8 +77,11 @@ class GarbageCollector(Controller):
 
     async def reconcile(self, key: str) -> None:
         if key == REDISCOVER:
+            if self._polls.skip(key):
+                return
             self.queue.add_after(REDISCOVER, REDISCOVER_S, is_routine=True)
             await self._graph.discover_resources()
+            self._polls.mark_idle(key, REDISCOVER_S, DISCOVERY)
             return
         await self._graph.synced()
         obj = self._graph.find(key)

@@ -13,6 +13,8 @@ node to Unknown. If that read completes more than LATE_S after it was due, the c
 partitioned, and all nodes get a new grace period. (Upstream, such a controller loses its leader election and restarts,
 with the same effect.)
 
+The heartbeats that an `advance` skips count as received at their own times (decision 0061). Their key is the node's name.
+
 Taints follow the condition Ready: False gives node.kubernetes.io/not-ready, Unknown gives
 node.kubernetes.io/unreachable, each with NoSchedule and, within the rate limits of zones.py, with NoExecute. Other
 conditions, and spec.unschedulable, give NoSchedule taints (_CONDITION_TAINTS). Pods of a node that stopped reporting are set
@@ -23,6 +25,7 @@ Upstream: pkg/controller/nodelifecycle.
 
 from __future__ import annotations
 
+from collections.abc import Hashable
 from math import inf
 
 from apiserver.client import Object, Objects, find_condition, is_deleting, is_ready
@@ -31,7 +34,8 @@ from apiserver.controllers.initial_objects import NODE_CONTROLLER, describe_regi
 from apiserver.controllers.node.zones import Zones, zone_of
 from apiserver.controllers.workload.pods import index_by_node, pods_on
 from apiserver.errors import ignoring
-from apiserver.objects.meta import build_conditions_patch, format_time, is_condition_true
+from apiserver.objects.meta import build_conditions_patch, format_time, is_condition_true, parse_time
+from kvcluster.support.timing.skipping import find_skipper
 
 NODES = "nodes"
 LEASES = "coordination.k8s.io/v1/leases"
@@ -52,6 +56,8 @@ BATCH_PERIOD_S = 1.0
 
 Otherwise the first nodes of a failed zone would be evicted before the zone counts as unhealthy.
 """
+ROUNDING_S = 0.001
+"""More than the rounding error of a timestamp with microseconds."""
 NOT_READY = "node.kubernetes.io/not-ready"
 UNREACHABLE = "node.kubernetes.io/unreachable"
 UNSCHEDULABLE = "node.kubernetes.io/unschedulable"
@@ -86,6 +92,9 @@ class NodeLifecycleController(Controller):
         self._resumed_s = -inf  # when the last outage of the controller ended
         self._zones = Zones()
         self._unready_s: dict[str, float] = {}  # when each node became unready
+        self._skipper = find_skipper()
+        self._skipper.on_beats_skipped = self._heartbeats_skipped
+        self._skipped_until_s: dict[str, float] = {}  # the wall-clock time of each node's last skipped heartbeat
         index_by_node(self._pods)
         self._nodes.add_handler(on_add=self._node_added, on_update=self._node_updated, on_delete=self._node_deleted)
         self._leases.add_handler(on_add=self._lease_added, on_change=self._lease_renewed)
@@ -112,8 +121,12 @@ class NodeLifecycleController(Controller):
     def _node_updated(self, old: Object, node: Object) -> None:
         self._record_readiness(node)
         before, ready = find_condition(old, "Ready") or {}, find_condition(node, "Ready") or {}
-        if ready.get("lastHeartbeatTime") != before.get("lastHeartbeatTime") and ready.get("status") != "Unknown":
-            self._record_heartbeat(node["metadata"]["name"])
+        is_report = (
+            ready.get("lastHeartbeatTime") != before.get("lastHeartbeatTime") and ready.get("status") != "Unknown"
+        )
+        if is_report and not self._is_counted(node["metadata"]["name"], ready.get("lastHeartbeatTime")):
+            # Nodes arrive later than Leases. The deadline must not depend on whether the last renewal had a report with it.
+            self._record_heartbeat(node["metadata"]["name"], age_s=self._delays.controller_reaction_s)
         if (old.get("status") or {}).get("conditions") != (node.get("status") or {}).get("conditions") or any(
             (old.get("spec") or {}).get(f) != (node.get("spec") or {}).get(f) for f in ("taints", "unschedulable")
         ):
@@ -126,14 +139,30 @@ class NodeLifecycleController(Controller):
         self._heartbeats_s.pop(name, None)
         self._grace_s.pop(name, None)
         self._unready_s.pop(name, None)
+        self._skipped_until_s.pop(name, None)
         for affected in self._zones.remove(name):
             self.queue.add(affected)
 
-    def _record_heartbeat(self, name: str) -> None:
-        self._heartbeats_s[name] = self._clock.monotonic_s()
+    def _record_heartbeat(self, name: str, age_s: float = 0.0) -> None:
+        self._heartbeats_s[name] = max(self._clock.monotonic_s() - age_s, self._heartbeats_s.get(name, -inf))
+        self._skipped_until_s.pop(name, None)
         if self._grace_s.get(name) != GRACE_S:
             self._grace_s[name] = GRACE_S
             self.queue.add(name)  # its timer was set for the longer startup grace period
+
+    def _heartbeats_skipped(self, name: Hashable, last_s: float) -> None:
+        if not isinstance(name, str) or name not in self._heartbeats_s:
+            return
+        self._heartbeats_s[name] = max(self._heartbeats_s[name], last_s)
+        self._grace_s[name] = GRACE_S
+        self._skipped_until_s[name] = self._clock.now_s() - (self._clock.monotonic_s() - last_s)
+        self.queue.add(name)  # it may have no timer
+
+    def _is_counted(self, name: str, sent: str | None) -> bool:
+        """Returns whether a heartbeat with this timestamp is a skipped one, which the node has written afterwards."""
+        if name not in self._skipped_until_s or not sent:
+            return False
+        return -ROUNDING_S <= self._skipped_until_s[name] - parse_time(sent) < 1  # a report has whole seconds
 
     def _lease_added(self, lease: Object) -> None:
         name = lease["metadata"]["name"]
@@ -147,7 +176,7 @@ class NodeLifecycleController(Controller):
             return
         name = lease["metadata"]["name"]
         node = self._nodes.get(name)
-        if node is None:
+        if node is None or self._is_counted(name, (lease.get("spec") or {}).get("renewTime")):
             return
         self._record_heartbeat(name)
         if name in self._unready_s and _readiness(node) == "Unknown":
@@ -168,13 +197,15 @@ class NodeLifecycleController(Controller):
             for pod in pods_on(key, self._pods):
                 await self._mark_not_ready(pod)
             ready = "Unknown"
-        else:
+        elif remaining_s < inf:
             self.queue.add_after(key, remaining_s, is_routine=True)
         await self._set_taints(node, ready, now_s)
 
     def _deadline_s(self, node: Object) -> float:
         """Returns the time at which the node's grace period expires, on the monotonic clock."""
         name = node["metadata"]["name"]
+        if self._skipper.is_skipping_beat(name):
+            return inf
         since_s = self._heartbeats_s.get(name, self._clock.monotonic_s())
         if _readiness(node) != "Unknown":
             since_s = max(since_s, self._resumed_s)

@@ -19,6 +19,7 @@ from apiserver.controllers.controller import (
     mark_disrupted,
     patch_status,
 )
+from apiserver.controllers.polls import Polls
 from apiserver.controllers.workload.pods import index_by_node, node_name_of, oldest_first, pods_on
 
 PODS = "pods"
@@ -41,6 +42,7 @@ class PodGarbageCollector(Controller):
 
     def __init__(self, context: ControllerContext) -> None:
         super().__init__(context)
+        self._polls = Polls(context, self.queue)
         self._pods = context.informers.informer(PODS)
         self._nodes = context.informers.informer(NODES)
         self._missing_since_s: dict[str, float] = {}
@@ -102,12 +104,14 @@ class PodGarbageCollector(Controller):
             await self._fail_and_delete(pod, "PodGC: node no longer exists")
 
     async def _collect_terminated(self) -> None:
-        self.queue.add_after(FINISHED, CHECK_S, is_routine=True)
-        if len(self._pods.store) <= THRESHOLD:
+        if self._polls.skip(FINISHED):
             return
-        finished = [pod for pod in self._pods.list() if is_finished(pod)]
-        for pod in oldest_first(finished)[: max(len(finished) - THRESHOLD, 0)]:
-            await self._delete(pod)
+        self.queue.add_after(FINISHED, CHECK_S, is_routine=True)
+        if len(self._pods.store) > THRESHOLD:
+            finished = [pod for pod in self._pods.list() if is_finished(pod)]
+            for pod in oldest_first(finished)[: max(len(finished) - THRESHOLD, 0)]:
+                await self._delete(pod)
+        self._polls.mark_idle(FINISHED, CHECK_S)
 
     async def _fail_and_delete(self, pod: Object, message: str) -> None:
         if not is_finished(pod):

@@ -41,13 +41,14 @@ class NodeRegistration:
         name: The name of the node.
     """
 
-    __slots__ = ("_client", "_clock", "_lease", "_name", "reported_s")
+    __slots__ = ("_client", "_clock", "_has_renewed", "_lease", "_name", "reported_s")
 
     def __init__(self, client: Client, clock: TimerClock, name: str) -> None:
         self._client = client
         self._clock = clock
         self._name = name
         self._lease: Object | None = None
+        self._has_renewed = False
         self.reported_s = 0.0
 
     async def register(self, build: Callable[[], Awaitable[Object]], *, preserve_existing: bool = False) -> Object:
@@ -79,10 +80,12 @@ class NodeRegistration:
         # managedFields are half of the Lease's size, and the server keeps them if an update omits them.
         lease["metadata"].pop("managedFields", None)
         self._lease = lease
+        self._has_renewed = True
 
     def invalidate_lease(self) -> None:
         """Drops the cached Lease. It must be called when the Lease was renewed in another way."""
         self._lease = None
+        self._has_renewed = True
 
     @property
     def is_report_due(self) -> bool:
@@ -100,6 +103,9 @@ class NodeRegistration:
 
     async def _write_lease(self, lease: Object | None, node: Object) -> Object:
         now = format_micro_time(self._clock.now_s())
+        if lease is None and self._has_renewed:  # a create that fails would use up one of the seeded UIDs
+            with ignoring("NotFound"):
+                lease = await self._client.get(LEASES, self._name, LEASE_NAMESPACE)
         if lease is None:
             with ignoring("AlreadyExists"):
                 return await self._client.create(LEASES, build_lease(node, now))

@@ -61,6 +61,7 @@ from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import MAX_NEAREST
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import Nursery
+from kvcluster.support.timing.skipping import Skipper
 from kvcluster.support.timing.steady_time import SteadyTime
 
 log = logging.getLogger(__name__)
@@ -94,6 +95,7 @@ class Fleet:
             when `run` exits.
         node_specs: The result of `node_specs()` of an earlier fleet, to simulate its nodes instead of new ones.
         renew_leases: Renews the leases of many nodes in one call, if the API server is in this process.
+        skipper: Skips unobserved heartbeats during an `advance`. A fake cluster sets it.
         ledger: The ledger of a fake cluster, for unused pod rules and for failures of the simulation. By default, the
             fleet has one of its own, in which all rules are optional.
         version: The Kubernetes version to behave like, which should be that of the API server.
@@ -124,6 +126,7 @@ class Fleet:
         socket: KubeletSocket | None = None,
         node_specs: Sequence[NodeSpec] | None = None,
         renew_leases: RenewLeases = renew_none,
+        skipper: Skipper | None = None,
         ledger: Ledger | None = None,
         version: KubernetesVersion = DEFAULT_VERSION,
         feature_gates: Mapping[str, bool] = {},
@@ -138,12 +141,14 @@ class Fleet:
         self._client = client
         self._features = find_features(version, feature_gates)
         self._clock: TimerClock = clock if clock is not None else LoopClock()
+        self._skipper = skipper or Skipper()
         self._informers = InformerFactory(client, self._clock)
         self._pods = self._informers.informer(PODS, field_selector="spec.nodeName!=")
         nodes = self._informers.informer(NODES)
         self._nodes = SimulatedNodes(
             client, self._clock, self._informers, range(first, first + count), capacity, seed,
-            devices or DeviceSource(), renew_leases, self._features, variant,
+            devices or DeviceSource(), renew_leases, self._features, variant, self._skipper,
+            are_reactions_delayed=DELAY_TABLES[delays].controller_reaction_s > 0,
         )  # fmt: skip
         if node_specs is not None:
             self._nodes.replace(node_specs)
@@ -409,6 +414,7 @@ class Fleet:
             )
 
     def _rule_changed(self, rule: PodRule) -> None:
+        self._skipper.note_change()  # a rule can change the usage that an HPA polls
         with using_features(self._features):
             for pod in self._pods.list():
                 if rule.pods.covers(pod):

@@ -60,6 +60,7 @@ class NodeHandle:
     def fail(self) -> None:
         """Stops the node's kubelet, which sends no requests and no responses until `recover`. See `Node.fail`."""
         self._node.failed = True
+        self._nodes.end_skip(self._node)
         # This timer keeps the cluster from counting as idle before any component has detected the failure.
         self._node.detection_timer = self._clock.call_later(DETECTION_S, lambda: None)
         self._on_health_change(self.name)

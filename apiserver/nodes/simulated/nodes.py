@@ -5,6 +5,9 @@ every GROUP_INTERVAL_S. A group needs one timer and, if the API server is in the
 holds the numbers of the groups that are due, and the names of nodes that need individual requests: a status report, or
 a renewal that the batch left out.
 
+During an `advance`, the renewals and the periodic status reports that nobody observes are skipped (decision 0061). The node
+then stays in the rhythm of its group.
+
 A node whose Node object is deleted is no longer simulated: its lease is not renewed, and its pods are left to the pod
 garbage collector. The simulation resumes if a Node of that name is created, or if the node is restarted. A node restores
 its conditions and addresses if another client changes them. It keeps changes to its capacity, so that tests can simulate
@@ -21,7 +24,10 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from copy import copy
 from dataclasses import replace
+from functools import partial
+from math import floor, inf
 from random import Random
+from typing import NamedTuple
 
 from apiserver.client import (
     Client,
@@ -32,10 +38,18 @@ from apiserver.client import (
     TimerHandle,
     WorkQueue,
     is_ready,
+    path_of,
 )
 from apiserver.errors import ORDINARY_ERRORS, StatusError, ignoring
 from apiserver.features import FeatureSet, using_features
-from apiserver.nodes.registration import LEASE_NAMESPACE, NODES, RENEW_INTERVAL_S, NodeRegistration
+from apiserver.nodes.registration import (
+    LEASE_NAMESPACE,
+    LEASES,
+    NODES,
+    RENEW_INTERVAL_S,
+    REPORT_INTERVAL_S,
+    NodeRegistration,
+)
 from apiserver.nodes.reports.node_conditions import build_node_conditions, is_healthy
 from apiserver.nodes.simulated.addresses import PodAddresses, node_address, pod_network
 from apiserver.nodes.simulated.device_driver import DeviceDriver, dry_run_devices
@@ -43,9 +57,11 @@ from apiserver.nodes.simulated.device_status import DeviceStatus
 from apiserver.nodes.simulated.devices import DeviceSource, Key
 from apiserver.nodes.simulated.node_objects import build_addresses
 from apiserver.nodes.simulated.node_specs import GROUP_INTERVAL_S, NodeSpec, build_registered_node, draw_renewal_delay_s
+from apiserver.objects.meta import format_micro_time
 from apiserver.protocols.kubelet_socket import socket_annotations
 from kvcluster.support.process.failed_checks import report_bug
 from kvcluster.support.process.tasks import FirstFailure, run_all
+from kvcluster.support.timing.skipping import PeriodicWork, Skipper
 
 log = logging.getLogger(__name__)
 
@@ -62,6 +78,8 @@ MAX_NAMED = 20
 
 It is enough to show how they are named. Further ones are counted.
 """
+GROUPS = round(RENEW_INTERVAL_S / GROUP_INTERVAL_S)
+"""The number of groups between two renewals of a node."""
 
 RenewLeases = Callable[[str, Iterable[str]], Awaitable[set[str]]]
 """A callback that renews a batch of leases, given their namespace and names, and returns the renewed names."""
@@ -70,6 +88,12 @@ RenewLeases = Callable[[str, Iterable[str]], Awaitable[set[str]]]
 async def renew_none(namespace: str, names: Iterable[str]) -> set[str]:
     """A no-op batch renewal, so that each node sends its own request."""
     return set()
+
+
+class SkippedHeartbeat(NamedTuple):
+    """A key of the queue: the last skipped heartbeat of a node, which is written afterwards."""
+
+    name: str
 
 
 class SimulatedNode:
@@ -88,13 +112,14 @@ class SimulatedNode:
         present: Whether its Node object exists.
         uid: The UID of that object.
         failed: Whether its kubelet is down.
-        group: The group with which it renews its lease next.
+        group: The group with which it renews its lease next; None if it has none.
+        unwritten_s: The monotonic time of a skipped heartbeat that is still to be written, or None.
         detection_timer: A timer that fires when the control plane has noticed the failure.
     """
 
     __slots__ = (
         "address", "capacity", "detection_timer", "devices", "failed", "group", "index", "labels", "name", "pods", "present",
-        "published", "registration", "uid",
+        "published", "registration", "uid", "unwritten_s",
     )  # fmt: skip
 
     def __init__(self, spec: NodeSpec, registration: NodeRegistration, variant: int) -> None:
@@ -108,9 +133,24 @@ class SimulatedNode:
         self.pods = PodAddresses(pod_network(self.index), variant)
         self.present = False
         self.failed = False
-        self.group = 0
+        self.group: int | None = None
+        self.unwritten_s: float | None = None
         self.detection_timer: TimerHandle | None = None
         self.uid = ""
+
+
+def _find_last_renewal_s(written_s: float, now_s: float) -> float:
+    """Returns the time of a node's last renewal up to now, if the ones after `written_s` were skipped."""
+    first = _find_group(written_s + RENEW_INTERVAL_S)
+    group = first + GROUPS * (floor((now_s / GROUP_INTERVAL_S - first) / GROUPS) + 1)
+    while group * GROUP_INTERVAL_S > now_s:  # rounded as the timer of a group is
+        group -= GROUPS
+    return group * GROUP_INTERVAL_S if group >= first else written_s
+
+
+def _find_group(time_s: float) -> int:
+    """Returns the number of the group whose time is nearest."""
+    return round(time_s / GROUP_INTERVAL_S)
 
 
 class SimulatedNodes:
@@ -129,13 +169,17 @@ class SimulatedNodes:
         renew: Renews the leases of many nodes at once.
         features: The version and the features that the nodes report.
         variant: Selects the address at which each node starts to allocate pod IPs.
+        skipper: Skips heartbeats, by the names of the nodes.
+        are_reactions_delayed: Whether the controllers see each write a moment later.
     """
 
     def __init__(
         self, client: Client, clock: TimerClock, informers: InformerFactory, indexes: Iterable[int],
         capacity: Mapping[str, str], seed: int, devices: DeviceSource, renew: RenewLeases, features: FeatureSet,
-        variant: int,
+        variant: int, skipper: Skipper, *, are_reactions_delayed: bool,
     ) -> None:  # fmt: skip
+        self._skipper = skipper
+        self._are_reactions_delayed = are_reactions_delayed
         self._client = client
         self._variant = variant
         self._clock = clock
@@ -158,7 +202,9 @@ class SimulatedNodes:
         self.socket = ""
         self._may_be_registered = False
         self._groups: dict[int, tuple[list[SimulatedNode], TimerHandle]] = {}
-        self.queue: WorkQueue[str | int] = WorkQueue(clock, base_delay_s=INITIAL_BACKOFF_S, max_delay_s=MAX_BACKOFF_S)
+        self.queue: WorkQueue[str | int | SkippedHeartbeat] = WorkQueue(
+            clock, base_delay_s=INITIAL_BACKOFF_S, max_delay_s=MAX_BACKOFF_S
+        )
         self._informer.add_handler(
             on_add=self._node_changed,
             on_update=lambda old, node: self._node_changed(node),
@@ -226,6 +272,8 @@ class SimulatedNodes:
     def close(self) -> None:
         """Closes the work queue and cancels all timers."""
         self.queue.close()
+        for node in self._nodes.values():
+            self.end_skip(node)
         for _, timer in self._groups.values():
             timer.cancel()
         for node in self._nodes.values():
@@ -309,26 +357,99 @@ class SimulatedNodes:
             node.registration.reported_s = since_s
             self._renew_after(node, since_s + draw_renewal_delay_s(self._random) - self._clock.monotonic_s())
 
-    async def heartbeat(self, key: str | int) -> None:
+    async def heartbeat(self, key: str | int | SkippedHeartbeat) -> None:
         """Renews the lease of a node or of a group, and reports the node's status if necessary. Raises if that fails."""
         if isinstance(key, int):
             await self._renew_group(key)
             return
+        if isinstance(key, SkippedHeartbeat):
+            await self._write_skipped(key.name)
+            return
         node, stored = self.find(key), self._informer.get(key)
         if node is None:
             return
+        self.end_skip(node)
+        node.unwritten_s = None  # this heartbeat replaces it
         if stored is not None and "capacity" not in (stored.get("status") or {}):
             await node.registration.register(
                 lambda: self._build(node), preserve_existing=True
             )  # a user has created this Node
         elif stored is not None:
-            await node.registration.renew(stored)
-            if node.name in self._overwritten or node.registration.is_report_due:
-                conditions, addresses = build_node_conditions(self._clock.now_s()), build_addresses(key, node.address)
-                await node.registration.report(stored, {"conditions": conditions, "addresses": addresses})
+            is_report_due = self._is_report_due(node)
+            # A report is a heartbeat too. So while only the reports are observed, they need no renewals.
+            if not (is_report_due and self._can_omit(self._describe_renewal(node))):
+                await node.registration.renew(stored)
+            if node.name in self._overwritten or is_report_due:
+                await self._report(node, stored, self._clock.now_s())
             if node.published != node.uid:
                 await self.publish_devices(node)
+        self._schedule_next(node)
+
+    async def _report(self, node: SimulatedNode, stored: Object, at_s: float) -> None:
+        status = {"conditions": build_node_conditions(at_s), "addresses": build_addresses(node.name, node.address)}
+        await node.registration.report(stored, status)
+
+    # -- skipping -------------------------------------------------------------------------------------------------------
+
+    def _describe_renewal(self, node: SimulatedNode) -> PeriodicWork:
+        collection, lease = path_of(LEASES, LEASE_NAMESPACE), path_of(LEASES, LEASE_NAMESPACE, node.name)
+        requests = ("PUT", lease), ("GET", lease), ("POST", collection), ("PATCH", lease)
+        return PeriodicWork(RENEW_INTERVAL_S, self._client.user_agent, requests)
+
+    def _describe_report(self, node: SimulatedNode) -> PeriodicWork:
+        requests = (("PATCH", path_of(NODES, None, node.name, "status")),)
+        return PeriodicWork(REPORT_INTERVAL_S, self._client.user_agent, requests)
+
+    def _can_omit(self, work: PeriodicWork) -> bool:
+        return self._skipper.can_omit(work, next_chance_s=RENEW_INTERVAL_S + GROUP_INTERVAL_S)
+
+    def _is_report_due(self, node: SimulatedNode) -> bool:
+        return node.registration.is_report_due and not self._can_omit(self._describe_report(node))
+
+    def _schedule_next(self, node: SimulatedNode) -> None:
+        """Schedules the heartbeat after a successful one, or begins to skip the heartbeats."""
+        if self._skipper.is_active and self._is_in_order(node):
+            until_s = inf
+            if self._skipper.is_observed(self._describe_report(node)):
+                until_s = node.registration.reported_s + REPORT_INTERVAL_S
+            now_s = self._clock.monotonic_s()
+            work, resume = self._describe_renewal(node), partial(self._resume, node, now_s)
+            find_last_s = partial(_find_last_renewal_s, now_s)
+            if self._skipper.skip_beats(node.name, work, resume, until_s=until_s, find_last_run_s=find_last_s):
+                node.group = None  # a pending group of this node leaves it out
+                return
         self._renew_after(node, RENEW_INTERVAL_S)
+
+    def _resume(self, node: SimulatedNode, written_s: float, last_s: float, is_early: bool) -> None:
+        self._join_group(node, _find_group(last_s + RENEW_INTERVAL_S))
+        # The clock may stand still before the next heartbeat, so the last skipped one is written. But after a cancelled
+        # `advance`, a delayed reaction to that write would move the clock.
+        if is_early and last_s > written_s and (self._skipper.is_active or not self._are_reactions_delayed):
+            node.unwritten_s = last_s
+            self.queue.add(SkippedHeartbeat(node.name))
+
+    def end_skip(self, node: SimulatedNode) -> None:
+        """Ends the skipping of a node's heartbeats. Call it when the node stops sending them."""
+        self._skipper.end_beat_skip(node.name)
+
+    async def _write_skipped(self, name: str) -> None:
+        """Writes a skipped heartbeat with its own time, even if the node has failed since. An observer must not see that."""
+        node, stored = self.find_present(name), self._informer.get(name)
+        if node is None or stored is None or node.unwritten_s is None or name in self._overwritten:
+            return
+        at_s = self._clock.now_s() - (self._clock.monotonic_s() - node.unwritten_s)
+        node.unwritten_s = None
+        with suppress(StatusError, ServerUnreachableError):  # a retry would come after the next heartbeat
+            if not self._skipper.is_observed(self._describe_renewal(node)):
+                # Unlike a renewal, a patch does not create a deleted Lease before its time.
+                node.registration.invalidate_lease()
+                await self._client.patch(
+                    LEASES, name, {"spec": {"renewTime": format_micro_time(at_s)}}, LEASE_NAMESPACE
+                )
+            if node.registration.is_report_due and not self._skipper.is_observed(self._describe_report(node)):
+                await self._report(node, stored, at_s)
+
+    # -- changes of nodes, and groups -------------------------------------------------------------------------------------
 
     def _node_changed(self, stored: Object) -> None:
         node = self._nodes.get(stored["metadata"]["name"])
@@ -351,6 +472,7 @@ class SimulatedNodes:
         if node is not None and node.uid == stored["metadata"]["uid"]:
             node.present = False
             node.uid = ""
+            self.end_skip(node)
             log.info("node %s was deleted; it is no longer simulated", node.name)
             self._remember_deleted(node.name)
 
@@ -381,10 +503,13 @@ class SimulatedNodes:
 
     def _renew_after(self, node: SimulatedNode, delay_s: float) -> None:
         """Schedules the node's next lease renewal in the group whose time is nearest to `delay_s` seconds from now."""
-        now_s = self._clock.monotonic_s()
-        node.group = number = round((now_s + delay_s) / GROUP_INTERVAL_S)
+        self._join_group(node, _find_group(self._clock.monotonic_s() + delay_s))
+
+    def _join_group(self, node: SimulatedNode, number: int) -> None:
+        node.group = number
         if number not in self._groups:
-            timer = self._clock.routine.call_later(number * GROUP_INTERVAL_S - now_s, self.queue.add, number)
+            delay_s = number * GROUP_INTERVAL_S - self._clock.monotonic_s()
+            timer = self._clock.routine.call_later(delay_s, self.queue.add, number)
             self._groups[number] = [], timer
         self._groups[number][0].append(node)
 
@@ -402,14 +527,18 @@ class SimulatedNodes:
         for node in due:
             if node.name in renewed:
                 node.registration.invalidate_lease()
-                self._renew_after(node, RENEW_INTERVAL_S)
+                self._schedule_next(node)
             else:
                 self.queue.add(node.name)
 
     def _needs_only_renewal(self, node: SimulatedNode) -> bool:
         """Returns whether the node has nothing to do except renew its lease."""
-        is_ready = node.present and not node.failed and node.published == node.uid
-        return is_ready and node.name not in self._overwritten and not node.registration.is_report_due
+        return self._is_in_order(node) and not self._is_report_due(node)
+
+    def _is_in_order(self, node: SimulatedNode) -> bool:
+        """Returns whether the node is running, and has only periodic work."""
+        is_running = node.present and not node.failed
+        return is_running and node.published == node.uid and node.name not in self._overwritten
 
     def _is_healthy(self, device: Object) -> bool:
         """Returns whether a device in the allocation result of a ResourceClaim is healthy."""

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from math import inf
 from typing import NamedTuple
 
 from apiserver.features import is_enabled
@@ -98,12 +99,19 @@ def usage_of(resource_name: str, obj: Object, now_s: float, devices: DeviceObjec
     return used | ({resource_name: "1"} if resource_name in _LEGACY_COUNTS else {})
 
 
+def counted_until_s(obj: Object) -> float:
+    """Returns when the grace period of a terminating pod expires, in seconds since the epoch; otherwise infinity."""
+    metadata = obj["metadata"]
+    deleted_at, grace_s = metadata.get("deletionTimestamp"), metadata.get("deletionGracePeriodSeconds")
+    if not deleted_at or grace_s is None:
+        return inf
+    return float(parse_time(deleted_at) + grace_s)
+
+
 def _is_running(pod: Object, now_s: float) -> bool:
-    metadata = pod["metadata"]
     if (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed"):
         return False
-    deleted_at, grace_s = metadata.get("deletionTimestamp"), metadata.get("deletionGracePeriodSeconds")
-    return not deleted_at or grace_s is None or now_s <= parse_time(deleted_at) + grace_s
+    return now_s <= counted_until_s(pod)
 
 
 def _pod_usage(pod: Object) -> Object:

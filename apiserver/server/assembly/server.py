@@ -428,6 +428,17 @@ class ApiServer:
         with using_features(self.registry.features):
             return await renew_leases(self.registry, namespace, names, LOOPBACK_USER.name, user_agent)
 
+    def is_audited(self, request: Request) -> bool:
+        """Returns whether the audit log would record a request of its `user`."""
+        return self._audit_policy is not None and self._audit_policy.find(request, request.user).level > 0
+
+    def depends_on_extension(self, path: str) -> bool:
+        """Returns whether an extension API server may supply the response for a path, or a part of it."""
+        prefixes = tuple(f"/apis/{group}/" for group, _ in self._aggregator.delegated)
+        if path == "/apis":
+            return bool(prefixes)
+        return f"{path}/".startswith(prefixes)
+
     def forget_caches(self) -> None:
         """Loses what a restart of kube-apiserver loses: the history of watches, and the caches of custom resources."""
         self.registry.forget_history()

@@ -69,6 +69,8 @@ class WatchFaults:
         self._expired: dict[WatchRule, int] = {}  # with the oldest resourceVersion that is still valid
         self._lagging: dict[WatchRule, _Lag] = {}
         self._rules = rules
+        self.on_open: Callable[[Request], object] = lambda request: None
+        """Called with the request of each new stream."""
 
     def __iter__(self) -> Iterator[OpenStream]:
         """Iterates over the open streams."""
@@ -80,6 +82,7 @@ class WatchFaults:
             return response  # it ends at once, so no further fault can have an effect
         watch = OpenStream(request, response, response.stream, self._clock, self._untrack)
         self._running[watch] = None
+        self.on_open(request)
         self._hold(watch)
         for rule, oldest in self._expired.items():
             revision = resumed_revision(request.query)

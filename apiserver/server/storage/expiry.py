@@ -11,10 +11,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from apiserver.server.storage.store_watch import StoreWatch
 from kvcluster.support.errors import STORE_ERRORS
-from kvcluster.support.timing.timers import TimerHandle
+from kvcluster.support.timing.skipping import PeriodicWork, Skipper
 from kvcluster.support.timing.virtual_clock import VirtualClock
 
 log = logging.getLogger(__name__)
@@ -35,7 +36,6 @@ class RevisionExpiry:
         self._bump_revision = bump_revision
         self._expired_revision = 0
         self._expiring_revision = 0
-        self._timers: list[TimerHandle] = []
         self._needs_bump = asyncio.Event()
 
     def has_expired(self, revision: int) -> bool:
@@ -44,7 +44,7 @@ class RevisionExpiry:
 
     async def run(self, clock: VirtualClock, interval_s: float) -> None:
         """Expires revisions until it is cancelled."""
-        self._set_timers(clock, interval_s)
+        intervals = _Intervals(clock, interval_s, self._end_interval)
         try:
             while True:
                 # Upstream writes a key for each compaction, so tokens also expire in a cluster where nothing changes.
@@ -55,23 +55,40 @@ class RevisionExpiry:
                 except STORE_ERRORS as error:
                     log.info("expiring old revisions: %s", error)
         finally:
-            self._cancel_timers()
+            intervals.stop()
 
-    def _end_interval(self, clock: VirtualClock, interval_s: float) -> None:
+    def _end_interval(self) -> None:
         self._expired_revision = self._expiring_revision
         self._expiring_revision = self._store_watch.revision
         self._needs_bump.set()
-        self._cancel_timers()
-        self._set_timers(clock, interval_s)
 
-    def _set_timers(self, clock: VirtualClock, interval_s: float) -> None:
-        # The last two ends of an interval decide what has expired after an `advance`, so the earlier ones are skipped.
-        skipped = max(clock.remaining_advance_s // interval_s - 2, 0)
-        self._timers.append(clock.routine.call_later((1 + skipped) * interval_s, self._end_interval, clock, interval_s))
-        if skipped:  # this timer is the first to run if the `advance` is cancelled
-            self._timers.append(clock.deferred_timers.call_later(interval_s, self._end_interval, clock, interval_s))
 
-    def _cancel_timers(self) -> None:
-        for timer in self._timers:
-            timer.cancel()
-        self._timers.clear()
+class _Intervals:
+    """Calls a function at the end of each interval, until `stop`.
+
+    The last two ends of an interval decide what has expired after an `advance`, so the earlier ones are skipped.
+    """
+
+    def __init__(self, clock: VirtualClock, interval_s: float, on_end: Callable[[], object]) -> None:
+        self._clock = clock
+        self._interval_s = interval_s
+        self._on_end = on_end
+        self._skipper = Skipper(clock)
+        self._timer = clock.routine.call_later(interval_s, self._end)
+
+    def stop(self) -> None:
+        self._skipper.interrupt()
+        self._timer.cancel()
+
+    def _end(self) -> None:
+        self._on_end()
+        now_s = self._clock.monotonic_s()
+        until_s = now_s + self._clock.remaining_advance_s - 2 * self._interval_s
+        work = PeriodicWork(self._interval_s)
+        if not self._skipper.skip_beats(self, work, partial(self._resume, now_s), until_s=until_s):
+            self._timer = self._clock.routine.call_later(self._interval_s, self._end)
+
+    def _resume(self, began_s: float, last_s: float, is_early: bool) -> None:
+        if is_early and last_s > began_s:  # the `advance` was cancelled, and a manual clock now stands still
+            self._on_end()
+        self._timer = self._clock.routine.call_later(last_s + self._interval_s - self._clock.monotonic_s(), self._end)

@@ -67,6 +67,7 @@ class FaultRules:
 
     Attributes:
         active: The rules that have not ended, oldest first.
+        on_change: Called when a rule is added or ends.
     """
 
     def __init__(self, ledger: Ledger, log: RequestBuffer[Any], seed: int = 0, note: str = "") -> None:
@@ -75,6 +76,7 @@ class FaultRules:
         self.note = note
         self.random = Random(seed)
         self.active: dict[FaultRule[Any], None] = {}
+        self.on_change: Callable[[], object] = lambda: None
         self._seed = seed
 
     def stop_all(self) -> None:
@@ -139,6 +141,7 @@ class FaultRule(Generic[Selection]):
         self._is_optional = optional
         self._was_expected = False  # whether the ledger waited for the hit that was confirmed first
         rules.active[self] = None
+        rules.on_change()
         if not optional or matcher.problem:
             rules.ledger.expect_hit(self)
 
@@ -233,6 +236,7 @@ class FaultRule(Generic[Selection]):
         if not self.is_over:
             self.is_over = True
             del self._rules.active[self]
+            self._rules.on_change()
             if self._trigger is not None:
                 self._trigger.stop()
             self._on_end(self)

@@ -1,0 +1,141 @@
+"""Decides which periodic work of the components somebody could observe, so that an `advance` must not skip it.
+
+    work that writes      a client's watch, a user's controller with an informer, a webhook, an admission policy
+    work that reads       an extension API server or a real kubelet, whose responses may change at any time
+    all work              a fault or an audit rule that matches; a paused controller manager
+
+See docs/decisions/0061-skipping-idle-work.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+from apiserver.client import ResourceName
+from apiserver.cluster.triggers import CONTROLLERS
+from apiserver.server.admission import UPDATE
+from apiserver.server.auth import LOOPBACK_USER
+from apiserver.server.http import Request, RequestInfo
+from kvcluster.client import Event
+from kvcluster.support.timing.skipping import PeriodicWork, Skipper
+from kvcluster.support.timing.virtual_clock import VirtualClock
+
+if TYPE_CHECKING:
+    from apiserver.cluster.components import Components
+    from apiserver.server import ApiServer
+    from apiserver.server.fault_injection.faults import ApiFaults
+
+_HEARTBEATS = ("nodes", "leases")
+_CONFIGURATION_GROUPS = ("admissionregistration.k8s.io", "apiregistration.k8s.io")
+"""Their objects add and remove observers."""
+_METRICS = "metrics.k8s.io"
+
+
+class Observers:
+    """Owns the Skipper of a cluster's components, and tells it about changes. Call `start` before the components run.
+
+    Args:
+        server: The API server.
+        faults: Its faults and its open watches.
+        supervisor: Runs the components.
+        clock: Their clock.
+        informers_agent: The user agent of the controllers' informers.
+        find_custom_inputs: Returns the resources for which the user's own controllers have informers.
+        has_real_nodes: Whether the metrics come from real kubelets.
+    """
+
+    def __init__(
+        self,
+        server: ApiServer,
+        faults: ApiFaults,
+        supervisor: Components,
+        clock: VirtualClock,
+        informers_agent: str,
+        find_custom_inputs: Callable[[], set[ResourceName]],
+        *,
+        has_real_nodes: bool,
+    ) -> None:
+        self._server = server
+        self._faults = faults
+        self._supervisor = supervisor
+        self._find_custom_inputs = find_custom_inputs
+        self._has_real_nodes = has_real_nodes
+        self._informers_agent = informers_agent
+        self.skipper = Skipper(clock, self._is_observed)
+
+    def start(self) -> None:
+        """Follows the store, the watches, the faults and the states of the components."""
+        self._server.registry.observe_changes(self._on_events, on_lost=self.skipper.interrupt)
+        self._faults.watches.on_open = self._on_watch
+        self._faults.rules.on_change = self.skipper.interrupt
+        self._supervisor.on_change = self.skipper.interrupt
+
+    # -- changes --------------------------------------------------------------------------------------------------------
+
+    def _on_events(self, events: Sequence[Event]) -> None:
+        if not self.skipper.is_active:
+            return
+        for event in events:
+            resource = self._server.registry.find_stored(event.kv.key)
+            if resource is None or resource.plural == "events":
+                continue
+            is_update = not event.is_delete and event.kv.version > 1
+            if resource.group in _CONFIGURATION_GROUPS or (resource.plural == "leases" and event.is_delete):
+                self.skipper.interrupt()  # a node creates its deleted Lease again
+            elif not (
+                is_update and not resource.is_custom and resource.plural in _HEARTBEATS
+            ):  # no poll depends on those
+                self.skipper.note_change()
+
+    def _on_watch(self, request: Request) -> None:
+        if request.is_from_component:
+            self.skipper.note_change()  # the informer may have been behind
+        elif request.info.resource in _HEARTBEATS:
+            self.skipper.interrupt()
+
+    # -- observers ------------------------------------------------------------------------------------------------------
+
+    def _is_observed(self, work: PeriodicWork) -> bool:
+        if self._supervisor.is_paused(CONTROLLERS):
+            return True
+        for method, path in work.requests:
+            request = Request(method, path, {}, {"user-agent": work.user_agent}, b"", LOOPBACK_USER)
+            if self._has_fault(request) or self._server.is_audited(request):
+                return True
+            if method == "GET":
+                if self._is_served_from_outside(request):
+                    return True
+            elif self._is_watched(request.info) or self._is_reviewed(request.info):
+                return True
+        return False
+
+    def _has_fault(self, request: Request) -> bool:
+        for rule in self._faults.rules.active:
+            matcher = rule.matcher
+            # Faults of the controllers' watches delay what a poll reads, and hide heartbeats from their monitor.
+            if matcher.covers_request(request) or matcher.covers_client(LOOPBACK_USER.name, self._informers_agent):
+                return True
+        return False
+
+    def _is_served_from_outside(self, request: Request) -> bool:
+        if request.info.group == _METRICS and self._has_real_nodes:
+            return True
+        return self._server.depends_on_extension(request.path)
+
+    def _is_watched(self, written: RequestInfo) -> bool:
+        if ResourceName(written.group, written.version, written.resource) in self._find_custom_inputs():
+            return True
+        for stream in self._faults.watches:
+            info = stream.request.info
+            if stream.request.is_from_component or info.verb != "watch":
+                continue
+            is_same_resource = (info.group, info.resource) == (written.group, written.resource)
+            if is_same_resource and info.namespace in ("", written.namespace):
+                return True
+        return False
+
+    def _is_reviewed(self, written: RequestInfo) -> bool:
+        registry = self._server.registry
+        resource = registry.catalog.builtin(written.group, written.version, written.resource)
+        return registry.may_be_reviewed(UPDATE, resource, written.subresource)

@@ -80,7 +80,10 @@ def build_table(case: Case, result: Result) -> str:
         samples = result.figures[row.figure]
         cells = [row.title, _format_median(samples[NOW], row.unit)]
         for side in others:
-            cells += [_format_median(samples[side], row.unit), _format_ratios(samples, side)]
+            if side in samples:
+                cells += [_format_median(samples[side], row.unit), _format_ratios(samples, side)]
+            else:  # the peer cannot do this
+                cells += ["", ""]
         if row.cpu_figure:
             cpu_us = result.figures[row.cpu_figure]
             cells.append(" / ".join(_format_median(cpu_us[side]) for side in sides))

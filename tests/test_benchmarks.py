@@ -63,6 +63,15 @@ def test_the_sides_alternate_and_a_ratio_is_the_median_of_the_pairs(checkout: Pa
     assert "| a put | 2/s | 4/s | **0.40** (0.25, 9.00, 0.40) | 1/s | **2.00** (1.00, 3.00, 2.00) |" in page
 
 
+def test_a_row_that_the_peer_lacks_has_empty_cells(checkout: Path, capsys: pytest.CaptureFixture):
+    def measure(side: Side) -> dict[str, float]:
+        return {"a": 1} if side.packages is None else {"a": 1, "b": 2}
+
+    rows = [Row("a", "both", "s"), Row("b", "only ours", "s")]
+    main(["all"], [Case("demo-one", "How fast?", measure, lambda: "etcd 3.6.6", rows, pairs=1)], checkout)
+    assert "| only ours | 2 s |  |  |" in capsys.readouterr().out
+
+
 def test_the_summary_has_the_common_rows_and_all_rows_that_we_lose(checkout: Path):
     rows = [Row("a", "won", "/s"), Row("b", "lost", "MB"), Row("c", "common", "/s", is_common=True)]
 

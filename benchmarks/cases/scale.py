@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import subprocess
 from collections.abc import Collection
+from pathlib import Path
 
 from apiserver.client import is_ready
 from apiserver.client.watching import wait_for
 from apiserver.objects.meta import Object
 from benchmarks.case import Case, Figures, Row, Side
 from benchmarks.control_planes import ControlPlane, kubernetes_name, kubernetes_with, up
-from benchmarks.meters import Meter, cpu_s
-from benchmarks.servers import rss_mb
+from benchmarks.meters import CPU_TIME, Meter, cpu_s
+from benchmarks.servers import python_with, rss_mb
 
 NODES = 1000
 PODS = 2000
@@ -61,6 +64,14 @@ async def measure_cluster(plane: ControlPlane, nodes: int, pods: int, period_s: 
         }
 
 
+def measure_advances(packages: Path, is_quick: bool) -> Figures:
+    command = [*python_with(packages), str(Path(__file__).with_name("advancing.py"))]
+    if is_quick:
+        command.append("--quick")
+    figures: Figures = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
+    return figures
+
+
 def measure(side: Side) -> Figures:
     if side.is_quick:
         nodes, pods, period_s = 5, 20, 1.0
@@ -71,7 +82,10 @@ def measure(side: Side) -> Figures:
     else:
         cluster = up(nodes, packages=side.packages, meter=side.meter)
     with cluster as plane:
-        return asyncio.run(measure_cluster(plane, nodes, pods, period_s, side.meter))
+        figures = asyncio.run(measure_cluster(plane, nodes, pods, period_s, side.meter))
+    if side.packages is not None and side.meter is CPU_TIME:  # Kubernetes has no virtual clock
+        figures |= measure_advances(side.packages, side.is_quick)
+    return figures
 
 
 CASE = Case(
@@ -84,6 +98,9 @@ CASE = Case(
         Row("idle", f"share of a core with {NODES:,} idle nodes", "%"),
         Row("pod", "CPU time for a pod of a Deployment, until it is available", "ms"),
         Row("memory", f"memory with {NODES:,} nodes and {PODS:,} pods", "MB"),
+        Row("advance day", "CPU time of `advance(days=1)`: 3 nodes, a Deployment, a daily CronJob", "s"),
+        Row("advance polls", "the same with an idle HPA and a quota", "s"),
+        Row("advance fleet", "CPU time of `advance(hours=1)`: 100 nodes, 500 pods", "s"),
     ],
     metered_rows=[
         Row("idle second", f"a second with {NODES:,} idle nodes", "ms"),

@@ -60,7 +60,10 @@ class ClientEnvironment:
         """Builds the kubeconfig of a user; "" means the selected ServiceAccount, or else the administrator."""
         check_user(user, groups)
         if not user and self.account_kubeconfig_path is not None:
-            return dict(json.loads(read_file(self.account_kubeconfig_path)))
+            kubeconfig = dict(json.loads(read_file(self.account_kubeconfig_path)))
+            # The caller may move this copy to another host, or give it another token, which the file would override.
+            kubeconfig["users"][0]["user"].pop("tokenFile", None)
+            return kubeconfig
         return self._backend.kubeconfig(user, groups)
 
     async def open_account(self, service_account: str, optional: bool) -> Account:

@@ -159,7 +159,9 @@ def test_the_tokens_in_the_pod_of_an_operator_are_renewed(kube, namespaces, mana
     spec["containers"][0]["volumeMounts"].append({"name": "tokens", "mountPath": "/etc/no-such-tokens"})
     kube.patch("deployment/operator", {"spec": {"template": {"spec": spec}}}, namespace="system")
     script = Path(manager[0])
-    script.write_text(script.read_text().replace("exec ", 'echo -n "$KUBECONFIG" > "$OUT/path"\nexec '))
+    # The manager ends with its watch, which the advance closes. The process must stay.
+    reporting = script.read_text().replace("exec ", 'echo -n "$KUBECONFIG" > "$OUT/path"\n')
+    script.write_text(f"{reporting}exec sleep 600\n")
 
     with kube.run_operator(manager, env={"OUT": str(tmp_path)}):
         kubeconfig = Path((tmp_path / "path").read_text())

@@ -989,6 +989,8 @@ class LocalBackend:
         if self._virtual_clock is not None:
             self._virtual_clock.stop_advancing("the cluster was restored while the clock was being advanced")
 
+        await self.ledger.wait_for_hits()
+
         # Operators are restarted, because their tokens and their caches would not fit the restored state.
         for operator in self.operators:
             await operator.check_exit(is_once=True)

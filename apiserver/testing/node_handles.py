@@ -5,6 +5,7 @@ This module does not import the simulation of nodes, which a test without pods n
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Generic, TextIO, TypeVar
 
@@ -57,6 +58,17 @@ class AsyncRule(AsyncRuleHandle):
 
     def __init__(self, caller: AsyncCaller, rule: PodRule) -> None:
         super().__init__(caller, lambda: rule)
+        self._pod_rule = rule
+
+    @in_cluster_loop
+    async def _end_rule(self, error_type: object) -> None:
+        try:
+            if error_type is None:
+                await self._pod_rule.wait_for_hit()
+        except asyncio.CancelledError:
+            self._pod_rule.stop()
+            raise
+        self._pod_rule.__exit__(error_type)
 
 
 class Rule(RuleHandle):

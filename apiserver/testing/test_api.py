@@ -134,6 +134,8 @@ class ApiHandler:
         if path[:1] == ["rules"] and len(path) == 2 and request.method in ("GET", "DELETE"):
             rule = self._rule(path[1])
             if request.method == "DELETE":
+                if not isinstance(rule, FaultRule):
+                    await rule.wait_for_hit()
                 rule.end()
             return _describe_rule(path[1], rule)
         if path == ["requests"]:

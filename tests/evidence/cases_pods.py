@@ -64,10 +64,38 @@ def a_pod_is_held(kube):
     assert read_state(kube)["waiting"]["reason"] == "ContainerCreating"
 
 
+def create_without_waiting(kube: LocalCluster) -> None:
+    """Creates a pod that reaches its node only a moment after the test has gone on."""
+    kube.delay(0.05, resource="pods/binding", user_agent="kube-scheduler", optional=True)
+    spec = {"containers": [{"name": "main", "image": "nginx"}]}
+    kube.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "task"}, "spec": spec})
+    kube.wait("pod/task", "Pending")
+
+
+@with_effect(Pods.hold)
+def the_rule_ends_as_soon_as_the_pod_is_pending(kube):
+    with kube.pods().hold():
+        create_without_waiting(kube)
+    kube.wait("pod/task", "Running")
+
+
+@with_effect(Pods.slow_start)
+def the_test_ends_as_soon_as_the_pod_is_pending(kube):
+    kube.pods().slow_start(30)
+    create_without_waiting(kube)
+
+
+@with_effect(Pods.keep_running)
+def a_reset_comes_before_the_container_runs(kube):
+    kube.pods().keep_running()
+    create_without_waiting(kube)
+    kube.reset()
+
+
 @without_effect(Pods.hold, "would have started without it", **REALISTIC)
 def the_pod_would_still_be_starting(kube):
     kube.pods().hold()
-    launch(kube, seconds=1)
+    launch(kube, seconds=0.1)  # the clock would skip the last second of the start by itself
 
 
 @without_effect(Pods.hold, "container main is waiting .CreateContainerConfigError", **ONE_NODE)

@@ -56,6 +56,8 @@ RULES = (
     "crash_loop", "evict", "fail", "finish", "handle_term", "hold", "image_pull_error", "keep_running", "not_ready",
     "out_of_memory", "slow_start", "use",
 )  # fmt: skip
+WITH_GRACE = ("finish", "hold", "keep_running", "slow_start")
+"""The rules whose hit a test need not wait for: a pod looks the same before it, or the rule only sets the test up."""
 HANDLERS = ("on_exec", "on_logs")
 """The rules that have an effect only when a client's request calls their callback."""
 SELECTION = ("selector", "namespace", "name", "container")
@@ -107,6 +109,10 @@ class PodRule:
         """
         self.stop()
         self.owner.check_used(self)
+
+    async def wait_for_hit(self) -> None:
+        """Gives a new pod a moment to reach its node, if this rule is one of WITH_GRACE. Call it before `end`."""
+        await self.owner.wait_for_hit(self)
 
     def stop(self) -> None:
         """Ends the rule without a check."""
@@ -352,7 +358,7 @@ class PodRules:
         rule = PodRule(method, pods, action, self)
         self._list_of(rule).append(rule)
         if not optional:
-            self._ledger.expect_hit(rule)
+            self._ledger.expect_hit(rule, has_grace=method in WITH_GRACE)
         self._on_change(rule)
         return rule
 
@@ -404,6 +410,9 @@ class PodRules:
 
     def _record_hit(self, rule: PodRule) -> None:
         rule.original.owner._ledger.settle(rule.original)
+
+    async def wait_for_hit(self, rule: PodRule) -> None:
+        await self._ledger.wait_for_hits(only=rule)
 
     def check_used(self, rule: PodRule) -> None:
         """Raises UnusedFaultError, once, if a rule that is not optional has affected no pod."""

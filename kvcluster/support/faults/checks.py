@@ -62,6 +62,8 @@ class Checks:
 
     def check_faults(self) -> None:
         """Raises UnusedFaultError if a fault has had no effect so far."""
+        if self.thread is not None and self.thread.is_running:
+            self.thread.run(self._ledger.wait_for_hits)
         self._run_in_loop(self._ledger.check_rules)
 
     def waive_faults(self) -> None:
@@ -108,7 +110,7 @@ class Checks:
     def ending_block(self, error: object, lifecycle: Lifecycle) -> Iterator[None]:
         """Encloses the stop at the end of a cluster's `with` block.
 
-        The checks become the first step of the stop. So they share its deadline, and no cancellation comes between them.
+        The checks become the first steps of the stop. So they share its deadline, and no cancellation comes between them.
 
         Args:
             error: The exception that leaves the block, or None.
@@ -142,7 +144,7 @@ class Checks:
                 self.failed_checks.waive()
                 raise
 
-        lifecycle.steps.insert(0, check)
+        lifecycle.steps[:0] = [self._ledger.wait_for_hits, check]
         yield
         if not was_checked:  # the block itself has stopped the cluster
             check()

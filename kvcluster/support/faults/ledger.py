@@ -11,9 +11,10 @@ Each error is raised once. The ledger outlives a restore, so that a restore hide
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Container, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Protocol
 
 from kvcluster.support.errors import SimulationError, UnusedFaultError
@@ -24,6 +25,8 @@ MAX_FAILURES = 10
 """The number of different failures of the simulation that an error shows, so that it fits on a screen. It counts the rest."""
 MAX_KEPT_FAILURES = 1_000
 """The different failures that a ledger keeps, in about 1 MB. A further one is counted and logged each time it happens."""
+GRACE_S = 1.0
+"""The real time that a rule with `has_grace` gets for its hit. A new pod needs about 10 ms; the rest is for a busy host."""
 ADVICE = "Pass strict_simulation=False to the cluster, or to the marker kube, to allow this."
 
 
@@ -50,6 +53,7 @@ class Ledger:
     def __init__(self, *, is_strict: bool = True) -> None:
         self.unchecked: dict[CheckedRule, None] = {}
         self.are_optional = False
+        self._with_grace: dict[CheckedRule, asyncio.Event] = {}  # each event is set by the rule's hit
         self._is_strict = is_strict
         self._are_failures_waived = False
         self._failures: dict[str, None] = {}
@@ -57,18 +61,37 @@ class Ledger:
 
     # -- faults that need a hit -----------------------------------------------------------------------------------------
 
-    def expect_hit(self, rule: CheckedRule) -> None:
-        """Makes the next check fail unless `settle` is called for the rule until then."""
-        if not self.are_optional:
-            self.unchecked[rule] = None
+    def expect_hit(self, rule: CheckedRule, *, has_grace: bool = False) -> None:
+        """Makes the next check fail unless `settle` is called for the rule until then.
+
+        Use `has_grace` if a correct test has nothing to wait for before it ends the rule. For example, a pod is Pending
+        both before and after `hold` takes effect.
+        """
+        if self.are_optional:
+            return
+        self.unchecked[rule] = None
+        if has_grace:
+            self._with_grace[rule] = asyncio.Event()
 
     def settle(self, rule: CheckedRule) -> None:
         """Notes that a rule has had its effect, or needs none. Call it where the effect happens, and not on a match."""
         self.unchecked.pop(rule, None)
+        if (was_hit := self._with_grace.pop(rule, None)) is not None:
+            was_hit.set()
 
     def waive(self, except_for: Container[CheckedRule] = ()) -> None:
         """Makes the present rules optional, for example because their test has failed for another reason."""
-        self.unchecked = {rule: None for rule in self.unchecked if rule in except_for}
+        for rule in list(self.unchecked):
+            if rule not in except_for:
+                self.settle(rule)
+
+    async def wait_for_hits(self, only: CheckedRule | None = None) -> None:
+        """Gives the active rules with `has_grace`, or `only` this one, up to GRACE_S for a hit. Call it before a check."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(GRACE_S):
+                for rule, was_hit in list(self._with_grace.items()):
+                    if only in (None, rule) and not rule.is_over:
+                        await was_hit.wait()
 
     def check_rule(self, rule: CheckedRule) -> None:
         """Raises UnusedFaultError if this rule still needs a hit."""

@@ -30,7 +30,8 @@ from kvcluster.client import connect
 
 PODS, CRDS, LEASES = 6000, 10, 200
 QUICK_PODS, QUICK_CRDS = 300, 1
-INTERVAL_S = 0.005
+INTERVAL_S, QUICK_INTERVAL_S = 0.005, 0.1
+"""The time between two patches. A quick run must also finish on a busy host, where 200 patches a second pile up."""
 SETTLE_S = 1.0
 """The pause before each neighbor, in which a server finishes the work that the previous one has left."""
 TIMEOUT_S = 120
@@ -102,9 +103,10 @@ class Neighbor:
 class Probe:
     """Patches Leases in turn, and collects the `figures`."""
 
-    def __init__(self, session: aiohttp.ClientSession) -> None:
+    def __init__(self, session: aiohttp.ClientSession, interval_s: float) -> None:
         self.figures: Figures = {}
         self._session = session
+        self._interval_s = interval_s
         self._patches = 0
 
     async def create_leases(self) -> None:
@@ -124,7 +126,7 @@ class Probe:
         async with asyncio.TaskGroup() as group:
             running = group.create_task(asyncio.to_thread(neighbor))
             while not running.done():
-                due_s = began_s + len(patches) * INTERVAL_S
+                due_s = began_s + len(patches) * self._interval_s
                 await asyncio.sleep(due_s - time.monotonic())
                 patches.append(group.create_task(self._patch(due_s)))
             self.figures[f"{name} s"] = time.monotonic() - began_s
@@ -235,7 +237,7 @@ def expect(body: bytes, mark: str, count: int) -> None:
         raise RuntimeError(f"a response has {mark!r} {found} times instead of {count}")
 
 
-async def run_neighbors(plane: ControlPlane, pods: int, crds: int) -> Figures:
+async def run_neighbors(plane: ControlPlane, pods: int, crds: int, interval_s: float) -> Figures:
     kubeconfig = load_kubeconfig(plane.kubeconfig)
     assert kubeconfig.ssl_context is not None
     neighbor = Neighbor(kubeconfig)
@@ -249,7 +251,7 @@ async def run_neighbors(plane: ControlPlane, pods: int, crds: int) -> Figures:
     async with aiohttp.ClientSession(
         kubeconfig.server, connector=connector, headers=_authorization(kubeconfig), raise_for_status=True
     ) as session:
-        probe = Probe(session)
+        probe = Probe(session, interval_s)
         await probe.create_leases()
         await probe.beside("quiet", idle)
 
@@ -280,9 +282,10 @@ def start_control_plane(side: Side) -> AbstractContextManager[ControlPlane]:
 
 
 def measure(side: Side) -> Figures:
-    pods, crds = (QUICK_PODS, QUICK_CRDS) if side.is_quick else (PODS, CRDS)
     with start_control_plane(side) as plane:
-        return asyncio.run(run_neighbors(plane, pods, crds))
+        if side.is_quick:
+            return asyncio.run(run_neighbors(plane, QUICK_PODS, QUICK_CRDS, QUICK_INTERVAL_S))
+        return asyncio.run(run_neighbors(plane, PODS, CRDS, INTERVAL_S))
 
 
 def list_rows() -> list[Row]:

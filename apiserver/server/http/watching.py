@@ -50,6 +50,7 @@ from apiserver.server.storage import (
     Page,
     PageRequest,
     Render,
+    SharedEvent,
     SharedMetadataRender,
     SharedRender,
     Stored,
@@ -146,14 +147,14 @@ class WatchBodyStream:
             long_work.count_step(len(lines.data) / CHUNK_BYTES)
             yield lines
 
-    async def _render_initial(self, items: Sequence[Stored], positions: range) -> list[bytes]:
+    async def _render_initial(self, items: Sequence[Stored], positions: range) -> list[bytes | SharedEvent]:
         """Renders the events of one chunk. In a slow format, that takes several steps of long work."""
         render = self.subscriber.group.render
         form, media, _ = self.format
         if isinstance(render, SharedRender) or (form == OBJECT and media != PROTOBUF):
             return [render(ADDED, items[index], not index) for index in positions]
 
-        events = []
+        events: list[bytes | SharedEvent] = []
         step_bytes = 0
         for index in positions:
             if step_bytes >= SLOW_CHUNK_BYTES:

@@ -57,6 +57,7 @@ from apiserver.server.storage.watches import (
     EncodedLines,
     JsonRender,
     Render,
+    SharedEvent,
     SharedMetadataRender,
     SharedRender,
     Subscriber,

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from apiserver.objects.kinds.decoding import decode_object
     from apiserver.objects.kinds.documents.openapi import (
         OpenApiDocument,
+        V2Encoder,
         openapi_document,
         openapi_index,
         openapi_v2_document,
@@ -27,6 +28,7 @@ else:  # for modules that rarely need these names, which are slow to load; all o
             "apiserver.objects.kinds.decoding": ["decode_object"],
             "apiserver.objects.kinds.documents.openapi": [
                 "OpenApiDocument",
+                "V2Encoder",
                 "openapi_document",
                 "openapi_index",
                 "openapi_v2_document",

@@ -34,7 +34,15 @@ from apiserver.objects.kinds.documents.discovery import (
     find_api_resource_list,
 )
 from apiserver.objects.meta import Object, encode, offload
-from apiserver.objects.protobuf import V2_MEDIA_TYPE, V3_MEDIA_TYPE, encode_openapi_v2, encode_openapi_v3
+from apiserver.objects.protobuf import (
+    V2_MEDIA_TYPE,
+    V3_MEDIA_TYPE,
+    encode_openapi_v2,
+    encode_openapi_v3,
+    encode_v2_definition,
+    encode_v2_path,
+    join_openapi_v2,
+)
 from apiserver.server.auth import ServiceAccountTokens
 from apiserver.server.http.health import CHECKS
 from apiserver.server.http.media import AGGREGATED, JSON, OBJECT, ResponseFormat, negotiate
@@ -160,8 +168,10 @@ async def find_openapi_document(
     """
     path = request.path.rstrip("/")
     if path == "/openapi/v2":
-        is_protobuf = _openapi_media(request.headers.get("accept", ""), V2_MEDIA_TYPE) != JSON
-        document = await kinds.openapi_v2_document(catalog, long_work.finish_step, with_protobuf=is_protobuf)
+        encoder = None
+        if _openapi_media(request.headers.get("accept", ""), V2_MEDIA_TYPE) != JSON:
+            encoder = kinds.V2Encoder(encode_v2_path, encode_v2_definition, join_openapi_v2)
+        document = await kinds.openapi_v2_document(catalog, long_work.finish_step, encoder)
         return await openapi_v2_response(request, document)
     if path == "/openapi/v3":
         body, etag = _cached(catalog, "openapi/v3", JSON, lambda: kinds.openapi_index(catalog))

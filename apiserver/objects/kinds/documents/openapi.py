@@ -36,7 +36,6 @@ from apiserver.objects.kinds.documents.openapi_schemas import (
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.kinds.schemas import openapi_name, types
 from apiserver.objects.meta import Object, join_api_version, shrink_to_fit
-from apiserver.objects.protobuf import encode_v2_definition, encode_v2_path, join_openapi_v2
 
 T = TypeVar("T")
 
@@ -59,6 +58,20 @@ class OpenApiDocument(NamedTuple):
     body: bytes
     digest: str
     protobuf: list[bytes]
+
+
+class V2Encoder(NamedTuple):
+    """The functions that encode the v2 document in protobuf. The caller supplies them, because kinds know no wire format.
+
+    Attributes:
+        path: Encodes an entry of `paths`, from its name and its value.
+        definition: Encodes an entry of `definitions`.
+        join: Returns the document, from its other fields, its encoded paths and its encoded definitions.
+    """
+
+    path: Callable[[str, Object], bytes]
+    definition: Callable[[str, Object], bytes]
+    join: Callable[[Object, list[bytes], list[bytes]], bytes]
 
 
 class _ResourceCache(Generic[T]):
@@ -97,17 +110,17 @@ def openapi_document(catalog: Catalog, group: str, version: str) -> OpenApiDocum
 
 
 async def openapi_v2_document(
-    catalog: Catalog, finish_step: Callable[[], Awaitable[None]], *, with_protobuf: bool = False
+    catalog: Catalog, finish_step: Callable[[], Awaitable[None]], encoder: V2Encoder | None = None
 ) -> OpenApiDocument:
     """Returns the v2 document, which it joins from the cached parts of the resources.
 
     Args:
         catalog: The resources to describe.
         finish_step: Lets other requests run. It is called after each resource, and each DEFINITIONS_PER_STEP definitions.
-        with_protobuf: Whether the result must have its `protobuf`.
+        encoder: If it is given, the result also has its `protobuf`.
     """
     document = catalog.documents.get("openapi/v2")
-    if isinstance(document, OpenApiDocument) and (document.protobuf or not with_protobuf):
+    if isinstance(document, OpenApiDocument) and (document.protobuf or encoder is None):
         return document
 
     resources = tuple(catalog.resources())
@@ -115,8 +128,8 @@ async def openapi_v2_document(
     definitions: dict[str, _Entry] = {}
     for number, (name, schema) in enumerate(_shared_schemas(resources, V2).items(), start=1):
         entry = definitions[name] = _shared_entry(name, schema)
-        if with_protobuf:
-            entry.encode_protobuf()
+        if encoder is not None:
+            entry.encode_protobuf(encoder.definition)
         if number % DEFINITIONS_PER_STEP == 0:
             await finish_step()
     hashed = _start_digest()
@@ -125,9 +138,11 @@ async def openapi_v2_document(
         paths |= own_paths
         definitions |= own_definitions
         hashed.update(_digest_input(resource))
-        if with_protobuf:
-            for entry in (*own_paths.values(), *own_definitions.values()):
-                entry.encode_protobuf()
+        if encoder is not None:
+            for entry in own_paths.values():
+                entry.encode_protobuf(encoder.path)
+            for entry in own_definitions.values():
+                entry.encode_protobuf(encoder.definition)
         await finish_step()
 
     # Another request may have finished the document meanwhile, or an earlier one has asked for JSON.
@@ -136,28 +151,27 @@ async def openapi_v2_document(
     if not isinstance(document, OpenApiDocument):
         body = orjson.dumps({**head, "paths": _as_fragments(paths), "definitions": _as_fragments(definitions)})
         document = catalog.documents["openapi/v2"] = OpenApiDocument(body, hashed.hexdigest().upper(), [])
-    if with_protobuf and not document.protobuf:
-        encoded_paths = [entry.encode_protobuf() for entry in paths.values()]
-        encoded_definitions = [entry.encode_protobuf() for entry in definitions.values()]
-        document.protobuf.append(join_openapi_v2(head, encoded_paths, encoded_definitions))
+    if encoder is not None and not document.protobuf:
+        encoded_paths = [entry.encode_protobuf(encoder.path) for entry in paths.values()]
+        encoded_definitions = [entry.encode_protobuf(encoder.definition) for entry in definitions.values()]
+        document.protobuf.append(encoder.join(head, encoded_paths, encoded_definitions))
     return document
 
 
 class _Entry:
-    """A path or a definition of the v2 document, in JSON. `encode` encodes its name and its value in protobuf."""
+    """A path or a definition of the v2 document, encoded."""
 
-    __slots__ = ("json", "_name", "_encode", "_protobuf")
+    __slots__ = ("json", "_name", "_protobuf")
 
-    def __init__(self, name: str, value: Object, encode: Callable[[str, Object], bytes]) -> None:
+    def __init__(self, name: str, value: Object) -> None:
         self.json = shrink_to_fit(orjson.dumps(value))
         self._name = name
-        self._encode = encode
         self._protobuf = b""
 
-    def encode_protobuf(self) -> bytes:
+    def encode_protobuf(self, encode: Callable[[str, Object], bytes]) -> bytes:
         """Returns the entry in protobuf, which it encodes only once."""
         if not self._protobuf:
-            self._protobuf = self._encode(self._name, orjson.loads(self.json))
+            self._protobuf = encode(self._name, orjson.loads(self.json))
         return self._protobuf
 
 
@@ -165,9 +179,9 @@ class _Entry:
 def _v2_part(resources: tuple[Resource, ...]) -> tuple[dict[str, _Entry], dict[str, _Entry]]:
     """Returns the paths and the definitions that belong to a single resource."""
     (resource,) = resources
-    paths = {path: _Entry(path, item, encode_v2_path) for path, item in resource_paths(resource, V2).items()}
+    paths = {path: _Entry(path, item) for path, item in resource_paths(resource, V2).items()}
     schemas = _own_schemas(resource, V2)
-    return paths, {name: _Entry(name, schema, encode_v2_definition) for name, schema in schemas.items()}
+    return paths, {name: _Entry(name, schema) for name, schema in schemas.items()}
 
 
 _shared_entries: dict[str, _Entry] = {}
@@ -176,7 +190,7 @@ _shared_entries: dict[str, _Entry] = {}
 
 def _shared_entry(name: str, schema: Object) -> _Entry:
     """Returns the entry of a built-in type. It is new only if the schema has changed, as that of DeleteOptions does."""
-    entry = _Entry(name, schema, encode_v2_definition)
+    entry = _Entry(name, schema)
     known = _shared_entries.get(name)
     if known is not None and known.json == entry.json:
         return known

@@ -16,6 +16,7 @@ from apiserver.objects.kinds.builtin import catalog
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.objects.kinds.documents.openapi import (
     OpenApiDocument,
+    V2Encoder,
     openapi_document,
     openapi_index,
     openapi_v2_document,
@@ -23,7 +24,7 @@ from apiserver.objects.kinds.documents.openapi import (
 from apiserver.objects.kinds.documents.openapi_custom import published_schema
 from apiserver.objects.kinds.documents.openapi_schemas import V2, V3
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.protobuf import encode_openapi_v2
+from apiserver.objects.protobuf import encode_openapi_v2, encode_v2_definition, encode_v2_path, join_openapi_v2
 from tests.call_counter import CountedCalls
 
 SCHEMA = {
@@ -71,7 +72,8 @@ def references(value: Any) -> Iterator[str]:
 
 
 async def v2_document(catalog: Catalog, *, with_protobuf: bool = False) -> OpenApiDocument:
-    return await openapi_v2_document(catalog, partial(asyncio.sleep, 0), with_protobuf=with_protobuf)
+    encoder = V2Encoder(encode_v2_path, encode_v2_definition, join_openapi_v2) if with_protobuf else None
+    return await openapi_v2_document(catalog, partial(asyncio.sleep, 0), encoder)
 
 
 async def test_the_v2_document_encodes_only_the_changed_resource():

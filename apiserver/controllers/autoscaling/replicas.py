@@ -186,7 +186,9 @@ def _group_pods(
 def is_initializing(pod: Object, now_s: float) -> bool:
     """Returns whether a pod has started so recently that it depends on the time whether its CPU usage counts."""
     started = (pod.get("status") or {}).get("startTime")
-    return bool(started) and parse_time(started) + CPU_INITIALIZATION_S > now_s
+    if not started:
+        return False
+    return parse_time(started) + CPU_INITIALIZATION_S > now_s
 
 
 def _is_starting(pod: Object, sample: Sample, now_s: float) -> bool:

@@ -489,7 +489,7 @@ def _takes_precedence(other: Object, pod: Object) -> bool:
     return (other.get("status") or {}).get("phase") == "Running" or first < second
 
 
-def _log_error(key: str | int, error: Exception) -> None:
+def _log_error(key: object, error: Exception) -> None:
     if isinstance(error, ORDINARY_ERRORS):
         log.debug("%s: %s", key, error)
     else:

@@ -434,6 +434,7 @@ class ApiServer:
 
     def depends_on_extension(self, path: str) -> bool:
         """Returns whether an extension API server may supply the response for a path, or a part of it."""
+        assert self._aggregator is not None
         prefixes = tuple(f"/apis/{group}/" for group, _ in self._aggregator.delegated)
         if path == "/apis":
             return bool(prefixes)

@@ -236,7 +236,8 @@ class HttpTransport:
             self._token_read_s = self._clock.monotonic_s()
             with suppress(OSError, ValueError):  # as in client-go, the last token stays in use
                 if token := read_text_file(self._token_file).strip():
-                    self._session.headers["Authorization"] = f"Bearer {token}"
+                    # The session has a copy of the headers, and a request after `close` creates a new session.
+                    self._session.headers["Authorization"] = self._headers["Authorization"] = f"Bearer {token}"
         return self._session
 
     def _build_url(self, path: str, query: Pairs) -> str:

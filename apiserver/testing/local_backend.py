@@ -1027,6 +1027,7 @@ class LocalBackend:
                 self._files.restore(snapshot.kubeconfig)
             self._plane = self._build_plane(front, store.client())
             await self._plane.start(snapshot, logs_requests=old_plane.builtin.fault_injector is not None)
+            self.renewed_tokens.renew_after_restore()
         finally:
             switch.resume(switch.pipeline)  # after a failure, the waiting requests get the old server's errors
         if overdue is not None:

@@ -85,6 +85,12 @@ class RenewedTokens:
         for series in list(self._current.values()):
             self.release(series)
 
+    def renew_after_restore(self) -> None:
+        """Replaces the renewed tokens. The restore may have revoked their key, and set the clock back to before their start."""
+        for series in list(self._current.values()):
+            if series.current != series.first:
+                self._renew(series)
+
     def find_first(self, token: str) -> str | None:
         """Returns the first token of its series, if a correct client may still hold this token. Otherwise returns None."""
         if token in self._current:
@@ -104,17 +110,22 @@ class RenewedTokens:
             return
         try:
             token = self._find_issuer().renew(series.first)
-        except InvalidTokenError:  # a restore has revoked it
+        except InvalidTokenError:  # A restore has revoked it. Another restore can bring back only the first token.
+            if series.current != series.first:
+                self._replace(series, series.first)
             self.release(series)
             return
+        self._replace(series, token)
+        self._schedule(series)
 
+    def _replace(self, series: RenewedToken, token: str) -> None:
+        """Gives the client another token, and begins the grace period of its present one."""
         now_s = unpatched.monotonic()
         self._replaced = {old: entry for old, entry in self._replaced.items() if now_s < entry[1]}
         self._replaced[series.current] = series.first, now_s + GRACE_S
         self.release(series)
         self._current[token] = series
         series.current = token
-        self._schedule(series)
 
         for write in series.writers:
             try:

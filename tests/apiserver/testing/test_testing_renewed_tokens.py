@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 from apiserver import LocalCluster
-from apiserver.client import http_transport
+from apiserver.client import Client, http_transport, load_kubeconfig
 from apiserver.testing import renewed_tokens
 from kvcluster.support.timing import unpatched
 from tests.apiserver.testing.operator_pods import install
@@ -129,6 +129,30 @@ def test_a_restore_revokes_a_renewed_token_only_with_the_first_one(kube):
         kube.advance(days=400)
 
 
+def test_a_token_that_is_read_after_a_restore_lasts_for_a_year(kube, pass_real_time):
+    kube.apply(ACCOUNT)
+    with kube.env(service_account="default/operator") as path:
+        snapshot = kube.snapshot()
+        kube.advance(days=400)
+        kube.restore(snapshot)
+        token = read_token(path)
+        kube.advance(days=2)
+        pass_real_time(121)
+        assert is_accepted(kube, token)
+
+
+def test_a_restore_brings_back_a_token_that_another_restore_has_revoked(kube):
+    kube.apply(ACCOUNT)
+    before = kube.snapshot()
+    with kube.env(service_account="default/operator") as path:
+        after = kube.snapshot()
+        kube.advance(days=2)
+        kube.restore(before)
+        kube.advance(days=2)
+        kube.restore(after)
+        assert is_accepted(kube, read_token(path))
+
+
 def test_a_renewal_keeps_the_edits_of_the_kubeconfig(kube):
     kube.apply(ACCOUNT)
     with kube.env(service_account="default/operator") as path:
@@ -148,6 +172,15 @@ async def test_our_own_client_reads_the_renewed_token(kube, pass_real_time, monk
         await kube.aio.advance(days=366)
         pass_real_time(121)
         await client.raw("/api")
+
+
+async def test_a_transport_keeps_the_token_of_the_file_when_it_connects_again(kube):
+    await kube.aio.apply(ACCOUNT)
+    async with kube.aio.env(service_account="default/operator") as path:
+        transport = http_transport.HttpTransport.from_kubeconfig(load_kubeconfig(path)._replace(token="expired"))
+        for _ in range(2):
+            async with Client(transport) as client:
+                await client.raw("/api")
 
 
 def test_the_tokens_in_the_pod_of_an_operator_are_renewed(kube, namespaces, manager, tmp_path):

@@ -33,6 +33,7 @@ from apiserver.controllers.polls import DISCOVERY, Polls
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
 from apiserver.objects.meta import LabelSelector, format_time, milli_value, parse_label_selector, set_condition
+from kvcluster.support.timing.steady_time import SteadyTime
 
 AUTOSCALERS = "autoscaling/v2/horizontalpodautoscalers"
 PERIOD_S = 15.0
@@ -75,6 +76,7 @@ class HorizontalPodAutoscalerController(Controller):
         self._recorder = context.recorder("horizontal-pod-autoscaler")
         self._metrics_client = MetricsClient(context.client)
         self._histories: dict[str, ScalingHistory] = {}
+        self._history_time = SteadyTime(self._clock)  # a step of the wall clock must not change a window or a period
         self._selectors: dict[str, LabelSelector] = {}
         self._resources: dict[tuple[str, str], ResourceName] = {}
         self._autoscalers.add_handler(on_add=self._added, on_delete=self._deleted)
@@ -96,7 +98,7 @@ class HorizontalPodAutoscalerController(Controller):
         self.queue.add_after(key, PERIOD_S, is_routine=True)
         before = autoscaler.get("status") or {}
         status = {**before, "conditions": list(before.get("conditions") or ())}
-        began_s, is_aborted = self._clock.now_s(), False
+        began_s, is_aborted = self._history_time.now_s(), False
         try:
             await self._scale(key, autoscaler, status)
         except _SyncAbortedError:
@@ -120,7 +122,8 @@ class HorizontalPodAutoscalerController(Controller):
         if selector is None:
             return True
         pods = self._pods.list(autoscaler["metadata"]["namespace"])
-        return not any(is_initializing(pod, now_s) for pod in pods if selector.matches(pod["metadata"].get("labels")))
+        wall_s = self._history_time.to_wall_s(now_s)
+        return not any(is_initializing(pod, wall_s) for pod in pods if selector.matches(pod["metadata"].get("labels")))
 
     def _list_paths(self, autoscaler: Object) -> Iterator[str]:
         """Yields the paths that a sync reads."""
@@ -158,7 +161,7 @@ class HorizontalPodAutoscalerController(Controller):
             raise _SyncAbortedError from error
         message = "the HPA controller was able to get the target's current scale"
         self._set_condition(status, "AbleToScale", "True", "SucceededGetScale", message)
-        current, now_s = scale["spec"].get("replicas", 0), self._clock.now_s()
+        current, now_s = scale["spec"].get("replicas", 0), self._history_time.now_s()
         history = self._histories.setdefault(key, ScalingHistory([(now_s, current)], []))
         status["currentReplicas"] = current
         if is_enabled("HPAGeneration"):
@@ -187,7 +190,7 @@ class HorizontalPodAutoscalerController(Controller):
             self._set_condition(
                 status, ZERO, "False", "NotScaledToZero", "the HPA controller did not scale the workload to zero"
             )
-        status["lastScaleTime"] = format_time(now_s)
+        status["lastScaleTime"] = format_time(self._history_time.to_wall_s(now_s))
         if spec.get("behavior") is not None:
             history.changes[:] = [change for change in history.changes if change[0] > now_s - 3600]
             history.changes.append((now_s, wanted.replicas - current))
@@ -206,7 +209,7 @@ class HorizontalPodAutoscalerController(Controller):
         if 0 < current < min_replicas:
             return _Desired(min_replicas, too_few)
         best, metrics = await self._evaluate(key, autoscaler, scale, status)
-        limited = apply_limits(self._histories[key], spec, current, best.replicas, self._clock.now_s())
+        limited = apply_limits(self._histories[key], spec, current, best.replicas, self._history_time.now_s())
         self._set_condition(status, "AbleToScale", *limited.able)
         self._set_condition(status, "ScalingLimited", *limited.limited)
         reason = "All metrics below target" if current else too_few

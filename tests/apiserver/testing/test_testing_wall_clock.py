@@ -68,6 +68,40 @@ def test_a_container_sleeps_for_its_time_and_its_timestamps_follow_the_step(step
         assert kube.logs("pod/sleeper") == "begun\ndone\n"
 
 
+AUTOSCALED = """
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 2
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec: {containers: [{name: web, image: nginx}]}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata: {name: web}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}
+  maxReplicas: 2
+  metrics: [{type: Resource, resource: {name: memory, target: {type: AverageValue, averageValue: 1Gi}}}]
+"""
+
+
+@pytest.mark.parametrize("step_s", STEPS_S)
+def test_the_stabilization_window_of_an_autoscaler_keeps_its_length(step_wall_clock, step_s):
+    with LocalCluster(nodes=1) as kube, kube.pods("app=web").use(memory="1Mi"):
+        kube.apply(AUTOSCALED)
+        kube.wait("deployment/web", "Available")
+        kube.advance(30)
+        step_wall_clock(step_s)
+        kube.advance(30)
+        assert kube.get("deployment/web")["spec"]["replicas"] == 2
+        kube.advance(minutes=5)
+        assert kube.get("deployment/web")["spec"]["replicas"] == 1
+
+
 class SteppingClock:
     elapsed_s = stepped_s = 0.0
 

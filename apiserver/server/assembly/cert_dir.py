@@ -54,8 +54,8 @@ class CertDir:
         if ca is not None and (problem := find_validity_problem(ca)):
             files = " ".join(file.name for file in self._list_invalid_files())
             raise PkiError(
-                f"the CA {self.ca_files(name)[0]} {problem}. If the clock of this host is right, delete these files in "
-                f"{self._path}, and the next start generates new ones: {files}. Clients then need a new kubeconfig."
+                f"the CA {self.ca_files(name)[0]} {problem}. If the clock of this host is right, move these files out "
+                f"of {self._path}, and the next start generates new ones: {files}. Clients then need a new kubeconfig."
             )
         return ca
 

@@ -104,7 +104,7 @@ class Cluster:
 
     @property
     def urls(self) -> list[str]:
-        """The client URL of each member."""
+        """The client URL of each member, by number. The entry of a removed member is empty."""
         return self.aio.urls
 
     @property

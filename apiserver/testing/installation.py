@@ -15,10 +15,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 
 from apiserver.client import Client, ManifestError, Manifests, Object, load_manifests
+from apiserver.nodes.reports.log_query import LogGaps
 from apiserver.testing import cert_manager
 from apiserver.testing.objects import PREREQUISITES, ObjectCommands
 from apiserver.testing.packages import OLM_ADVICE
-from kvcluster.support.gaps import Gap
 
 BINDINGS = ("RoleBinding", "ClusterRoleBinding")
 CALLERS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration", "APIService")
@@ -38,7 +38,7 @@ class InstallingCommands(ObjectCommands):
         timeout_hint: As for `ObjectCommands`.
         settle: Lets the controllers process what has been written.
         on_note: Receives a sentence about each deviation from the manifests.
-        find_log_gap: Returns the lines that the current or previous log of a pod's container has dropped.
+        find_log_gap: Returns what the current or previous log of a pod's container lacks.
     """
 
     def __init__(
@@ -48,14 +48,14 @@ class InstallingCommands(ObjectCommands):
         timeout_hint: str,
         settle: Callable[[], Awaitable[None]],
         on_note: Callable[[str], None],
-        find_log_gap: Callable[[Object, str, bool], Gap],
+        find_log_gap: Callable[[Object, str, bool], LogGaps],
     ) -> None:
         super().__init__(client, "test", timeout_hint=timeout_hint)
         self._settle = settle
         self._on_note = on_note
         self._find_gap_in_fleet = find_log_gap
 
-    def _find_log_gap(self, pod: Object, container: str, previous: bool) -> Gap:
+    def _find_log_gap(self, pod: Object, container: str, previous: bool) -> LogGaps:
         return self._find_gap_in_fleet(pod, container, previous)
 
     async def install(self, manifests: Manifests, *, namespace: str | None = None) -> list[Object]:

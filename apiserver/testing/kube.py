@@ -393,7 +393,8 @@ class KubeCluster(ABC):
             The log so far, with a line break after each line.
 
         Raises:
-            IncompleteRecordError: The log of a simulated container dropped some of these lines.
+            IncompleteRecordError: The log of a simulated container dropped some of these lines, or its script did too
+                much to be simulated up to now.
             LookupError: The workload has no pods.
             StatusError: The object or the container does not exist, or the container has not started.
             ValueError: The reference is malformed, or names neither a pod nor a workload.

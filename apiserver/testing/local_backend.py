@@ -60,6 +60,7 @@ from apiserver.errors import ORDINARY_ERRORS, not_found
 from apiserver.features import KubernetesVersion
 from apiserver.features.delays import OBSERVER_TIMEOUT_S, Delays
 from apiserver.nodes.reports.assumptions import Assumptions
+from apiserver.nodes.reports.log_query import LogGaps
 from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
@@ -82,7 +83,6 @@ from kvcluster.support.configuration.argument_types import check_choices, checke
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import FaultRule
-from kvcluster.support.gaps import Gap
 from kvcluster.support.process.fake_files import check_real_files
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, finish, run_stop_steps
 from kvcluster.support.process.tasks import finish_all
@@ -928,9 +928,9 @@ class LocalBackend:
             )
         return self._commands[plane]
 
-    def _find_log_gap(self, pod: Object, container: str, previous: bool) -> Gap:
+    def _find_log_gap(self, pod: Object, container: str, previous: bool) -> LogGaps:
         fleet = self._started_plane.builtin.fleet
-        return Gap() if fleet is None else fleet.find_log_gap(pod, container, previous=previous)
+        return LogGaps() if fleet is None else fleet.find_log_gap(pod, container, previous=previous)
 
     def _note(self, sentence: str) -> None:
         if sentence not in self.notes:

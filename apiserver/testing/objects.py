@@ -24,6 +24,7 @@ from apiserver.client import (
     split_reference,
 )
 from apiserver.errors import StatusError, ignoring
+from apiserver.nodes.reports.log_query import LogGaps
 from apiserver.objects.meta import encode_yaml
 from apiserver.testing.object_waits import ObjectWait, outage_timeout
 from apiserver.testing.packages import has_chart, reject_bundles, render_charts
@@ -31,7 +32,7 @@ from apiserver.testing.pod_logs import check_log_gap, find_default_container, fi
 from apiserver.testing.served_resources import ServedResources, ignoring_absence
 from apiserver.testing.states import Until, check_wait_target
 from apiserver.testing.webhooks import WebhookEndpoint, prepare_webhooks
-from kvcluster.support.gaps import Gap, check_since
+from kvcluster.support.gaps import check_since
 
 WAIT_S = 30.0
 """The default timeout of waits, which is that of `kubectl wait`. Then they raise TimeoutError."""
@@ -347,9 +348,9 @@ class ObjectCommands:
         check_log_gap(self._find_log_gap(pod, container, previous), pod, container, since)
         return log
 
-    def _find_log_gap(self, pod: Object, container: str, previous: bool) -> Gap:
-        """Returns the lines that a container's log has dropped. The Kubernetes API does not reveal them."""
-        return Gap()
+    def _find_log_gap(self, pod: Object, container: str, previous: bool) -> LogGaps:
+        """Returns what a container's log lacks. The Kubernetes API does not reveal it."""
+        return LogGaps()
 
     async def events(self, reference: str = "", *, namespace: str | None = None) -> builtins.list[Object]:
         """Lists Events, like `kubectl events`. Controllers record an Event a moment after the change that it reports.

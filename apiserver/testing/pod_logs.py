@@ -5,8 +5,10 @@ from __future__ import annotations
 import math
 
 from apiserver.client import Client, Object, is_deleting
+from apiserver.nodes.reports.log_query import LogGaps
 from apiserver.objects.meta import label_selector_of
-from kvcluster.support.gaps import Gap, build_gap_error
+from kvcluster.support.errors import IncompleteRecordError
+from kvcluster.support.gaps import build_gap_error
 
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 
@@ -42,9 +44,19 @@ async def read_log(client: Client, pod: Object, container: str, *, previous: boo
     return "".join([f"{line}\n" async for line in lines])
 
 
-def check_log_gap(gap: Gap, pod: Object, container: str, since: float | None) -> None:
-    """Raises IncompleteRecordError if `read_log` would have returned some of the dropped lines."""
-    if gap.affects(None if since is None else math.floor(since)):  # the API has only whole seconds
+def check_log_gap(gaps: LogGaps, pod: Object, container: str, since: float | None) -> None:
+    """Raises IncompleteRecordError if `read_log` would have returned lines that were dropped or never simulated."""
+    if since is not None:
+        since = math.floor(since)  # the API has only whole seconds
+    if gaps.cut_off_s < math.inf and (since is None or since <= gaps.finished_s):
+        raise IncompleteRecordError(
+            f"the script of the container {container} in pod/{pod['metadata']['name']} does too much to be simulated, "
+            f"so its output from the time {gaps.cut_off_s:.3f} on is unknown, and the result could be wrong. "
+            "Read the log before the cluster's now_s() reaches that time, or let the script do less "
+            "(a loop runs at most 2,000 times, so give it a longer sleep), or run the script on real nodes"
+        )
+    gap = gaps.dropped
+    if gap.affects(since):
         end_of_second_s = math.floor(gap.until_s) + 0.999_999
         loss = f"the log of the container {container} in pod/{pod['metadata']['name']} dropped {gap.size} of its lines"
         remedy = "raise ApiServerConfig(max_log_lines=…), which is --max-log-lines of `apiserver up`"

@@ -431,8 +431,8 @@ def find_probe_failure(container: Object, predictions: Predictions, kind: str) -
 
 def predict_output(
     pod: Object, container: Object, prediction: Prediction, inputs: Inputs, started_s: float, budget: Budget
-) -> list[Output]:
-    """Returns what a container's command writes until `budget` is used up.
+) -> tuple[list[Output], float]:
+    """Returns what a container's command writes, and the time after its start from which that is unknown, or inf.
 
     `prediction` is that of the command, and `started_s` its start in seconds since the epoch.
     """
@@ -440,8 +440,9 @@ def predict_output(
         environment = environment_of(pod, container, started_s, inputs)
         words = expand_command(pod, container, environment.variables)
     except RuntimeFailure:
-        return []
-    return _run(words, environment, budget, prediction.failing).outputs
+        return [], inf
+    result = _run(words, environment, budget, prediction.failing)
+    return result.outputs, result.abandoned_s
 
 
 def predict_message(

@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock, is_finished
 from apiserver.nodes.reports.assumptions import Outcome, build_assumption
-from apiserver.nodes.reports.log_query import RejectedError, terminated_error, unavailable_error, waiting_error
+from apiserver.nodes.reports.log_query import LogGaps, RejectedError, terminated_error, unavailable_error, waiting_error
 from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE, LOGS
 from apiserver.nodes.simulated.behaviors import Behavior, explain_unknown_outcome
 from apiserver.nodes.simulated.callbacks import LogCall, LogFunction
@@ -136,7 +136,7 @@ class ContainerLogs:
             for run_id, state in _list_runs(pod, name).items():
                 run = container.runs.get(run_id)
                 if run is not None and not run.log.has_exited:
-                    run.log.plan(self._lines_of_run(pod, name, state))
+                    self._plan_run(run.log, pod, name, state)
 
     def on_pod_deleted(self, pod: Object) -> None:
         """Drops the pod's logs, and finishes the requests that follow them."""
@@ -174,13 +174,13 @@ class ContainerLogs:
             run.calls.append(call)
         return run.log, call
 
-    def find_gap(self, pod: Object, container: str, *, previous: bool) -> Gap:
+    def find_gap(self, pod: Object, container: str, *, previous: bool) -> LogGaps:
         """Returns the lines that are missing from a log which a request has just read."""
         known = self._containers.get((pod["metadata"]["uid"], container))
         run_id = _choose_run(pod, container, previous=previous)
         if known is None or run_id is None or run_id not in known.runs:
-            return Gap()
-        return known.runs[run_id].log.gap
+            return LogGaps()
+        return known.runs[run_id].log.find_gaps(self._clock.now_s())
 
     def write(self, pod: Object, container: str, lines: Sequence[str]) -> bool:
         """Appends lines to the log of a container if it is running. Returns whether it is."""
@@ -250,7 +250,7 @@ class ContainerLogs:
 
     def _build_run(self, pod: Object, name: str, run_id: RunId, state: Object, *, after_s: float) -> _Run:
         run = _Run(RunLog(self._steady, after_s, self._max_lines))
-        run.log.plan(self._lines_of_run(pod, name, state))
+        self._plan_run(run.log, pod, name, state)
         self._copy_annotations(run, pod, name, parse_time(state["startedAt"]))
         if run_id in self._restored:
             saved = self._restored.pop(run_id)
@@ -268,8 +268,8 @@ class ContainerLogs:
         if fresh:
             run.log.write(fresh.removeprefix("\n").split("\n"), time_s)
 
-    def _lines_of_run(self, pod: Object, name: str, state: Object) -> Iterator[LogLine]:
-        """Yields the lines of one run of a container, in steady time. Its `state` is that of `running` or `terminated`.
+    def _plan_run(self, log: RunLog, pod: Object, name: str, state: Object) -> None:
+        """Plans the lines of one run of a container in its log. Its `state` is that of `running` or `terminated`.
 
         The commands of the pod's containers share MAX_COST equally. But a command that is known to exit gets at least
         what its prediction has cost, so that its output is not cut off.
@@ -277,25 +277,30 @@ class ContainerLogs:
         behaviors, wall_s = self._find_behaviors(pod), parse_time(state["startedAt"])
         started_s = self._steady.from_wall_s(wall_s)
         prediction = behaviors[name].predictions.get(COMMAND)
+        lines = []
         if prediction is None or prediction.assumptions:
-            yield LogLine(started_s, f"{name} started", writer=Writer.NODE)
+            lines.append(LogLine(started_s, f"{name} started", writer=Writer.NODE))
         if behaviors[name].assumed is Outcome.UNKNOWN:
             assumption = build_assumption(pod, find_container(pod, name), Outcome.UNKNOWN)
-            yield LogLine(started_s, FROM_NODE + explain_unknown_outcome(assumption), writer=Writer.NODE)
+            lines.append(LogLine(started_s, FROM_NODE + explain_unknown_outcome(assumption), writer=Writer.NODE))
             # The predicted output is left out, because it may end with a line such as "all tests have passed".
             # A script that runs for a while before the budget is used up, such as a counter, never gets to its end.
             if prediction is None or not 0 < prediction.abandoned_s < inf:
+                log.plan(lines)
                 return
         if assumptions := behaviors[name].assumptions:
-            yield LogLine(started_s, ASSUMING + _join(assumptions), writer=Writer.NODE)
+            lines.append(LogLine(started_s, ASSUMING + _join(assumptions), writer=Writer.NODE))
         if prediction is None:
+            log.plan(lines)
             return
         budget_limit = MAX_COST // sum(COMMAND in behavior.predictions for behavior in behaviors.values())
         if prediction.end.after_s < inf:
             budget_limit = max(budget_limit, prediction.cost)
         inputs = self._find_inputs(pod).get(name, NO_INPUTS)
-        outputs = predict_output(pod, find_container(pod, name), prediction, inputs, wall_s, Budget(budget_limit))
-        yield from _split_into_lines(outputs, started_s, self._steady.from_wall_s(_end_of(state)))
+        container = find_container(pod, name)
+        outputs, abandoned_s = predict_output(pod, container, prediction, inputs, wall_s, Budget(budget_limit))
+        lines += _split_into_lines(outputs, started_s, self._steady.from_wall_s(_end_of(state)))
+        log.plan(lines, started_s + abandoned_s)
 
 
 def _split_into_lines(outputs: list[Output], started_s: float, end_s: float) -> Iterator[LogLine]:

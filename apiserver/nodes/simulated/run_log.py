@@ -14,7 +14,7 @@ from math import inf
 from typing import NamedTuple
 
 from apiserver.client import TimerClock
-from apiserver.nodes.reports.log_query import LogQuery
+from apiserver.nodes.reports.log_query import LogGaps, LogQuery
 from apiserver.objects.meta import format_micro_time
 from kvcluster.support.gaps import Gap
 from kvcluster.support.timing.steady_time import SteadyTime
@@ -98,6 +98,7 @@ class RunLog:
         self._characters = 0
         self._pending: deque[LogLine] = deque()  # the lines that the command has not written yet
         self._released: Counter[LogLine] = Counter()  # the lines that it has written, with their planned times
+        self._cut_off_s = inf
         self._has_node_lines = True
         self._was_read = False
         self._changed = asyncio.Event()
@@ -111,8 +112,12 @@ class RunLog:
         """Whether a request that follows the log has nothing more to wait for."""
         return self.is_deleted or (self.has_exited and not self.writers)
 
-    def plan(self, lines: Iterable[LogLine]) -> None:
-        """Sets all lines of the command, in the order of steady time. Those that it has written are skipped."""
+    def plan(self, lines: Iterable[LogLine], cut_off_s: float = inf) -> None:
+        """Sets all lines of the command, in the order of steady time. Those that it has written are skipped.
+
+        `cut_off_s` is the steady time from which lines may be missing, because the command was not interpreted further.
+        """
+        self._cut_off_s = cut_off_s
         written = self._released.copy()
         self._pending.clear()
         for line in lines:
@@ -121,6 +126,12 @@ class RunLog:
             else:
                 self._pending.append(line)
         self.wake()
+
+    def find_gaps(self, now_s: float) -> LogGaps:
+        """Returns what the log lacks at this time."""
+        if self._cut_off_s > self._steady.from_wall_s(min(now_s, self.finished_s)):
+            return LogGaps(self.gap)
+        return LogGaps(self.gap, self._steady.to_wall_s(self._cut_off_s), self.finished_s)
 
     def release(self, until_s: float) -> None:
         """Appends the lines that the command writes up to this time."""

@@ -11,6 +11,7 @@ import pytest
 
 from apiserver import ApiServerConfig, LocalCluster
 from apiserver.cluster import change_index
+from apiserver.nodes.simulated.shell import interpreter
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.fixture import _describe
 from apiserver.testing.local_backend import LocalBackend
@@ -281,6 +282,35 @@ def test_each_run_of_a_container_has_its_own_gap(kube):
     assert "noise" not in kube.logs("web")
     with pytest.raises(IncompleteRecordError):
         kube.logs("web", previous=True)
+
+
+def build_script_pod(script: str, restart_policy: str = "Always") -> dict[str, object]:
+    container = {"name": "c", "image": "busybox", "command": ["sh", "-c", script]}
+    return {**POD, "spec": {"containers": [container], "restartPolicy": restart_policy}}
+
+
+def test_a_log_raises_once_its_script_is_cut_off(kube, monkeypatch):
+    monkeypatch.setattr(interpreter, "MAX_ITERATIONS", 4)
+    kube.apply(build_script_pod("while true; do echo tick; sleep 10; done"))
+    kube.wait("pod/web", "Running")
+    kube.advance(35)
+    assert kube.logs("web") == "tick\n" * 4
+    kube.advance(10)
+    for since in (None, kube.now_s()):
+        with pytest.raises(IncompleteRecordError, match="does too much to be simulated"):
+            kube.logs("web", since=since)
+
+
+def test_a_silent_loop_and_a_run_that_ended_in_time_have_complete_logs(kube, monkeypatch):
+    monkeypatch.setattr(interpreter, "MAX_ITERATIONS", 4)
+    kube.apply(build_script_pod("echo up; while true; do sleep 1; done"))
+    kube.advance(10)
+    assert kube.logs("web") == "up\n"
+    kube.reset()
+    kube.pods().finish(15)
+    kube.apply(build_script_pod("while true; do echo tick; sleep 10; done", "Never"))
+    kube.advance(50)
+    assert kube.logs("web") == "tick\n" * 2
 
 
 def test_a_limit_must_be_positive():

@@ -424,15 +424,19 @@ def _run_for(shell: Process, command: syntax.For) -> None:
 
 def _run_while(shell: Process, command: syntax.While) -> None:
     run, status = shell.run, 0
-    previous_state, previous_s = None, shell.now_s
+    previous_state, previous_s, previous_steps = None, shell.now_s, run.unrepeatable_steps
     for _ in range(MAX_ITERATIONS):
         # An iteration that has changed nothing is repeated until its surroundings change.
-        if run.environment.started_s is None:
+        is_silent = run.unrepeatable_steps == previous_steps
+        previous_steps = run.unrepeatable_steps
+        if run.environment.started_s is None or is_silent:
             run.budget.spend(items=1, entries=len(shell.variables) + len(shell.arguments))
             state = (dict(shell.variables), shell.arguments, set(shell.options), shell.status)
             if state == previous_state:
                 _skip_iterations(shell, previous_s)
             previous_state, previous_s = state, shell.now_s
+        else:
+            previous_state = None
 
         guess_count = run.guess_count
         with _Testing(shell):

@@ -44,7 +44,7 @@ class Environment(NamedTuple):
         has_other_variables: Whether there may be further variables, for example those of the image.
         hostname: The pod's hostname.
         started_s: The start of the command in seconds since the epoch. With None, only the exit is of interest: the
-            date is unknown, and a loop is left as soon as it is known to be infinite.
+            date is unknown, and even a loop that writes is left as soon as it is known to be infinite.
         find_host: Returns the history of a lower-case host name; () if the host is unknown.
         files: The history of the files that are known.
         changes_s: The times at which a host or a file changes, in ascending order.
@@ -147,6 +147,7 @@ class Run:
         self.assumptions: dict[str, None] = {}
         self.guesses: Counter[str] = Counter()
         self.guess_count = 0  # the sum of `guesses`
+        self.unrepeatable_steps = 0  # the writes and the readings of the date, which a loop must not skip
         self.may_serve = False
         self.abandoned_s = inf
         self.hosts: dict[str, None] = {}
@@ -290,6 +291,8 @@ class Process:
     def write(self, text: str, descriptor: int = STDOUT) -> None:
         self.run.budget.spend(items=1, characters=len(text))
         file = self.files.get(descriptor)
+        if file is not None and text:
+            self.run.unrepeatable_steps += 1
         if isinstance(file, list):
             file.append(text)
         elif isinstance(file, int) and text:

@@ -327,6 +327,7 @@ def _date(process: Process, arguments: list[str]) -> int | None:
     if started_s is None or process.now_s > 1000 * 365 * _UNITS["d"]:  # gmtime() rejects very large years
         process.write(f"{UNKNOWN}\n")
         return 0
+    process.run.unrepeatable_steps += 1
     now_s = int(started_s + process.now_s)
     # With these two, strftime() would use the time zone of the host.
     in_utc = {"%s": str(now_s), "%Z": "UTC"}

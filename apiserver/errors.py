@@ -109,6 +109,8 @@ class PatchError(StatusError):
 class AssumedOutcomeWarning(UserWarning):
     """A test has passed, but a simulated node has only assumed that a run-once pod succeeds, or that a container fails.
 
+    It is also issued if a pod stays Pending or Running only because a script does too much to be interpreted.
+
     To avoid the warning, state the outcome with a pod rule such as `kube.pods(…).finish()`, or with the annotation
     `nodes.kvcluster/exit-code`. To make it an error, run `pytest -W error::apiserver.AssumedOutcomeWarning`.
     """

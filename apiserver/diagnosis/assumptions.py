@@ -19,6 +19,7 @@ _PREDICATES = {
     Outcome.COMPLETES: "succeeds",
     Outcome.SUCCEEDS: "succeeds",
     Outcome.FAILS: "fails",
+    Outcome.NEVER_EXITS: "never exits, because it does too much to be interpreted",
     Outcome.KEEPS_RUNNING: "keeps running",
 }
 

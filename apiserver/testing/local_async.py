@@ -428,8 +428,8 @@ def _take_warnings(backend: LocalBackend) -> list[Warning]:
 
 
 def _take_assumption_warnings(backend: LocalBackend) -> list[Warning]:
-    """Returns a warning if the success of a pod, or the failure of a container, was assumed since the last call."""
-    guesses = backend.take_new_assumptions().only(Outcome.COMPLETES, Outcome.FAILS)
+    """Returns a warning if the phase of a pod, or the failure of a container, was assumed since the last call."""
+    guesses = backend.take_new_assumptions().only(Outcome.COMPLETES, Outcome.FAILS, Outcome.NEVER_EXITS)
     if not guesses.pods and not any(guesses.dropped.values()):
         return []
     from apiserver.diagnosis.assumptions import describe_assumptions  # noqa: PLC0415 - few tests need it

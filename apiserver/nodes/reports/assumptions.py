@@ -34,6 +34,8 @@ class Outcome(StrEnum):
     """Any other container, such as an init container of a server, is assumed to exit with 0."""
     FAILS = "fails"
     """The script fails if its unknown programs succeed, as `./migrate; exit 1` does."""
+    NEVER_EXITS = "never-exits"
+    """The pod's phase waits for the exit of a script, which has run for longer than it could be interpreted."""
     KEEPS_RUNNING = "keeps-running"
     """The container is assumed to be a server."""
     NEEDS_NO_MACHINE = "needs-no-machine"

@@ -85,6 +85,12 @@ class Behavior(NamedTuple):
     eviction: Eviction | None = None
     set_by: Mapping[str, tuple[Hashable, ...]] = MappingProxyType({})
 
+    @property
+    def abandoned_s(self) -> float:
+        """The time after its start at which a limit has ended the interpretation of its command; inf if none has."""
+        prediction = self.predictions.get(COMMAND)
+        return inf if prediction is None else prediction.abandoned_s
+
 
 class Override(NamedTuple):
     """The change to a Behavior that a rule or the annotation nodes.kvcluster/simulate makes.
@@ -174,7 +180,9 @@ def find_behaviors(
     annotations = pod["metadata"].get("annotations")
     if annotations and any(name.startswith(PREFIX) for name in annotations):
         behaviors |= {name: _apply_annotations(pod, behaviors[name], is_server=unknown is ENDLESS) for name in main}
-        behaviors = {name: _apply_own_exit_code(pod, name, behavior) for name, behavior in behaviors.items()}
+        awaited = _list_awaited(spec)
+        for name, behavior in behaviors.items():
+            behaviors[name] = _apply_own_exit_code(pod, name, behavior, is_server=name not in awaited)
         rules = (*_annotation_overrides(pod), *rules)
     knows_inputs = set(inputs)
     for rule in rules:
@@ -192,7 +200,19 @@ def find_behaviors(
             deciding += _names_without_servers(spec.get("initContainers") or ())
         for name in deciding:
             behaviors[name] = _decide_completion(behaviors[name], assume_success=assume_success)
+    if predictions:
+        for name in _list_awaited(spec):
+            if behaviors[name].assumed is Outcome.KEEPS_RUNNING and behaviors[name].abandoned_s < inf:
+                behaviors[name] = behaviors[name]._replace(assumed=Outcome.NEVER_EXITS)
     return behaviors
+
+
+def _list_awaited(spec: Object) -> list[str]:
+    """Returns the names of the containers for whose exit the phase of their pod waits."""
+    names = _names_without_servers(spec.get("initContainers") or ())
+    if (spec.get("restartPolicy") or "Always") != "Always":
+        names += _names_without_servers(spec["containers"])
+    return names
 
 
 def _is_exit_stated(behavior: Behavior, predicted: Behavior) -> bool:
@@ -227,9 +247,9 @@ def _decide_completion(behavior: Behavior, *, assume_success: bool) -> Behavior:
         if assume_success:
             return behavior._replace(assumed=Outcome.COMPLETES)
         unknown_after_s = behavior.end.after_s
-    elif behavior.assumed is Outcome.KEEPS_RUNNING and COMMAND in behavior.predictions and not assume_success:
+    elif behavior.assumed is Outcome.KEEPS_RUNNING and not assume_success:
         # A script that is too long to interpret would otherwise run until the suite times out. A server is never abandoned.
-        unknown_after_s = behavior.predictions[COMMAND].abandoned_s
+        unknown_after_s = behavior.abandoned_s
     else:
         return behavior
     if unknown_after_s == inf:
@@ -298,20 +318,25 @@ def _apply_annotations(pod: Object, behavior: Behavior, *, is_server: bool) -> B
         end = Exit(complete_s)
     if is_exit_code(annotation_of(pod, EXIT_CODE)):
         end = end._replace(exit_code=exit_code_of(pod))
+        if end.after_s == inf and not is_server:  # The exit code states that a script which was too long does exit.
+            end = end._replace(after_s=behavior.abandoned_s)
     on_term = Exit(term_s or 0.0, exit_code_of(pod, TERMINATED.exit_code, TERMINATION_CODE))
     if end is not behavior.end:
         behavior = behavior._replace(assumptions=(), assumed=None)
     return behavior._replace(end=end, on_term=on_term, start_s=seconds_of(pod, START_AFTER) or 0.0)
 
 
-def _apply_own_exit_code(pod: Object, name: str, behavior: Behavior) -> Behavior:
+def _apply_own_exit_code(pod: Object, name: str, behavior: Behavior, *, is_server: bool) -> Behavior:
     """Applies the annotation with the exit code of one container. The time of its exit still follows from its command."""
     value = annotation_of(pod, f"{EXIT_CODE}.{name}")
     if not is_exit_code(value) or behavior.end == START_ERROR:
         return behavior
-    if behavior.end.after_s == inf:  # An exit code says nothing about a container that is assumed to keep running.
+    end = behavior.end
+    if end.after_s == inf and not is_server:  # as in `_apply_annotations`
+        end = end._replace(after_s=behavior.abandoned_s)
+    if end.after_s == inf:  # An exit code says nothing about a container that is assumed to keep running.
         return behavior
-    return behavior._replace(end=behavior.end._replace(exit_code=int(value)), assumptions=(), assumed=None)
+    return behavior._replace(end=end._replace(exit_code=int(value)), assumptions=(), assumed=None)
 
 
 def _annotation_overrides(pod: Object) -> Iterator[ScopedOverride]:

@@ -256,6 +256,9 @@ class PodRun:
         self._pace.is_waiting = False
         while self._advance(now_s):
             pass
+        for at_s, name in self._list_abandoned():
+            if at_s <= now_s:
+                self._record_assumption(name, Outcome.NEVER_EXITS)
         for event in machine.events:
             self._record(event.type, event.reason, event.message, event.container)
         machine.events.clear()
@@ -452,6 +455,9 @@ class PodRun:
                 yield Due(at_s, is_routine=container.id not in self._stops and (will_restart or is_service))
         for at_s, _ in self._list_evictions():
             yield Due(at_s)
+        for at_s, _ in self._list_abandoned():
+            if at_s > now_s:
+                yield Due(at_s, is_routine=True)
         if machine.due_s is not None:
             yield Due(machine.due_s, is_routine=not machine.is_terminating and machine.due_s - now_s > SHORT_S)
         active_deadline_s = machine.pod["spec"].get("activeDeadlineSeconds")
@@ -507,6 +513,13 @@ class PodRun:
                 and not machine.trackers[container.name].post_start
             ):
                 yield container.started_s + eviction.after_s, self._behaviors[container.name]
+
+    def _list_abandoned(self) -> Iterator[tuple[float, str]]:
+        """Yields the time from which it is only a guess that a container still runs, and its name, if the pod waits for it."""
+        for container in self._containers.values():
+            behavior = self._behaviors[container.name]
+            if behavior.assumed is Outcome.NEVER_EXITS and container.state == "running":
+                yield container.started_s + behavior.abandoned_s, container.name
 
     def _find_probed(self) -> list[Container]:
         """Returns the containers that can move on to their next stage."""
@@ -895,6 +908,8 @@ class PodRun:
         Such an exit code is recorded at the exit, because until then a test can still state it with a rule.
         """
         behavior = self._behaviors[name]
+        if behavior.assumed is Outcome.NEVER_EXITS and behavior.abandoned_s < SHORT_S:
+            return  # `settle` records that outcome.
         decides_pod = behavior.assumed in (Outcome.COMPLETES, Outcome.UNKNOWN)
         exits_soon = behavior.end.after_s < (LONG_S if decides_pod else SHORT_S)
         if behavior.assumed is not None and not exits_soon:

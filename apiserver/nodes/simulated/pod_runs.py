@@ -7,6 +7,7 @@ from math import inf
 
 from apiserver.client import Object, Objects, TimerClock, TimerHandle, controller_of, is_deleting, is_finished, key_of
 from apiserver.nodes.pods import is_finished_early
+from apiserver.nodes.reports.assumptions import Outcome
 from apiserver.nodes.reports.pod_conditions import is_overwritten, is_stale
 from apiserver.nodes.simulated.behaviors import Behavior
 from apiserver.nodes.simulated.nodes import SimulatedNode
@@ -160,6 +161,8 @@ class PodRuns:
             behavior = behaviors[container_status["name"]]
             if "running" in container_status["state"]:
                 will_stop = behavior.end.after_s < inf or behavior.eviction is not None
+                if behavior.assumed is Outcome.NEVER_EXITS:  # Its PodRun records that guess when the time has come.
+                    return False
                 if will_stop or container_status["ready"] != behavior.is_ready:
                     return False
                 running.append(behavior)

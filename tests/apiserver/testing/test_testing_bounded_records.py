@@ -9,7 +9,8 @@ from collections.abc import Iterator
 import aiohttp
 import pytest
 
-from apiserver import ApiServerConfig, LocalCluster
+from apiserver import ApiServerConfig, AssumedOutcomeWarning, LocalCluster
+from apiserver.client import Object
 from apiserver.cluster import change_index
 from apiserver.nodes.simulated.shell import interpreter
 from apiserver.testing.access import backend_of, thread_of
@@ -284,7 +285,7 @@ def test_each_run_of_a_container_has_its_own_gap(kube):
         kube.logs("web", previous=True)
 
 
-def build_script_pod(script: str, restart_policy: str = "Always") -> dict[str, object]:
+def build_script_pod(script: str, restart_policy: str = "Always") -> Object:
     container = {"name": "c", "image": "busybox", "command": ["sh", "-c", script]}
     return {**POD, "spec": {"containers": [container], "restartPolicy": restart_policy}}
 
@@ -311,6 +312,39 @@ def test_a_silent_loop_and_a_run_that_ended_in_time_have_complete_logs(kube, mon
     kube.apply(build_script_pod("while true; do echo tick; sleep 10; done", "Never"))
     kube.advance(50)
     assert kube.logs("web") == "tick\n" * 2
+
+
+COUNTER = "i=0; while [ $i -lt 3000 ]; do i=$((i+1)); sleep 0.01; done; exit 1"
+
+
+@pytest.mark.parametrize("field", ["containers", "initContainers"])
+def test_a_phase_that_rests_on_a_cut_off_script_warns(field):
+    pod = build_script_pod(COUNTER, "Never")
+    if field == "initContainers":
+        pod["spec"] = {"initContainers": pod["spec"]["containers"], "containers": [{"name": "web", "image": "nginx"}]}
+    with pytest.warns(AssumedOutcomeWarning, match="never exits"), LocalCluster(time="manual") as kube:
+        kube.apply(pod)
+        kube.advance(30)
+
+
+@pytest.mark.filterwarnings("error::apiserver.AssumedOutcomeWarning")
+def test_a_certain_or_stated_phase_does_not_warn():
+    with LocalCluster(time="manual") as kube:
+        kube.pods(name="rule").keep_running()
+        for name, script, stated in (
+            ("loop", "while true; do echo tick; sleep 0.01; done", {}),
+            ("sleep", "sleep infinity", {}),
+            ("not-yet", COUNTER.replace("0.01", "1"), {}),
+            ("rule", COUNTER, {}),
+            ("all", COUNTER, {"nodes.kvcluster/exit-code": "1"}),
+            ("one", COUNTER, {"nodes.kvcluster/exit-code.c": "1"}),
+        ):
+            kube.apply({**build_script_pod(script, "Never"), "metadata": {"name": name, "annotations": stated}})
+        kube.advance(30)
+        assert {pod["metadata"]["name"] for pod in kube.list("pods") if pod["status"]["phase"] == "Failed"} == {
+            "all",
+            "one",
+        }
 
 
 def test_a_limit_must_be_positive():

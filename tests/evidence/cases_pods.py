@@ -105,6 +105,27 @@ def the_pod_waits_for_something_else(kube):
     kube.advance(5)
 
 
+@without_effect(Pods.hold, "would have started without it", **ONE_NODE)
+def a_volume_is_missing_anyway(kube):
+    kube.pods().hold()
+    launch(kube, volumes=[{"name": "keys", "secret": {"secretName": "missing"}}])
+
+
+@without_effect(Pods.slow_start, "would have started earlier", **ONE_NODE)
+def a_variable_is_missing_anyway(kube):
+    kube.pods().slow_start(2)
+    launch(kube, containers=[NEEDS_A_SECRET])
+
+
+@with_effect(Pods.hold, **ONE_NODE)
+def the_missing_object_appears(kube):
+    kube.pods().hold()
+    launch(kube, containers=[NEEDS_A_SECRET])
+    kube.create({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "missing"}})
+    kube.advance(1)
+    assert read_state(kube)["waiting"]["reason"] == "ContainerCreating"
+
+
 @with_effect(Pods.slow_start, time="auto", nodes=1)
 def a_skipped_delay_shows_in_the_timestamps(kube):
     kube.pods().slow_start(600)

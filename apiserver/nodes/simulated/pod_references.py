@@ -91,6 +91,20 @@ class PodReferenceChecker:
         self, pod: Object, node: SimulatedNode, on_change: Callable[[], object]
     ) -> Mapping[str, Objects]:
         """Returns the devices of each container, as in allocatedResourcesStatus. Raises as `resolve_variables` does."""
+        exclusive = await self._read_volumes(pod, on_change)
+        if exclusive:
+            self._attachments.attach(pod, exclusive, on_change)
+        return await self._prepare_devices(pod, node)
+
+    async def check_references(self, pod: Object, on_change: Callable[[], object]) -> None:
+        """Checks the volumes and the variables of all containers, but attaches nothing. Raises as `resolve_variables` does."""
+        await self._read_volumes(pod, on_change)
+        for container in (*(pod["spec"].get("initContainers") or ()), *pod["spec"]["containers"]):
+            if self.has_env_references(container):
+                await self.resolve_variables(_downward_source(pod), container, on_change)
+
+    async def _read_volumes(self, pod: Object, on_change: Callable[[], object]) -> dict[str, str]:
+        """Checks the sources of the volumes. Returns the exclusive PersistentVolumes by their claims."""
         find = self._finder(pod, on_change)
 
         async def issue(source: Object) -> str:
@@ -113,9 +127,7 @@ class PodReferenceChecker:
                     await build_files(_downward_source(pod), volume, find, issue)
             except (VolumeError, StatusError, ServerUnreachableError) as error:
                 raise mount_failure(volume, error) from error
-        if exclusive:
-            self._attachments.attach(pod, exclusive, on_change)
-        return await self._prepare_devices(pod, node)
+        return exclusive
 
     async def _prepare_devices(self, pod: Object, node: SimulatedNode) -> Mapping[str, Objects]:
         """Simulates the preparation of the pod's ResourceClaims.

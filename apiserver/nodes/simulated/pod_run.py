@@ -169,6 +169,8 @@ class PodRun:
         self._stops: dict[str, tuple[float, int]] = {}  # exit time and exit code of the containers that got SIGTERM
         self._hooks: list[tuple[float, PodAction, ActionFailure | None]] = []
         self._mount: PodAction | None = None  # waits until the pod may start
+        self._has_checked_references = False  # for `_report_waiting`, since the last change of a referenced object
+        self._are_references_found = False  # whether that check has found them all
         self._pace = Pace()
         self._stages: dict[str, list[Stage]] = {}  # the current and the remaining stages of containers, by ID
         self._devices: Mapping[str, Objects] = {}
@@ -280,6 +282,8 @@ class PodRun:
     @property
     def is_idle(self) -> bool:
         """Whether no work is pending, and the last observed pod contains the written status."""
+        if self._mount is not None and self._has_checked_references and not self._are_references_found:
+            return False  # A stopped run would not learn that the missing object has appeared.
         return not (self._timers or self._tasks or self._pace.is_waiting or self._is_held) and self._is_status_stored
 
     @property
@@ -412,11 +416,47 @@ class PodRun:
         return bool(actions)
 
     def _report_waiting(self) -> None:
-        """Reports the containers that keep the pod from starting. A shorter delay of another container has no effect."""
+        """Reports the containers that keep the pod from starting. A shorter delay of another container has no effect.
+
+        Neither has any delay while the pod could not start anyway, because an image or an object that it needs is missing.
+        """
         delay_s = self._start_delay_s
-        for behavior in self._behaviors.values():
-            if behavior.start_s == delay_s:
+        waiting = [each for each in self._behaviors.values() if each.start_s == delay_s and "start_s" in each.set_by]
+        if not waiting:
+            return
+        for name in self.state_machine.trackers:
+            # A pull that a rule makes fail is the next step of the test, and no obstacle.
+            if "pull_failure" not in self._behaviors[name].set_by and self._find_image_failure(name) is not None:
+                return
+
+        def report() -> None:
+            for behavior in waiting:
                 self._context.on_effect(Effect.WAITS, behavior)
+
+        async def check() -> None:
+            try:
+                await references.check_references(pod, self.retry)
+            except RuntimeFailure:
+                pass  # `retry` is called when the missing object appears.
+            except (StatusError, ServerUnreachableError):
+                self._has_checked_references = False
+                return
+            else:
+                self._are_references_found = True
+                report()
+            finally:
+                self._tasks.discard(task)
+            self.settle()
+
+        pod, references = self.state_machine.pod, self._context.references
+        specs = [tracker.spec for tracker in self.state_machine.trackers.values()]
+        needs_objects = references.has_volumes(pod) or any(map(references.has_env_references, specs))
+        if self._are_references_found or not needs_objects:
+            report()
+        elif not self._has_checked_references:
+            self._has_checked_references = True
+            task = Tasks(self.show_failure, expected=ORDINARY_ERRORS).start(check(), "check of a waiting pod")
+            self._tasks.add(task)
 
     def _set_timers(self, now_s: float) -> None:
         for timer in self._timers:
@@ -694,6 +734,7 @@ class PodRun:
 
     def retry(self) -> None:
         """Retries the failed actions, after an object that the pod needs has changed."""
+        self._has_checked_references = False
         self.state_machine.retry()
         self.settle()
 

@@ -18,7 +18,7 @@ class Effect(Enum):
     """Something that happens to a container because of its Behavior."""
 
     WAITS = auto()
-    """It would be created by now, but its `start_s` has not passed."""
+    """Nothing else keeps it from being created by now, but its `start_s` has not passed."""
     IS_RELEASED = auto()
     """It is created after its own `start_s`, instead of that of an older rule."""
     PULL_FAILS = auto()

@@ -59,7 +59,7 @@ class Records:
 
         Raises ValueError for an unknown resource, and IncompleteRecordError if changes could be missing.
         """
-        check_since(since)
+        check_since(since, self._registry.clock)
         after = self._begin if since is None else self._find_revision_before(since)
         history, gap = await self._read(reference, namespace, after)
         if history.gap:

@@ -19,6 +19,7 @@ from apiserver.nodes.reports.log_query import LogGaps
 from apiserver.testing import cert_manager
 from apiserver.testing.objects import PREREQUISITES, ObjectCommands
 from apiserver.testing.packages import OLM_ADVICE
+from kvcluster.support.timing.clock import Clock
 
 BINDINGS = ("RoleBinding", "ClusterRoleBinding")
 CALLERS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration", "APIService")
@@ -35,6 +36,7 @@ class InstallingCommands(ObjectCommands):
 
     Args:
         client: An administrator's client.
+        clock: The cluster's clock.
         timeout_hint: As for `ObjectCommands`.
         settle: Lets the controllers process what has been written.
         on_note: Receives a sentence about each deviation from the manifests.
@@ -45,12 +47,14 @@ class InstallingCommands(ObjectCommands):
         self,
         client: Client,
         *,
+        clock: Clock,
         timeout_hint: str,
         settle: Callable[[], Awaitable[None]],
         on_note: Callable[[str], None],
         find_log_gap: Callable[[Object, str, bool], LogGaps],
     ) -> None:
         super().__init__(client, "test", timeout_hint=timeout_hint)
+        self._cluster_clock = clock
         self._settle = settle
         self._on_note = on_note
         self._find_gap_in_fleet = find_log_gap

@@ -921,6 +921,7 @@ class LocalBackend:
             client = self.client(user_agent="test/kvcluster")
             self._commands[plane] = InstallingCommands(
                 client,
+                clock=self._clock,
                 timeout_hint=timeout_hint,
                 settle=self.settle_briefly,
                 on_note=self._note,

@@ -33,6 +33,7 @@ from apiserver.testing.served_resources import ServedResources, ignoring_absence
 from apiserver.testing.states import Until, check_wait_target
 from apiserver.testing.webhooks import WebhookEndpoint, prepare_webhooks
 from kvcluster.support.gaps import check_since
+from kvcluster.support.timing.clock import Clock
 
 WAIT_S = 30.0
 """The default timeout of waits, which is that of `kubectl wait`. Then they raise TimeoutError."""
@@ -102,6 +103,7 @@ class ObjectCommands:
         self._manager = manager
         self._timeout_hint = f"; {timeout_hint}" if timeout_hint else ""
         self._resources = ServedResources(client)
+        self._cluster_clock: Clock | None = None  # The Kubernetes API does not reveal it.
 
     @property
     def client(self) -> Client:
@@ -340,7 +342,7 @@ class ObjectCommands:
 
         See `KubeCluster.logs`.
         """
-        check_since(since)
+        check_since(since, self._cluster_clock)
         obj = await self._run_on(reference if "/" in reference else f"pod/{reference}", namespace, self._read)
         pod = obj if obj["kind"] == "Pod" else await find_newest_pod(self._client, obj)
         container = container or find_default_container(pod)

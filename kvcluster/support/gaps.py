@@ -13,6 +13,13 @@ import math
 from typing import NamedTuple
 
 from kvcluster.support.errors import IncompleteRecordError
+from kvcluster.support.timing.clock import Clock
+from kvcluster.support.timing.virtual_clock import VirtualClock
+
+JITTER_S = 1.0
+"""How far `since` may be ahead of a running clock. It allows for a time that was rounded up, or read on another host."""
+ROUNDING_S = 1e-5
+"""The same for a manual clock, which starts less than a second behind the system's. Messages have microseconds."""
 
 
 class Gap(NamedTuple):
@@ -34,11 +41,25 @@ class Gap(NamedTuple):
         return self.size > 0 and (since is None or since <= self.until_s)
 
 
-def check_since(since: float | None) -> None:
-    """Raises ValueError for a `since` that is a duration or a count. As a time, it would silently select everything."""
+def check_since(since: float | None, clock: Clock | None) -> None:
+    """Raises ValueError unless `since` is a past time of the cluster's clock, which is None if it is unknown.
+
+    A duration or a count would silently select everything, and a time in the future nothing.
+    """
+    if since is None:
+        return
     earliest_s = 365 * 86_400  # a year after the epoch
-    if since is not None and not earliest_s <= since < math.inf:
+    if not earliest_s <= since < math.inf:
         raise ValueError(f"since {since!r}: expected a time from the cluster's now_s(), in seconds since the epoch")
+    if clock is None:
+        return
+    is_manual = isinstance(clock, VirtualClock) and clock.mode == "manual"
+    ahead_s = since - clock.now_s()
+    if ahead_s > (ROUNDING_S if is_manual else JITTER_S):
+        raise ValueError(
+            f"since {since!r} is {ahead_s:.6g} s later than the cluster's clock, so it would select nothing; "
+            "take it from the cluster's now_s(), not from time.time()"
+        )
 
 
 def build_gap_error(loss: str, until_s: float, remedy: str) -> IncompleteRecordError:

@@ -23,6 +23,7 @@ from apiserver.server.fault_injection.matching import Match, RequestMatcher
 from apiserver.server.http import Request, RequestInfo, Response, Serve, decode_content, is_builtin_component
 from apiserver.server.registry import Registry
 from kvcluster.support.faults.request_log import BODY_DROPPED, MAX_REQUESTS, Query, RequestBuffer, summarize_log
+from kvcluster.support.gaps import check_since
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.clock import Clock
 
@@ -306,6 +307,7 @@ class RequestLog:
         return bool(self.buffer.of_clients)
 
     def _build_query(self, since: float | None, match: Match) -> Query[LoggedRequest]:
+        check_since(since, self._clock)
         matcher = RequestMatcher(self._registry.catalog, **match)
         any_name = match.copy()
         any_name["name"] = ""

@@ -33,6 +33,7 @@ from kvcluster.support.faults.request_log import (
     RequestBuffer,
     summarize_log,
 )
+from kvcluster.support.gaps import check_since
 from kvcluster.support.reprs import format_repr
 from kvcluster.support.timing.clock import Clock
 from kvcluster.wire import ServiceCall, codes
@@ -224,6 +225,7 @@ class RequestLog:
         return summarize_log(kept, self.buffer.gap.size + count - kept)
 
     def _build_query(self, since: float | None, match: Match) -> Query[LoggedRequest]:
+        check_since(since, self._clock)
         matcher = RequestMatcher(self._members, **match)
 
         def covers_kind(kind: _Kind) -> bool:

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
-from kvcluster.support.gaps import Gap, build_gap_error, check_since
+from kvcluster.support.gaps import Gap, build_gap_error
 from kvcluster.support.terminal import align
 
 MAX_REQUESTS = 10_000
@@ -90,8 +90,7 @@ class Query(NamedTuple, Generic[Entry]):
     since: float | None = None
 
     def select(self, entries: Iterable[Entry]) -> list[Entry]:
-        """Returns the matching entries, oldest first. Raises ValueError if `since` is not a time."""
-        check_since(self.since)
+        """Returns the matching entries, oldest first."""
         if self.since is not None:
             entries = [entry for entry in entries if entry.time_s >= self.since]
         return in_order(filter(self.matcher.covers_entry, entries))

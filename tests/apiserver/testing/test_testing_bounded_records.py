@@ -185,6 +185,12 @@ def test_since_must_be_a_time(kube, since):
             query(since=since)
 
 
+def test_since_must_not_be_in_the_future(kube):
+    for query in (kube.requests.count, kube.history, lambda since: kube.logs("web", since=since)):
+        with pytest.raises(ValueError, match=r"later than the cluster's clock.*now_s\(\)"):
+            query(since=kube.now_s() + 0.1)
+
+
 async def test_the_test_api_reports_a_gap_and_takes_since():
     async with (
         LocalBackend(nodes=0, server=SMALL) as cluster,
@@ -196,7 +202,7 @@ async def test_the_test_api_reports_a_gap_and_takes_since():
         async with http.get(f"{url}/requests/count?verb=list") as response:
             assert response.status == 410
             until_s = float(re.findall(r"later than ([\d.]+)", (await response.json())["error"])[0])
-        async with http.get(f"{url}/requests/count?verb=list&since={until_s + 60}") as response:
+        async with http.get(f"{url}/requests/count?verb=list&since={until_s + 0.5}") as response:
             assert await response.json() == 0
 
 

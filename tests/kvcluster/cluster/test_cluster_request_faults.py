@@ -232,6 +232,8 @@ async def test_a_query_raises_if_it_could_select_a_dropped_request(
     with pytest.raises(errors.IncompleteRecordError):
         len(etcd.requests)
     assert etcd.requests.count(method="Put", since=since) == 1
+    with pytest.raises(ValueError, match=r"now_s\(\)"):
+        etcd.requests.count(since=etcd.now_s() + 3600)
     assert etcd.requests.count(method="DeleteRange") == 0
     assert len(etcd.requests.wait(method="Put")) == 1
     assert str(etcd.requests).startswith("… the request log dropped")

@@ -134,14 +134,14 @@ class LocalCluster(KubeCluster):
         self._caller.call(self.aio.service, name, url)
 
     @checked
-    def history(self, reference: str = "", *, namespace: str = "default", since: float | None = None) -> History:
+    def history(self, reference: str = "", *, namespace: str | None = None, since: float | None = None) -> History:
         """Returns the changes since the start, or the last `restore` or `set_baseline`, with their times and authors.
 
         Use it to find out which controller changed a field.
 
         Args:
             reference: One object, such as "pods/web-0". The default is all objects except Events and Leases.
-            namespace: The namespace of that object.
+            namespace: The namespace of that object; by default, "default".
             since: Selects the changes at this time or later. Get it from `now_s`.
 
         Returns:
@@ -149,7 +149,7 @@ class LocalCluster(KubeCluster):
 
         Raises:
             IncompleteRecordError: A compaction of the store dropped some of these changes.
-            ValueError: The resource is unknown.
+            ValueError: The resource is unknown, `namespace` comes without a reference, or `since` is in the future.
         """
         return self._caller.call(self.aio.history, reference, namespace=namespace, since=since)
 

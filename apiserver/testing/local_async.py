@@ -172,7 +172,9 @@ class AsyncLocalCluster(AsyncKubeCluster):
         self._backend.service(name, url)
 
     @in_cluster_loop
-    async def history(self, reference: str = "", *, namespace: str = "default", since: float | None = None) -> History:
+    async def history(
+        self, reference: str = "", *, namespace: str | None = None, since: float | None = None
+    ) -> History:
         """Returns the changes since the start, or the last `restore` or `set_baseline`, with their times and authors.
 
         See `LocalCluster.history`.

@@ -948,12 +948,18 @@ class LocalBackend:
         """Makes the API server send its requests for a Service to a URL. See `LocalCluster.service`."""
         self.service_addresses.set_override(name, url)
 
-    async def history(self, reference: str = "", *, namespace: str = "default", since: float | None = None) -> History:
+    async def history(
+        self, reference: str = "", *, namespace: str | None = None, since: float | None = None
+    ) -> History:
         """Returns the changes since the start, or the last `restore` or `set_baseline`, with their times and authors.
 
         See `LocalCluster.history`.
         """
-        return await self._started_plane.records.history(reference, namespace, since)
+        if namespace is not None and not reference:
+            raise ValueError(
+                f'namespace {namespace!r} needs a reference, such as "pods/web-0"; without one, a history has all namespaces'
+            )
+        return await self._started_plane.records.history(reference, namespace or "default", since)
 
     async def read_kept_history(self) -> History:
         """Returns the changes of all objects for a report, which shows a gap instead of raising."""

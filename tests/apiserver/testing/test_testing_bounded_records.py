@@ -226,6 +226,11 @@ def test_only_a_history_that_lost_changes_raises(kube):
     assert not kube.history()
 
 
+def test_a_namespace_needs_a_reference(kube):
+    with pytest.raises(ValueError, match="needs a reference"):
+        kube.history(namespace="default")
+
+
 def test_a_compaction_of_the_only_change_is_noticed(kube):
     kube.set_baseline()
     write(kube, "a")

@@ -88,14 +88,15 @@ class RequestMatcher:
         catalog: The resources that are served.
         awaits_crd: Whether the resource may be a custom resource that is served only later. The matcher then has a
             `problem` until `resolve` finds the resource.
+        checks_verb: Whether the subresource must have the verb. It is false if a fault has chosen the verb, and not the user.
 
     Raises:
         ValueError: No request to this server can match. For example, the verb, the resource or the subresource is unknown.
     """
 
     __slots__ = (
-        "description", "needs_object_name", "problem", "_agent", "_fields", "_name", "_namespace", "_process", "_resource",
-        "_subresource", "_user", "_verb",
+        "description", "needs_object_name", "problem", "_agent", "_checks_verb", "_fields", "_name", "_namespace",
+        "_process", "_resource", "_subresource", "_user", "_verb",
     )  # fmt: skip
 
     def __init__(
@@ -103,6 +104,7 @@ class RequestMatcher:
         catalog: Catalog,
         *,
         awaits_crd: bool = False,
+        checks_verb: bool = True,
         verb: str = "",
         resource: str = "",
         subresource: str = "",
@@ -132,6 +134,7 @@ class RequestMatcher:
         self._agent = compile_pattern(user_agent)
         self._user = compile_pattern(user)
         self._process = compile_pattern(process)
+        self._checks_verb = checks_verb
         self.problem = ""
         try:
             self._find_resource(catalog)
@@ -155,15 +158,18 @@ class RequestMatcher:
         """Resolves the name of the resource, and checks the fields that depend on it. Raises ValueError."""
         name, _, suffix = self._fields["resource"].partition("/")
         subresource = suffix or self._fields["subresource"]
+        verb = self._fields["verb"] if self._checks_verb else ""
         if not name or "*" in name:
             if subresource:
                 _check_subresource(subresource, name or "the resources", catalog.resources())
+                _check_verb(verb, subresource, catalog.resources())
             return
 
         plural = _find_plural(name, catalog)
         resources = [each for each in catalog.resources() if plural in (each.plural, f"{each.plural}.{each.group}")]
         if subresource:
             _check_subresource(subresource, plural.removesuffix("."), resources)
+            _check_verb(verb, subresource, resources)
         # A request for a Namespace object has the name of that object as its namespace.
         has_namespace = any(resource.namespaced or resource.plural == "namespaces" for resource in resources)
         if self._fields["namespace"].strip("*") and not has_namespace:
@@ -280,3 +286,14 @@ def _check_subresource(pattern: str, owner: str, resources: Sequence[Resource]) 
         return
     known = f"there are: {', '.join(sorted(names))}" if names else "they have none"
     raise ValueError(f"{owner} have no subresource {pattern!r}; {known}")
+
+
+def _check_verb(pattern: str, subresource: str, resources: Sequence[Resource]) -> None:
+    """Raises ValueError if a subresource with exactly this name has no verb that matches, in any of the resources."""
+    covers = compile_pattern(pattern)
+    if covers is None:
+        return
+    named = [each for resource in resources for each in resource.subresources if each.name == subresource]
+    verbs = sorted({verb for each in named for verb in each.verbs})
+    if verbs and not any(map(covers, verbs)):
+        raise ValueError(f"the subresource {subresource!r} has no verb {pattern!r}; its verbs are: {', '.join(verbs)}")

@@ -108,7 +108,7 @@ class WatchFaults:
 
     def _build_matcher(self, verb: str, match: WatchMatch) -> RequestMatcher:
         fields: dict[str, Any] = {name: value for name, value in match.items() if name != "optional"}
-        return RequestMatcher(self._registry.catalog, awaits_crd=True, verb=verb, **fields)
+        return RequestMatcher(self._registry.catalog, awaits_crd=True, checks_verb=False, verb=verb, **fields)
 
     def _remove(self, rule: WatchRule) -> None:
         held = [watch for watch in self._running if self._find_hold(watch) is rule]

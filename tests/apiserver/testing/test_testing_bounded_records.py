@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import re
 from collections.abc import Iterator
@@ -141,6 +142,22 @@ def test_a_wait_raises_only_if_dropped_requests_could_have_ended_it(kube):
         kube.requests.wait(2 * SIZE + 1, timeout_s=0, verb="get")
     with pytest.raises(TimeoutError):
         kube.requests.wait(timeout_s=0, verb="get", since=step(kube))
+
+
+def test_a_verb_must_be_one_of_its_subresource(kube):
+    for resource, verb, verbs in (("pods/log", "watch", "get"), ("pods/eviction", "delete", "create")):
+        with pytest.raises(ValueError, match=f"its verbs are: {verbs}$"):
+            kube.requests.count(resource=resource, verb=verb)
+    streams = ["pods/exec", "pods/attach", "pods/portforward"]
+    proxies = ["pods/proxy", "services/proxy", "nodes/proxy"]
+    for resources, verbs in (
+        (streams, ["get", "create", "*"]),
+        (proxies, ["get", "create", "update", "patch", "delete"]),
+        (["pods/log"], ["get"]),
+        (["pods/*"], ["watch"]),
+    ):
+        for resource, verb in itertools.product(resources, verbs):
+            assert kube.requests.count(resource=resource, verb=verb) == 0
 
 
 def test_clear_and_reset_close_the_gap(kube):

@@ -306,7 +306,7 @@ def test_each_run_of_a_container_has_its_own_gap(kube):
     kube.wait("pod/web", "Running")
     kube.pods().write_log(["noise"] * SIZE)
     kube.advance(seconds=2)
-    with kube.pods().crash_loop():
+    with kube.pods().fail():
         kube.wait("pod/web", lambda pod: pod["status"]["containerStatuses"][0]["restartCount"] == 1)
     assert "noise" not in kube.logs("web")
     with pytest.raises(IncompleteRecordError):

@@ -13,6 +13,7 @@ from threading import Lock, Thread
 from typing import Any, TypeVar
 
 from kvcluster.support.process.user_code import name_calling_callback
+from kvcluster.support.timing.virtual_clock import counting_as_busy
 
 T = TypeVar("T")
 
@@ -33,14 +34,15 @@ class TransientThreadPool:
     async def run(self, function: Callable[[], T]) -> T:
         """Calls the function with the caller's context variables, and returns its result.
 
-        A cancelled call leaves the queue, or keeps its thread until the function returns.
+        A cancelled call leaves the queue, or keeps its thread until the function returns. A virtual clock waits for the call.
         """
         with self._lock:
             self._executor = self._executor or ThreadPoolExecutor(self._max_threads, self._name)
             call = self._executor.submit(copy_context().run, function)
             self._calls += 1
         call.add_done_callback(self._finish)
-        return await asyncio.wrap_future(call)
+        with counting_as_busy():
+            return await asyncio.wrap_future(call)
 
     def _finish(self, _: object) -> None:
         with self._lock:

@@ -32,7 +32,8 @@ import asyncio
 import heapq
 import math
 import selectors
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from contextvars import copy_context
 from time import thread_time
 from typing import Any, Literal, NamedTuple, Protocol
@@ -69,16 +70,18 @@ MAX_TIMESTAMP_S = 253_402_300_799.0
 
 
 class _Loop(unpatched.EventLoop):
-    """An event loop that calls `when_idle` when no callback is ready and no socket has data.
+    """An event loop that calls `when_idle` when no callback is ready, no socket has data, and no thread computes for it.
 
     Attributes:
         when_idle: The idle callback. It returns whether it has scheduled something.
         io_count: The number of polls in which sockets had data.
+        computations: The number of blocks of `counting_as_busy` that have not ended.
     """
 
     def __init__(self, when_idle: Callable[[], bool]) -> None:
         self.when_idle = when_idle
         self.io_count = 0
+        self.computations = 0
         super().__init__(_Selector(self))
 
 
@@ -91,11 +94,28 @@ class _Selector(selectors.DefaultSelector):
         """Polls the sockets, and calls `when_idle` before it blocks. `timeout` is 0 if callbacks are ready."""
         ready = super().select(0)
         if not ready and (timeout is None or timeout > 0):
-            if self._loop.when_idle():
+            if not self._loop.computations and self._loop.when_idle():
                 return []
             ready = super().select(timeout)
         self._loop.io_count += bool(ready)
         return ready
+
+
+@contextmanager
+def counting_as_busy() -> Iterator[None]:
+    """Keeps the running loop's virtual clock from skipping ahead or settling, while the block waits for a computation.
+
+    So work takes no virtual time, whether it runs in the loop or in a thread. The computation must not wait for the clock.
+    """
+    loop = asyncio.get_running_loop()
+    if not isinstance(loop, _Loop):
+        yield
+        return
+    loop.computations += 1
+    try:
+        yield
+    finally:
+        loop.computations -= 1
 
 
 class ClockFollower(Protocol):

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import weakref
 from contextvars import ContextVar
 
 import pytest
 
+from kvcluster.support.process.thread_pool import TransientThreadPool
 from kvcluster.support.timing import virtual_clock
 from kvcluster.support.timing.virtual_clock import MIN_PURGE, VirtualClock
 
@@ -81,6 +83,25 @@ def test_a_wait_for_a_rounding_error_lets_time_pass():
         assert 0 < remaining_s < 1e-9
         await clock.sleep(remaining_s)
         assert clock.monotonic_s() - since_s >= 60
+
+    with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
+        runner.run(main())
+
+
+def test_an_advance_waits_for_a_computation_in_a_thread():
+    clock = VirtualClock("manual")
+    is_released = threading.Event()
+
+    async def compute() -> float:
+        await clock.routine.sleep(100)
+        clock.loop.call_later(0.02, is_released.set)  # in real time, so the loop has nothing to do meanwhile
+        await TransientThreadPool(1, "test").run(is_released.wait)
+        return clock.monotonic_s()
+
+    async def main() -> None:
+        computing = asyncio.create_task(compute())
+        await clock.advance(3600)
+        assert await computing == 100
 
     with asyncio.Runner(loop_factory=clock.new_event_loop) as runner:
         runner.run(main())

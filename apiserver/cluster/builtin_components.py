@@ -221,9 +221,10 @@ class BuiltinComponents:
             self.gate = ObserverGate(self.server, self.clock, self.supervisor.on_fail)
             self.intercept_requests().requests.on_response = self.gate.on_response
         if isinstance(self.clock, VirtualClock) and self.fault_injector is not None:
+            agents = {f"{CONTROLLERS_AGENT}/{name}" for name in self._list_custom_controllers()}
             observers = Observers(
                 self.server, self.fault_injector.faults, self.supervisor, self.clock, CONTROLLERS_AGENT,
-                self._find_custom_inputs, has_real_nodes=settings.runtime != "simulated",
+                self._find_custom_inputs, custom_agents=agents, has_real_nodes=settings.runtime != "simulated",
             )  # fmt: skip
             observers.start()
             self._skipper = observers.skipper
@@ -322,12 +323,16 @@ class BuiltinComponents:
                 dormancy.wake(name)
         await dormancy.wait_listed()
 
+    def _list_custom_controllers(self) -> list[str]:
+        """Returns the names of the user's own controllers."""
+        return [controller.__name__ for controller in self.settings.controllers or () if isinstance(controller, type)]
+
     def _find_custom_inputs(self) -> set[ResourceName]:
         """Returns the resources for which the user's own controllers have informers."""
         resources: set[ResourceName] = set()
-        for controller in self.settings.controllers or ():
-            if isinstance(controller, type) and self._manager is not None:
-                resources |= self._manager.inputs.get(controller.__name__, set())
+        if self._manager is not None:
+            for name in self._list_custom_controllers():
+                resources |= self._manager.inputs.get(name, set())
         return resources
 
     def _connect(self, name: str, user_agent: str) -> Client:

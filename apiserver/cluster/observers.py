@@ -1,6 +1,6 @@
 """Decides which periodic work of the components somebody could observe, so that an `advance` must not skip it.
 
-    work that writes      a client's watch, a user's controller with an informer, a webhook, an admission policy
+    work that writes      a watch of a client or of a user's controller, a webhook, an admission policy
     work that reads       an extension API server or a real kubelet, whose responses may change at any time
     all work              a fault or an audit rule that matches; a paused controller manager
 
@@ -9,7 +9,7 @@ See docs/decisions/0061-skipping-idle-work.md.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING
 
 from apiserver.client import ResourceName
@@ -42,6 +42,7 @@ class Observers:
         clock: Their clock.
         informers_agent: The user agent of the controllers' informers.
         find_custom_inputs: Returns the resources for which the user's own controllers have informers.
+        custom_agents: The user agents of those controllers, for the watches that they open themselves.
         has_real_nodes: Whether the metrics come from real kubelets.
     """
 
@@ -54,12 +55,14 @@ class Observers:
         informers_agent: str,
         find_custom_inputs: Callable[[], set[ResourceName]],
         *,
+        custom_agents: Collection[str],
         has_real_nodes: bool,
     ) -> None:
         self._server = server
         self._faults = faults
         self._supervisor = supervisor
         self._find_custom_inputs = find_custom_inputs
+        self._custom_agents = custom_agents
         self._has_real_nodes = has_real_nodes
         self._informers_agent = informers_agent
         self.skipper = Skipper(clock, self._is_observed)
@@ -89,7 +92,7 @@ class Observers:
                 self.skipper.note_change()
 
     def _on_watch(self, request: Request) -> None:
-        if request.is_from_component:
+        if self._is_builtin(request):
             self.skipper.note_change()  # the informer may have been behind
         elif request.info.resource in _HEARTBEATS:
             self.skipper.interrupt()
@@ -110,6 +113,9 @@ class Observers:
                 return True
         return False
 
+    def _is_builtin(self, request: Request) -> bool:
+        return request.is_from_component and request.headers.get("user-agent") not in self._custom_agents
+
     def _has_fault(self, request: Request) -> bool:
         for rule in self._faults.rules.active:
             matcher = rule.matcher
@@ -128,7 +134,7 @@ class Observers:
             return True
         for stream in self._faults.watches:
             info = stream.request.info
-            if stream.request.is_from_component or info.verb != "watch":
+            if self._is_builtin(stream.request) or info.verb != "watch":
                 continue
             is_same_resource = (info.group, info.resource) == (written.group, written.resource)
             if is_same_resource and info.namespace in ("", written.namespace):

@@ -185,6 +185,21 @@ def test_a_users_controller_sees_the_heartbeats_of_its_informers():
         assert count_heartbeats(kube)[0] >= 180
 
 
+def test_a_users_controller_sees_the_heartbeats_of_its_own_watch():
+    class LeaseWatcher(Controller):
+        def __init__(self, context: ControllerContext) -> None:
+            super().__init__(context)
+            self.queue.add_after("watch", 1500, is_routine=True)
+
+        async def reconcile(self, key: str) -> None:
+            async with await self._client.watch("coordination.k8s.io/v1/leases") as events:
+                async for _ in events:
+                    pass
+
+    with LocalCluster(nodes=1, time="manual", controllers=["*", LeaseWatcher]) as kube:
+        assert 30 <= count_heartbeats(kube)[0] <= 30 + FEW
+
+
 def test_a_cancelled_advance_leaves_fresh_heartbeats(kube: LocalCluster, clock: VirtualClock):
     began_s = kube.now_s()
     advance_with(kube, clock, 1234, asyncio.Task.cancel)

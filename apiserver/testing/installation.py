@@ -15,10 +15,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 
 from apiserver.client import Client, ManifestError, Manifests, Object, load_manifests
-from apiserver.nodes.reports.log_query import LogGaps
 from apiserver.testing import cert_manager
 from apiserver.testing.objects import PREREQUISITES, ObjectCommands
 from apiserver.testing.packages import OLM_ADVICE
+from kvcluster.support.gaps import LogGaps
 from kvcluster.support.timing.clock import Clock
 
 BINDINGS = ("RoleBinding", "ClusterRoleBinding")

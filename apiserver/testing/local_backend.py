@@ -60,7 +60,6 @@ from apiserver.errors import ORDINARY_ERRORS, not_found
 from apiserver.features import KubernetesVersion
 from apiserver.features.delays import OBSERVER_TIMEOUT_S, Delays
 from apiserver.nodes.reports.assumptions import Assumptions
-from apiserver.nodes.reports.log_query import LogGaps
 from apiserver.nodes.simulated import Devices, DeviceSource
 from apiserver.protocols.kubelet_socket import KubeletSocket
 from apiserver.scheduler import SchedulerConfig
@@ -83,6 +82,7 @@ from kvcluster.support.configuration.argument_types import check_choices, checke
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.faults.ledger import Ledger
 from kvcluster.support.faults.rules import FaultRule
+from kvcluster.support.gaps import LogGaps
 from kvcluster.support.process.fake_files import check_real_files
 from kvcluster.support.process.lifecycle import STOP_TIMEOUT_S, Lifecycle, Step, finish, run_stop_steps
 from kvcluster.support.process.tasks import finish_all

@@ -24,7 +24,6 @@ from apiserver.client import (
     split_reference,
 )
 from apiserver.errors import StatusError, ignoring
-from apiserver.nodes.reports.log_query import LogGaps
 from apiserver.objects.meta import encode_yaml
 from apiserver.testing.object_waits import ObjectWait, outage_timeout
 from apiserver.testing.packages import has_chart, reject_bundles, render_charts
@@ -32,7 +31,7 @@ from apiserver.testing.pod_logs import check_log_gap, find_default_container, fi
 from apiserver.testing.served_resources import ServedResources, ignoring_absence
 from apiserver.testing.states import Until, check_wait_target
 from apiserver.testing.webhooks import WebhookEndpoint, prepare_webhooks
-from kvcluster.support.gaps import check_since
+from kvcluster.support.gaps import LogGaps, check_since
 from kvcluster.support.timing.clock import Clock
 
 WAIT_S = 30.0

@@ -5,10 +5,9 @@ from __future__ import annotations
 import math
 
 from apiserver.client import Client, Object, is_deleting
-from apiserver.nodes.reports.log_query import LogGaps
 from apiserver.objects.meta import label_selector_of
 from kvcluster.support.errors import IncompleteRecordError
-from kvcluster.support.gaps import build_gap_error
+from kvcluster.support.gaps import LogGaps, build_gap_error
 
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 

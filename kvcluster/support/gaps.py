@@ -41,6 +41,20 @@ class Gap(NamedTuple):
         return self.size > 0 and (since is None or since <= self.until_s)
 
 
+class LogGaps(NamedTuple):
+    """What the log of a container lacks so far. The Kubernetes API does not reveal it.
+
+    Attributes:
+        dropped: The old lines that the log has dropped.
+        cut_off_s: The time from which the output of its command was not simulated; inf if that time has not come.
+        finished_s: The exit of the container; inf while it runs.
+    """
+
+    dropped: Gap = Gap()
+    cut_off_s: float = math.inf
+    finished_s: float = math.inf
+
+
 def check_since(since: float | None, clock: Clock | None) -> None:
     """Raises ValueError unless `since` is a past time of the cluster's clock, which is None if it is unknown.
 

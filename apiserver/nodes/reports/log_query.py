@@ -3,25 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from math import inf
 from typing import NamedTuple
 
 from apiserver.objects.meta import parse_time
-from kvcluster.support.gaps import Gap
-
-
-class LogGaps(NamedTuple):
-    """What the log of a container lacks so far. The Kubernetes API does not reveal it.
-
-    Attributes:
-        dropped: The old lines that the log has dropped.
-        cut_off_s: The time from which the output of its command was not simulated; inf if that time has not come.
-        finished_s: The exit of the container; inf while it runs.
-    """
-
-    dropped: Gap = Gap()
-    cut_off_s: float = inf
-    finished_s: float = inf
 
 
 class RejectedError(Exception):

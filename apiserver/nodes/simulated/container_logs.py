@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from apiserver.client import Object, TimerClock, is_finished
 from apiserver.nodes.reports.assumptions import Outcome, build_assumption
-from apiserver.nodes.reports.log_query import LogGaps, RejectedError, terminated_error, unavailable_error, waiting_error
+from apiserver.nodes.reports.log_query import RejectedError, terminated_error, unavailable_error, waiting_error
 from apiserver.nodes.simulated.annotations import ASSUMING, FROM_NODE, LOGS
 from apiserver.nodes.simulated.behaviors import Behavior, explain_unknown_outcome
 from apiserver.nodes.simulated.callbacks import LogCall, LogFunction
@@ -32,7 +32,7 @@ from apiserver.nodes.simulated.failures import RecordFailure
 from apiserver.nodes.simulated.run_log import MAX_LINES, LogLine, RunLog, Writer
 from apiserver.nodes.simulated.shell import MAX_COST, UNKNOWN, Budget, Output
 from apiserver.objects.meta import parse_time
-from kvcluster.support.gaps import Gap
+from kvcluster.support.gaps import Gap, LogGaps
 from kvcluster.support.process.tasks import cancel_tasks
 from kvcluster.support.timing.steady_time import SteadyTime
 

@@ -14,9 +14,9 @@ from math import inf
 from typing import NamedTuple
 
 from apiserver.client import TimerClock
-from apiserver.nodes.reports.log_query import LogGaps, LogQuery
+from apiserver.nodes.reports.log_query import LogQuery
 from apiserver.objects.meta import format_micro_time
-from kvcluster.support.gaps import Gap
+from kvcluster.support.gaps import Gap, LogGaps
 from kvcluster.support.timing.steady_time import SteadyTime
 
 MAX_LINES = 10_000

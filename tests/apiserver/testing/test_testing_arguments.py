@@ -86,5 +86,8 @@ def test_typed_markers_are_those_of_pytest() -> None:
 )  # fmt: skip
 def test_a_handle_has_all_methods_for_tests(handle: type, inner: type) -> None:
     methods = {name for name, _ in inspect.getmembers(inner, inspect.isfunction) if name[0] != "_"}
-    internal = {"hit", "covers", "explain", "find_number", "start_with", "stop", "wait_late_effects", "waive"}
+    internal = {
+        "apply", "check_selection", "confirm", "covers", "discount", "explain", "find_number", "hit", "start_with", "stop",
+        "wait_for_hit", "wait_late_effects", "waive",
+    }  # fmt: skip
     assert methods - internal <= {*dir(handle)}

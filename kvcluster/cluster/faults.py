@@ -87,12 +87,10 @@ class ClusterFaults(ABC, Generic[Id]):
         ]
         names = iter(await self._resolve(*(member for group in split for member in group)))
         sides = find_partition_sides(self._names(), [[next(names) for _ in group] for group in split])
-        self._check_has_peers("partition")
-        if len(set(sides.values())) < 2:
-            raise ValueError(
-                "all members are on one side, so the partition would cut no link; name the groups to separate"
-            )
         async with self._edit_links() as links:
+            self._check_has_peers("partition")
+            if len(set(sides.values())) < 2:
+                raise ValueError("all members are on one side, so no link would be cut; name the groups to separate")
             links.groups = sides
 
     def _check_has_peers(self, method: str) -> None:
@@ -114,9 +112,9 @@ class ClusterFaults(ABC, Generic[Id]):
         if delay_s < 0:
             raise ValueError(f"the delay must not be negative: {delay_s:g} s")
         (name,) = await self._resolve(member)
-        if delay_s:
-            self._check_has_peers("delay_member")
         async with self._edit_links() as links:
+            if delay_s:
+                self._check_has_peers("delay_member")
             links.delays_s[name] = delay_s
 
     @checked
@@ -125,9 +123,9 @@ class ClusterFaults(ABC, Generic[Id]):
         if not 0 <= share <= 1:
             raise ValueError(f"the message loss rate must be from 0 to 1, not {share:g}")
         (name,) = await self._resolve(member)
-        if share:
-            self._check_has_peers("drop")
         async with self._edit_links() as links:
+            if share:
+                self._check_has_peers("drop")
             links.losses[name] = share
 
     # -- the store ----------------------------------------------------------------------------------------------------

@@ -36,14 +36,13 @@ def _addresses(service: dict | None, *slices: dict) -> ServiceAddresses:
     return ServiceAddresses(Objects(service, *slices), lambda node: node.get("socket", ""))
 
 
-PURPOSE = "a webhook or an APIService behind service shop/web"
 POD = {"addresses": ["10.0.0.7"], "nodeName": "real", "targetRef": {"kind": "Pod", "name": "web-0"}}
 
 
 @pytest.mark.parametrize(
     "endpoint, expected",
     [
-        (POD, Upstream("https://10.0.0.7:8443", "web.shop.svc", "/k", "shop/web-0", purpose=PURPOSE)),
+        (POD, Upstream("https://10.0.0.7:8443", "web.shop.svc", "/k", "shop/web-0")),
         ({**POD, "nodeName": "far"}, Upstream("https://10.0.0.7:8443", "web.shop.svc")),
         ({"addresses": ["192.0.2.1"]}, Upstream("https://192.0.2.1:8443", "web.shop.svc")),
         ({"addresses": ["2001:db8::1"]}, Upstream("https://[2001:db8::1]:8443", "web.shop.svc")),

@@ -60,6 +60,12 @@ MAX_BUSY_S = 2.0
 """The CPU time for which `wait_at_rest` waits, so that a busy host does not shorten it. It suffices to start hundreds of pods."""
 BUSY_CHECK_S = 0.1
 """How often `wait_at_rest` checks that limit, in seconds of real time."""
+START_FRACTION_S = 1 / 1024
+"""The fraction of a second at which a manual clock starts. A float has it exactly.
+
+It is fixed, because timestamps have whole seconds: two of them would otherwise be equal only in some runs. It is not 0, because
+Python's `isoformat` then omits the microseconds, which Kubernetes requires in the times of a Lease.
+"""
 MIN_PURGE = 64
 """The minimum heap size for a purge. Cancelled timers are purged whenever the heap has doubled.
 
@@ -222,7 +228,8 @@ class VirtualClock(_Timers):
             one second are skipped when the loop is idle. With "auto", it passes normally, and all waits for pending
             work are skipped when the loop is idle. The clock never skips ahead to timers of `routine`, such as
             heartbeats.
-        start_s: The initial time, in seconds since the epoch. The default is the system time; for "manual", its whole seconds.
+        start_s: The initial time, in seconds since the epoch. The default is the system time; for "manual", with a fixed
+            fraction of a second.
 
     Raises:
         ValueError: The mode is unknown.
@@ -252,9 +259,10 @@ class VirtualClock(_Timers):
         self._loop: _Loop | None = None
         self._follows_real_time = mode != "manual"
         self._max_skip_s = {"real": 0.0, "manual": SHORT_S, "auto": float("inf")}[mode]
-        if start_s is None:
-            # Timestamps have whole seconds. With a random fraction, two of them would be equal only in some runs.
-            start_s = unpatched.time() if self._follows_real_time else math.floor(unpatched.time())
+        if start_s is None and self._follows_real_time:
+            start_s = unpatched.time()
+        elif start_s is None:
+            start_s = math.floor(unpatched.time()) + START_FRACTION_S
         self._epoch_s = float(start_s)
         self._skipped_s = 0.0
         self._began_s = 0.0

@@ -107,8 +107,8 @@ def test_an_advance_waits_for_a_computation_in_a_thread():
         runner.run(main())
 
 
-def test_a_manual_clock_starts_at_a_whole_second():
-    assert VirtualClock("manual").now_s() % 1 == 0
+def test_a_manual_clock_starts_at_a_fixed_fraction_of_a_second():
+    assert VirtualClock("manual").now_s() % 1 == 1 / 1024
 
 
 def test_a_wait_for_rest_ends_after_the_short_timers():

@@ -1,4 +1,4 @@
-"""Decides which periodic work of the components somebody could observe, so that an `advance` must not skip it.
+"""Decides which periodic work of the components a client could observe, so that an `advance` must not skip it.
 
     work that writes      a watch of a client or of a user's controller, a webhook, an admission policy
     work that reads       an extension API server or a real kubelet, whose responses may change at any time

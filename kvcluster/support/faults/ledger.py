@@ -26,7 +26,7 @@ MAX_FAILURES = 10
 MAX_KEPT_FAILURES = 1_000
 """The different failures that a ledger keeps, in about 1 MB. A further one is counted and logged each time it happens."""
 GRACE_S = 1.0
-"""The real time that a rule with `has_grace` gets for its hit. A new pod needs about 10 ms; the rest is for a busy host."""
+"""The real time that a rule with `has_grace` gets for its hit. It is an estimate, with room for a busy host."""
 ADVICE = "Pass strict_simulation=False to the cluster, or to the marker kube, to allow this."
 
 

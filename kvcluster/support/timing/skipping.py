@@ -64,7 +64,7 @@ class Skipper:
 
     Args:
         clock: The clock of the work. With None, nothing is ever skipped.
-        is_observed: Returns whether somebody would notice that the work is missing. Call `interrupt` if that may have changed.
+        is_observed: Returns whether a client would notice that the work is missing. Call `interrupt` if that may have changed.
 
     Attributes:
         on_beats_skipped: Called at the end of a beat's skip, with the beat's key and the monotonic time of its last run. It
@@ -87,7 +87,7 @@ class Skipper:
         return self._clock is not None and self._clock.is_advancing
 
     def is_observed(self, work: PeriodicWork) -> bool:
-        """Returns whether somebody would notice that a run of the work is missing."""
+        """Returns whether a client would notice that a run of the work is missing."""
         return self._is_observed(work)
 
     def can_omit(self, work: PeriodicWork, next_chance_s: float) -> bool:

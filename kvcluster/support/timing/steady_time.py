@@ -1,7 +1,7 @@
 """Time since the epoch that ignores the steps of the wall clock, for code whose start times are also its timestamps.
 
 A simulated container exits 60 s after its start, and that start is a timestamp in the pod's status. The wall clock steps
-when a laptop wakes up, or when somebody sets it. The 60 s must not change then, and neither must the timestamp:
+when a laptop wakes up, or when its user sets it. The 60 s must not change then, and neither must the timestamp:
 
     wall clock      10:00:00   10:00:30 │ 18:00:30   18:01:00
     steady time     10:00:00   10:00:30 │ 10:00:30   10:01:00

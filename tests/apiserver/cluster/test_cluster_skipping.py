@@ -1,4 +1,4 @@
-"""An `advance` skips idle periodic work, unless somebody can observe it (decision 0061)."""
+"""An `advance` skips idle periodic work, unless a client can observe it (decision 0061)."""
 
 from __future__ import annotations
 

@@ -42,7 +42,8 @@ INTERPRETED = {
     "kvcluster/apply": "attributes auth membership",
     "kvcluster/wal": "backlog files recovery snapshot_file",
     "kvcluster/lease": "snapshot",
-    "kvcluster/member": "backup incoming_snapshot leadership membership restore snapshot_receiver force_new_cluster",
+    "kvcluster/member": "backup disk_status force_new_cluster incoming_snapshot leadership membership restore "
+    "snapshot_receiver",
     "kvcluster/mvcc": "deferred_free hashing walk",
     "kvcluster/raft": "confchange confstate sanity storage",
     "kvcluster/rpc": "auth cluster downgrade election health learner lock maintenance methods passwords range_stream recipe "

@@ -64,6 +64,7 @@ from kvcluster.member.apply_loop import ApplyLoop, PendingRevocations
 from kvcluster.member.config import MemberConfig, MemberRecord
 from kvcluster.member.disk_queue import DiskQueue, HeldWrite
 from kvcluster.member.disk_room import DiskRoom
+from kvcluster.member.disk_status import DiskStatus
 from kvcluster.member.header import HeaderCache
 from kvcluster.member.incoming_snapshot import IncomingSnapshot
 from kvcluster.member.leader_requests import LeaderRequests
@@ -77,6 +78,7 @@ from kvcluster.member.reads import Reads
 from kvcluster.member.snapshot import load_state
 from kvcluster.member.snapshot_offers import SnapshotOffers
 from kvcluster.member.snapshot_receiver import SnapshotReceiver
+from kvcluster.member.startup import Startup
 from kvcluster.member.timeout_causes import TimeoutCauses
 from kvcluster.mvcc import Store
 from kvcluster.raft import (
@@ -157,12 +159,7 @@ class Member:
         """Callbacks that the next `background` runs once. Each does one step of its work, and may add itself again."""
         self.on_bug: Callable[[Exception], object] = _raise
         """Handler for exceptions of `done` callbacks and deferred calls, and for an unreadable leader snapshot."""
-        self.has_disk_space = True
-        """Set by the driver. If False, new client writes must be rejected."""
-        self.write_problem = ""
-        """Set by the driver. The reason why the log cannot be written at present; "" if writing works."""
-        self.defragment: Callable[[Callable[[EtcdError | OSError | None], object]], object] = lambda done: done(None)
-        """Set by the driver. Frees the disk space of compacted data, and calls done(None) or done(error)."""
+        self.disk = DiskStatus()
         self.now_tick = 0
         self._timeout_tick = 0
         """The clock of request timeouts. It stands still during a large write, which delays requests without failing them."""
@@ -171,8 +168,7 @@ class Member:
         if snapshot.index:
             load_state(self.applier.state, chunks_of(snapshot.data))
         self.applied_index, self.applied_term = snapshot.index, snapshot.term
-        self._replay_end = storage.last_index()
-        """Index of the last entry written before this start; 0 once that entry has been applied."""
+        self._startup = Startup(storage.last_index())
         self._snapshot_receiver = SnapshotReceiver(self.store)
         self._is_tiering_due = False
         self._node = RawNode(
@@ -220,11 +216,6 @@ class Member:
         """Requests that only the leader can serve: lease renewals, and whether a learner can be promoted."""
         self._revoker = self._new_revoker()
         self._known_leader = NO_MEMBER
-        self._has_had_leader = False
-        self._first_peers: dict[int, None] = {}
-        """The first two peers that have connected since the start."""
-        self._is_founding = False
-        self._is_publishing = False
         self._is_raising_alarm = False
         self._rejected_tick = -1
         self._change_tick = 0
@@ -254,7 +245,7 @@ class Member:
     @property
     def is_replaying(self) -> bool:
         """Whether committed entries from before this start have yet to be applied."""
-        return self.applied_index < self._replay_end and self.applied_index < self.commit_index
+        return self.applied_index < self._startup.replay_end and self.applied_index < self.commit_index
 
     @property
     def is_published(self) -> bool:
@@ -265,7 +256,7 @@ class Member:
     @property
     def disk_problem(self) -> str:
         """Why this member cannot write its log, or follow its leader, for reasons of its disk; "" if it can."""
-        return self.write_problem or self.room_problem
+        return self.disk.write_problem or self.room_problem
 
     @property
     def room_problem(self) -> str:
@@ -486,7 +477,8 @@ class Member:
         self._expire_requests()
         self._snapshot_receiver.tick(self.applied_index)
         self._snapshot_offers.tick(self.now_tick)
-        self._is_tiering_due = not self._replay_end  # during the replay, it would delay the first response
+        # During the replay, tiering would delay the first response.
+        self._is_tiering_due = not self._startup.replay_end
         self.leadership.complete_transfers(self.now_tick)
         if self.lessor.is_primary:
             self._revoker.tick(self.lessor, self.now_tick)
@@ -621,10 +613,8 @@ class Member:
         """Records that a member is reachable again."""
         self._timeout_causes.on_reachable(id, self._timeout_tick)
         self._node.report_reachable(id)
-        if len(self._first_peers) < 2:
-            self._first_peers[id] = None
-            if len(self._first_peers) == 2:
-                self._advance_election_ticks()
+        if self._startup.add_peer(id):
+            self._advance_election_ticks()
 
     def _advance_election_ticks(self) -> None:
         """Skips most of the first election timeout after a restart (etcd's --initial-election-tick-advance).
@@ -869,10 +859,10 @@ class Member:
             return
         if is_new:
             # etcd begins to serve clients only when it has a leader, so its first leader fails no read.
-            if self._has_had_leader:
+            if self._startup.has_had_leader:
                 for read_done in self._reads.pop_batch():
                     self._respond(read_done, LeaderChangedError())
-            self._has_had_leader = True
+            self._startup.has_had_leader = True
         if leader == self.id and self.config.founding_id and not self.membership.founding_id:
             self._found()
         self._publish()
@@ -913,27 +903,27 @@ class Member:
     def _found(self) -> None:
         """Writes the founders and the founding ID into the log, once. Only the leader calls it."""
         # The founding may be among the entries that this member has yet to apply.
-        if self._is_founding or self.is_replaying:
+        if self._startup.is_founding or self.is_replaying:
             return
-        self._is_founding = True
+        self._startup.is_founding = True
         self.change_members(self.membership.as_founded(self.config.founding_id), self._on_founded)
 
     def _on_founded(self, applied: Applied) -> None:
         # After a failure, the next Ready proposes again, unless the entry of an earlier leader has come first.
-        self._is_founding = False
+        self._startup.is_founding = False
 
     def _publish(self) -> None:
         """Publishes this member's name and client URLs in the cluster, once."""
-        if self._is_publishing or self.is_published:
+        if self._startup.is_publishing or self.is_published:
             return
-        self._is_publishing = True
+        self._startup.is_publishing = True
         record = self.config.record
         payload = pb.Member(ID=self.id, name=record.name, clientURLs=record.client_urls).SerializeToString()
         self.propose(ops.MEMBER_ATTRIBUTES, payload, self._on_published)
 
     def _on_published(self, applied: Applied) -> None:
         # The result is not needed: if the proposal failed, `is_published` stays false, and the next Ready proposes again.
-        self._is_publishing = False
+        self._startup.is_publishing = False
 
     def _apply(self, entries: list[Entry]) -> tuple[list[Done], list[Applied]]:
         """Applies entries up to the end or a pause. Returns the callbacks and results of those that this member proposed."""
@@ -949,12 +939,12 @@ class Member:
         # Once for the batch, so that a watcher gets one delivery for all of its entries.
         self.hub.flush()
         self.applied_term, self.applied_index = entries[count - 1][:2]
-        if self._replay_end:
+        if self._startup.replay_end:
             self.applier.state.reset_counts()
             self.store.finish_compaction()  # otherwise data that was compacted long ago would count against the quota
             self.store.limit_hot_keys()
-            if self.applied_index >= self._replay_end:
-                self._replay_end = 0
+            if self.applied_index >= self._startup.replay_end:
+                self._startup.replay_end = 0
                 self.auth.tokens.clear()  # tokens created by replayed entries may have expired long ago
         self.log.on_applied(self.applied_index, count, size_bytes)
         if self.disk_room.usage is not None:

@@ -52,7 +52,7 @@ class MaintenanceService:
             response.downgradeInfo.enabled, response.downgradeInfo.targetVersion = True, target
         if not member.leader:
             response.errors.append(str(NoLeaderError()))
-        if member.disk_problem or not member.has_disk_space:
+        if member.disk_problem or not member.disk.has_space:
             response.errors.append(f"disk: {member.disk_problem or 'no space left'}")
         for kind, id in member.applier.state.alarms:
             response.errors.append(f"memberID:{id} alarm:{pb.AlarmType(kind).name} ")
@@ -108,7 +108,7 @@ class MaintenanceService:
             else:
                 call.fail(codes.UNKNOWN, f"failed to defragment: {error}")
 
-        self._member.defragment(done)
+        self._member.disk.defragment(done)
 
     def hash(self, call: ServiceCall, request: pb.HashRequest) -> None:
         self._fair_queue.run(call, self._hash(call), self._estimate_records)

@@ -58,7 +58,7 @@ class Quota:
         Without new keys, an alarm that an administrator has disarmed stays disarmed.
         """
         member = self._member
-        if self._limit_bytes or not member.has_disk_space:
+        if self._limit_bytes or not member.disk.has_space:
             self.allowance_bytes = 0
         put_count, self._put_count = self._put_count, member.applier.state.put_count
         if self._limit_bytes and self._put_count != put_count and member.store.size_bytes >= self._limit_bytes:
@@ -68,7 +68,7 @@ class Quota:
         """Returns whether a write would exceed the available space. Writes without cost never do."""
         member = self._member
         free_bytes = (self._limit_bytes or UNLIMITED_BYTES) - member.store.size_bytes
-        if not cost_bytes or (cost_bytes < free_bytes and member.has_disk_space):
+        if not cost_bytes or (cost_bytes < free_bytes and member.disk.has_space):
             self.allowance_bytes = max(free_bytes - cost_bytes, 0) // ALLOWANCE_DIVISOR
             return False
         return True
@@ -77,7 +77,7 @@ class Quota:
         """Fails a call for lack of space. Activates the alarm, which stops all writes, only if the user may write."""
 
         def reject() -> None:
-            if self._member.has_disk_space:  # the alarm of a full disk needs more checks (server/disk_policy.py)
+            if self._member.disk.has_space:  # the alarm of a full disk needs more checks (server/disk_policy.py)
                 self._member.raise_no_space()
             call.fail(*status_of(NoSpaceError()))
 

@@ -137,7 +137,7 @@ class DiskPolicy:
     def _update_space(self, needed_bytes: int, is_saving: bool) -> None:
         """Decides whether the member accepts writes, given the size of a snapshot."""
         storage, member = self._storage, self._member
-        if member.has_disk_space:
+        if member.disk.has_space:
             # While one snapshot replaces another, both are on the disk. That is what the room is kept for.
             is_receiving = storage.first_index() > member.applied_index + 1
             is_replacing = is_receiving or is_saving
@@ -148,10 +148,10 @@ class DiskPolicy:
                     storage.free_bytes,
                     needed_bytes,
                 )
-                member.has_disk_space = False
+                member.disk.has_space = False
         elif not storage.is_full and storage.free_bytes >= needed_bytes + self._margin_bytes:
             log.warning("the disk has space again")
-            member.has_disk_space = True
+            member.disk.has_space = True
 
     def _update_alarm(self, is_saving: bool) -> None:
         """Proposes a change of the alarm. A check or a proposal that fails is retried by a later call."""
@@ -160,7 +160,7 @@ class DiskPolicy:
             return
         # A leader that has applied an entry of its own term has the cluster's state.
         is_current = member.is_leader and member.applied_term == member.term
-        if member.has_disk_space or member.has_no_space_alarm:
+        if member.disk.has_space or member.has_no_space_alarm:
             if self._check is not _Check.CATCHING_UP:
                 self._check = _Check.NOT_BEGUN
         elif is_current or (self._check is _Check.DONE and not is_saving):
@@ -173,7 +173,7 @@ class DiskPolicy:
         elif self._check is _Check.NOT_BEGUN:
             self._check = _Check.CATCHING_UP
             member.read_barrier(self._on_caught_up)
-        if member.has_disk_space and storage.has_disk_alarm and not self._is_disarming:
+        if member.disk.has_space and storage.has_disk_alarm and not self._is_disarming:
             self._is_disarming = True
             member.disarm_no_space(self._on_disarmed)
 
@@ -188,5 +188,5 @@ class DiskPolicy:
 
     def _on_disarmed(self, applied: Applied) -> None:
         self._is_disarming = False
-        if applied.error is None and self._member.has_disk_space:  # otherwise the alarm will return
+        if applied.error is None and self._member.disk.has_space:  # otherwise the alarm will return
             self._storage.set_disk_alarm(False)

@@ -65,7 +65,7 @@ class DiskSpace:
         self._policy.observe(is_saving=self._writer.is_saving)
         if self._task is not None:
             return
-        is_urgent = storage.saves_only_on_request and member.has_disk_space and not self._has_failed
+        is_urgent = storage.saves_only_on_request and member.disk.has_space and not self._has_failed
         is_poll_due = (self._policy.wants_poll and not self._writer.is_saving) or self._loop.time() >= self._next_poll_s
         if self._waiters or is_poll_due or (is_urgent and self._is_reclaim_due()):
             self._task = self._tasks.start(self._maintain(), "disk space")

@@ -95,14 +95,14 @@ class DiskWriter:
 
     def _finish(self, done: Callable[[], object], error: OSError | None) -> None:
         if error is None:
-            self._member.write_problem = ""
+            self._member.disk.write_problem = ""
             done()
         elif self._storage.has_failed:
             self._failed(OSError(f"the log can no longer be written: {error}"))
         else:
-            if not self._member.write_problem:
+            if not self._member.disk.write_problem:
                 log.error("the log cannot be written, so nothing is acknowledged: %s", error)
-            self._member.write_problem = str(error)
+            self._member.disk.write_problem = str(error)
             self._loop.call_later(self.retry_s, self.sync, done)
 
     @property

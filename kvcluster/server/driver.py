@@ -147,7 +147,7 @@ class Driver:
         if isinstance(self.storage, DiskStorage):
             self.disk = DiskWriter(self.storage, self.member, self.fail)
             self._disk_space = DiskSpace(self.storage, self.member, self.disk, self.until, self.wake, self.fail)
-            self.member.defragment = self._disk_space.defragment
+            self.member.disk.defragment = self._disk_space.defragment
 
     async def close_disk(self) -> None:
         """Returns when the member's files are no longer used. Call it after `stop`."""

@@ -370,7 +370,7 @@ class MemberServer:
         last_index = self.driver.storage.last_index()
 
         def is_replayed() -> bool:
-            if member.write_problem:  # the disk is full, which may last for hours
+            if member.disk.write_problem:  # the disk is full, which may last for hours
                 return True
             # The commit index on disk may lag. An only voter commits the rest of its log by itself.
             return member.applied_index >= (last_index if member.is_only_voter else commit_index)

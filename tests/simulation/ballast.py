@@ -43,7 +43,7 @@ class Ballast:
             return
         if self._is_deleting or self._random.random() < 0.005:
             self.delete(leader)
-        elif leader.has_disk_space and leader.store.size_bytes < self._max_bytes:
+        elif leader.disk.has_space and leader.store.size_bytes < self._max_bytes:
             self.is_deleted = False
             first = len(leader.store.range(PREFIX, PREFIX_END).kvs)
             for number in range(first, first + self._random.choice([1, 1, 2, 8])):

@@ -168,7 +168,7 @@ def raise_the_alarm_without_catching_up(patch: pytest.MonkeyPatch) -> None:
 
     def raise_at_once(self, is_saving):
         member = self._member
-        if not (member.has_disk_space or member.is_replaying or member.has_no_space_alarm):
+        if not (member.disk.has_space or member.is_replaying or member.has_no_space_alarm):
             self._storage.set_disk_alarm(True)
             member.raise_no_space()
         update_alarm(self, is_saving)

@@ -56,7 +56,7 @@ async def free(server: MemberServer, key_count: int) -> None:
     async with await connect(server.client_url) as client:
         await client.compact((await client.delete(b"k", b"k%04d" % key_count)).revision)
         await client.defragment()
-    assert server.member.has_disk_space
+    assert server.member.disk.has_space
     await server.driver.until(lambda: not server.member.has_no_space_alarm)
 
 
@@ -159,7 +159,7 @@ async def test_a_follower_with_a_small_disk_catches_up_once_the_store_fits(
     if restarts:
         small = await start_member("a")
     revision = (await client_of(other).put(b"a", VALUE)).revision
-    await small.driver.until(lambda: small.member.store.revision == revision and small.member.has_disk_space)
+    await small.driver.until(lambda: small.member.store.revision == revision and small.member.disk.has_space)
     assert (await client_of(small).status()).errors == []
     await small.stop()
 

@@ -144,7 +144,7 @@ async def fill(disk: Disk, driver: Driver, client: EmbeddedClient) -> None:
     """Fills the disk, and waits for the alarm."""
     disk.free_bytes = 0
     await client.delete(b"a")
-    await driver.until(lambda: driver.member.has_no_space_alarm and not driver.member.has_disk_space)
+    await driver.until(lambda: driver.member.has_no_space_alarm and not driver.member.disk.has_space)
 
 
 async def pass_ticks(driver: Driver) -> None:
@@ -174,7 +174,7 @@ async def test_alarm_with_another_cause_outlasts_a_full_disk(disk: Disk):
         await client.arm(Alarm(1, "NOSPACE"))
         await fill(disk, driver, client)
         disk.free_bytes = 1 << 30
-        await driver.until(lambda: driver.member.has_disk_space)
+        await driver.until(lambda: driver.member.disk.has_space)
         await pass_ticks(driver)
         assert await client.alarms() == [Alarm(1, "NOSPACE")]
 

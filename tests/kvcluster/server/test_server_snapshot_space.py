@@ -69,4 +69,4 @@ async def test_the_disk_is_not_full_while_one_snapshot_replaces_another(cluster:
     storage.apply_snapshot(cluster.hosts[cluster.settle().id].storage.snapshot()._replace(index=index + 10))
     storage.free_bytes = MIB
     follower._disk_space.observe()
-    assert follower.member.has_disk_space
+    assert follower.member.disk.has_space

@@ -66,7 +66,7 @@ async def test_snapshot_save_does_not_wait_silently_for_the_first_leader():
 
 async def test_a_member_with_a_full_disk_holds_no_calls():
     async with start_one_of_two() as (first, _), grpc_channel(first) as channel:
-        first.member.write_problem = "No space left on device"
+        first.member.disk.write_problem = "No space left on device"
         assert (await Stubs(channel).Range(key=b"a", serializable=True)).count == 0
 
 

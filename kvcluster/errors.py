@@ -122,38 +122,56 @@ class EtcdError(KvClusterError):
 
 
 class EmptyKeyError(EtcdError):
+    """A request has an empty key."""
+
     message = "etcdserver: key is not provided"
 
 
 class KeyNotFoundError(EtcdError):
+    """A put with `ignore_value` or `ignore_lease` names a key that does not exist."""
+
     message = "etcdserver: key not found"
 
 
 class ValueProvidedError(EtcdError):
+    """A put has both a value and `ignore_value`."""
+
     message = "etcdserver: value is provided"
 
 
 class LeaseProvidedError(EtcdError):
+    """A put has both a lease and `ignore_lease`."""
+
     message = "etcdserver: lease is provided"
 
 
 class TooManyOpsError(EtcdError):
+    """A transaction has more comparisons or operations than `--max-txn-ops` allows."""
+
     message = "etcdserver: too many operations in txn request"
 
 
 class DuplicateKeyError(EtcdError):
+    """One branch of a transaction puts a key twice, or both puts and deletes it."""
+
     message = "etcdserver: duplicate key given in txn request"
 
 
 class InvalidSortOptionError(EtcdError):
+    """A range request has an unknown sort order or sort target."""
+
     message = "etcdserver: invalid sort option"
 
 
 class InvalidClientApiVersionError(EtcdError):
+    """etcd rejects the metadata `client-api-version` of a call. Our own server never returns this error."""
+
     message = "etcdserver: invalid client api version"
 
 
 class RequestTooLargeError(EtcdError):
+    """A write is larger than `--max-request-bytes`."""
+
     message = "etcdserver: request is too large"
 
 
@@ -172,54 +190,80 @@ class CompactedError(EtcdError):
 
 
 class FutureRevisionError(EtcdError):
+    """The requested revision is newer than the store's current revision."""
+
     message = "etcdserver: mvcc: required revision is a future revision"
 
 
 class LeaseNotFoundError(EtcdError):
+    """The lease does not exist: it expired, was revoked, or was never granted."""
+
     message = "etcdserver: requested lease not found"
 
 
 class LeaseExistsError(EtcdError):
+    """A grant names the ID of an existing lease."""
+
     message = "etcdserver: lease already exists"
 
 
 class LeaseTtlTooLargeError(EtcdError):
+    """A grant asks for a TTL of more than 9,000,000,000 seconds."""
+
     message = "etcdserver: too large lease TTL"
 
 
 class NoSpaceError(EtcdError):
+    """The store has reached its quota, or a disk is full. Writes that add data fail until the NOSPACE alarm is disarmed."""
+
     message = "etcdserver: mvcc: database space exceeded"
 
 
 class TooManyRequestsError(EtcdError):
+    """The member has too many unfinished requests. This request had no effect."""
+
     message = "etcdserver: too many requests"
 
 
 class NoLeaderError(EtcdError):
+    """The member knows no leader, and the call requires one."""
+
     message = "etcdserver: no leader"
 
 
 class CorruptClusterError(EtcdError):
+    """A CORRUPT alarm is active, so the cluster rejects reads and writes."""
+
     message = "etcdserver: corrupt cluster"
 
 
 class BadLeaderTransfereeError(EtcdError):
+    """The target of a leadership transfer is not a voting member."""
+
     message = "etcdserver: bad leader transferee"
 
 
 class LeaderTransferTimeoutError(EtcdError):
+    """The target of a leadership transfer did not become the leader in time."""
+
     message = "etcdserver: request timed out, leader transfer took too long"
 
 
 class NotLeaderError(EtcdError):
+    """Only the leader can serve this request, and another member received it."""
+
     message = "etcdserver: not leader"
 
 
 class LeaderChangedError(EtcdError):
+    """The leader changed while a linearizable read waited. The read can be retried."""
+
     message = "etcdserver: leader changed"
 
 
 class StoppedError(EtcdError):
+    """The member stopped before it completed the request. A write may have taken effect."""
+
     message = "etcdserver: server stopped"
 
 
@@ -248,10 +292,14 @@ class ProposalDroppedError(EtcdError):
 
 
 class MemberNotFoundError(EtcdError):
+    """The cluster has no member with this ID."""
+
     message = "etcdserver: member not found"
 
 
 class WatchCanceledError(EtcdError):
+    """The server cancelled a watch, for a reason that has no error class of its own."""
+
     message = "etcdserver: watch canceled"
 
 
@@ -262,10 +310,14 @@ class UserEmptyError(EtcdError):
 
 
 class RoleEmptyError(EtcdError):
+    """The name of a new role is empty."""
+
     message = "etcdserver: role name is empty"
 
 
 class AuthFailedError(EtcdError):
+    """The user does not exist, or the password is wrong."""
+
     message = "etcdserver: authentication failed, invalid user ID or password"
 
 
@@ -282,10 +334,14 @@ class PasswordTooLongError(EtcdError):
 
 
 class PermissionNotGivenError(EtcdError):
+    """A request that grants a permission to a role contains no permission."""
+
     message = "etcdserver: permission not given"
 
 
 class InvalidAuthManagementError(EtcdError):
+    """A change of users or roles is not allowed, such as deleting root while authentication is enabled."""
+
     message = "etcdserver: invalid auth management"
 
 
@@ -296,102 +352,152 @@ class AuthOldRevisionError(EtcdError):
 
 
 class RootUserNotExistError(EtcdError):
+    """Authentication cannot be enabled, because the user root does not exist."""
+
     message = "etcdserver: root user does not exist"
 
 
 class RootRoleNotExistError(EtcdError):
+    """Authentication cannot be enabled, because the user root lacks the role root."""
+
     message = "etcdserver: root user does not have root role"
 
 
 class UserAlreadyExistsError(EtcdError):
+    """A user with this name exists already."""
+
     message = "etcdserver: user name already exists"
 
 
 class UserNotFoundError(EtcdError):
+    """No user has this name."""
+
     message = "etcdserver: user name not found"
 
 
 class RoleAlreadyExistsError(EtcdError):
+    """A role with this name exists already."""
+
     message = "etcdserver: role name already exists"
 
 
 class RoleNotFoundError(EtcdError):
+    """No role has this name."""
+
     message = "etcdserver: role name not found"
 
 
 class RoleNotGrantedError(EtcdError):
+    """The user does not have the role that the request revokes."""
+
     message = "etcdserver: role is not granted to the user"
 
 
 class PermissionNotGrantedError(EtcdError):
+    """The role does not have the permission that the request revokes."""
+
     message = "etcdserver: permission is not granted to the role"
 
 
 class AuthNotEnabledError(EtcdError):
+    """A client tried to log in, although authentication is disabled."""
+
     message = "etcdserver: authentication is not enabled"
 
 
 class PermissionDeniedError(EtcdError):
+    """The user's roles do not allow this request."""
+
     message = "etcdserver: permission denied"
 
 
 class InvalidAuthTokenError(EtcdError):
+    """The token is unknown or has expired. The client must authenticate again."""
+
     message = "etcdserver: invalid auth token"
 
 
 class InvalidDowngradeTargetVersionError(EtcdError):
+    """The cluster cannot be downgraded to this version."""
+
     message = "etcdserver: invalid downgrade target version"
 
 
 class WrongDowngradeVersionFormatError(EtcdError):
+    """The target of a downgrade is not a version such as "3.5"."""
+
     message = "etcdserver: wrong downgrade target version format"
 
 
 class DowngradeInProcessError(EtcdError):
+    """A downgrade of the cluster is enabled already."""
+
     message = "etcdserver: cluster has a downgrade job in progress"
 
 
 class NoInflightDowngradeError(EtcdError):
+    """A request cancels a downgrade, but none is enabled."""
+
     message = "etcdserver: no inflight downgrade job"
 
 
 class UnknownMethodError(EtcdError):
+    """A request names an action that the server does not know."""
+
     message = "etcdserver: unknown method"
 
 
 class InvalidMemberUrlsError(EtcdError):
+    """The peer URLs of a member are missing or malformed."""
+
     message = "etcdserver: given member URLs are invalid"
 
 
 class MemberExistsError(EtcdError):
+    """The cluster already has a member with this ID."""
+
     message = "etcdserver: member ID already exist"
 
 
 class PeerUrlExistsError(EtcdError):
+    """Another member has one of these peer URLs."""
+
     message = "etcdserver: Peer URLs already exists"
 
 
 class NotEnoughStartedMembersError(EtcdError):
+    """After this change of membership, the started members would not form a quorum."""
+
     message = "etcdserver: re-configuration failed due to not enough started members"
 
 
 class UnhealthyClusterError(EtcdError):
+    """Too few members have been connected for long enough to change the membership safely."""
+
     message = "etcdserver: unhealthy cluster"
 
 
 class TooManyLearnersError(EtcdError):
+    """The cluster already has as many learners as `--max-learners` allows."""
+
     message = "etcdserver: too many learner members in cluster"
 
 
 class MemberNotLearnerError(EtcdError):
+    """The member to promote is a voter already."""
+
     message = "etcdserver: can only promote a learner member"
 
 
 class LearnerNotReadyError(EtcdError):
+    """The learner to promote has not caught up with the leader's log yet."""
+
     message = "etcdserver: can only promote a learner member which is in sync with leader"
 
 
 class NotSupportedForLearnerError(EtcdError):
+    """A learner does not serve this call. Send it to a voting member."""
+
     message = "etcdserver: rpc not supported for learner"
 
 

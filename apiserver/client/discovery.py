@@ -35,6 +35,7 @@ class ServedResource(NamedTuple):
 
     @property
     def api_version(self) -> str:
+        """The `apiVersion` of its objects, such as "apps/v1" or "v1"."""
         return f"{self.name.group}/{self.name.version}" if self.name.group else self.name.version
 
 

@@ -137,6 +137,7 @@ class HttpTransport:
 
     @property
     def url(self) -> str:
+        """The base URL of the API server."""
         return self._base
 
     async def request(

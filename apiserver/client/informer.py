@@ -218,6 +218,7 @@ class Informer:
 
     @property
     def resource_version(self) -> str:
+        """The last resourceVersion that a list or a watch has delivered; "" before the first list."""
         return self._reflector.resource_version
 
     def is_synced(self) -> bool:

@@ -28,13 +28,19 @@ class ResourceLike(Protocol):
     """Any object with the group, version and plural name of a resource."""
 
     @property
-    def group(self) -> str: ...
+    def group(self) -> str:
+        """The API group, such as "apps"; "" for the core group."""
+        ...
 
     @property
-    def version(self) -> str: ...
+    def version(self) -> str:
+        """The version in the group, such as "v1"."""
+        ...
 
     @property
-    def plural(self) -> str: ...
+    def plural(self) -> str:
+        """The name in URLs, such as "deployments"."""
+        ...
 
 
 class ResourceName(NamedTuple):

@@ -20,13 +20,19 @@ class TransportResponse(Protocol):
     """A complete response: status code, headers and body."""
 
     @property
-    def status(self) -> int: ...
+    def status(self) -> int:
+        """The HTTP status code."""
+        ...
 
     @property
-    def headers(self) -> Mapping[str, str]: ...
+    def headers(self) -> Mapping[str, str]:
+        """The response headers."""
+        ...
 
     @property
-    def body(self) -> bytes: ...
+    def body(self) -> bytes:
+        """The whole body."""
+        ...
 
 
 class LineStream(Protocol):
@@ -36,7 +42,9 @@ class LineStream(Protocol):
     """
 
     @property
-    def status(self) -> int: ...
+    def status(self) -> int:
+        """The HTTP status code."""
+        ...
 
     def __aiter__(self) -> AsyncIterator[Any]: ...
 

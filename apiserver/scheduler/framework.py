@@ -65,10 +65,12 @@ class Status(NamedTuple):
 
     @property
     def ok(self) -> bool:
+        """Whether the code is SUCCESS."""
         return self.code is Code.SUCCESS
 
     @property
     def rejected(self) -> bool:
+        """Whether the plugin found that the pod does not fit. An error of the plugin is no rejection."""
         return self.code in (Code.UNSCHEDULABLE, Code.UNRESOLVABLE)
 
 

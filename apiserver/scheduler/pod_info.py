@@ -190,4 +190,5 @@ class PodInfo:
 
     @property
     def is_finished(self) -> bool:
+        """Whether the phase of the pod is Succeeded or Failed."""
         return is_finished(self.pod)

@@ -14,6 +14,7 @@ The client is thread-safe. It raises the same errors as RemoteClient.
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Coroutine, Iterator
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
@@ -43,6 +44,8 @@ def blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]) -> C
     def call(self: Any, /, *arguments: Any, **options: Any) -> Any:
         return self._thread.run(method, self._inner, *arguments, **options)
 
+    # `wraps` copies only the method's own docstring, but many methods inherit theirs from the protocol Client.
+    call.__doc__ = inspect.getdoc(method)
     return checked(call)
 
 

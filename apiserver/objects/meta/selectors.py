@@ -89,6 +89,7 @@ class LabelSelector(NamedTuple):
 
     @property
     def is_everything(self) -> bool:
+        """Whether the selector matches every object."""
         return not self.requirements and not self.is_nothing
 
     def matches(self, labels: Mapping[str, str] | None) -> bool:

@@ -132,6 +132,7 @@ class LoggedRequest:
 
     @property
     def kind(self) -> _Kind:
+        """Internal: what a matcher reads of the request, without the name of the object."""
         info = RequestInfo(
             self.verb, self.group, self.info.version, self.resource, self.namespace, "", self.subresource
         )

@@ -198,16 +198,19 @@ class AsyncCluster(ClusterMethods[int]):
 
     @property
     def faults(self) -> LocalFaults:  # type: ignore[override]
+        """Internal: the faults of the members and of their network."""
         self._check_in_loop("faults")
         return self._faults
 
     @property
     def snapshots(self) -> Snapshots:
+        """Internal: saves and restores the members' state."""
         self._check_in_loop("snapshots")
         return self._snapshots
 
     @property
     def clock(self) -> VirtualClock | None:
+        """Internal: the cluster's virtual clock, if it has one."""
         self._check_in_loop("clock")
         return self._clock
 

@@ -101,10 +101,12 @@ class LoggedRequest:
 
     @property
     def identity(self) -> ClientIdentity:
+        """Internal: the name and the user of the client."""
         return identify(self.call)
 
     @property
     def kind(self) -> _Kind:
+        """Internal: what a matcher reads of the request, without its keys."""
         return _Kind(self.member, self.method, self.identity)
 
     @property
@@ -128,6 +130,7 @@ class LoggedRequest:
 
     @property
     def ranges(self) -> Sequence[KeyRange]:
+        """Internal: the key ranges behind `keys`."""
         if self._ranges is None:
             self._ranges = tuple(dict.fromkeys(find_ranges(self.message)))
         return self._ranges
@@ -138,18 +141,22 @@ class LoggedRequest:
 
     @property
     def summary(self) -> str:
+        """The method and the keys in one line, such as "Put a"."""
         return f"{self.method} {describe_keys(self.ranges)}".rstrip()
 
     @property
     def cells(self) -> tuple[str, ...]:
+        """Internal: the request's row in a failure report."""
         keys = describe_keys(self.ranges)
         return self.member, str(self.identity), self.method, keys, self.status, ", ".join(self.faults)
 
     @property
     def kept_bytes(self) -> int:
+        """Internal: the size of the body that the log still holds."""
         return len(self._payload or b"")
 
     def drop_bodies(self) -> None:
+        """Internal: frees the body, and keeps its keys."""
         self._ranges, self._payload = self.ranges, None
 
     def __repr__(self) -> str:

@@ -37,6 +37,7 @@ class TlsFiles(NamedTuple):
 
     @property
     def is_on(self) -> bool:
+        """Whether these settings enable TLS."""
         return self.is_auto or bool(self.cert_file)
 
     def validate(self) -> None:

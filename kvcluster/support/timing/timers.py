@@ -54,6 +54,7 @@ class LoopClock(SystemClock):
 
     @property
     def routine(self) -> LoopClock:
+        """This clock itself: the event loop treats background timers like all others."""
         return self
 
     def call_later(self, delay_s: float, callback: Callable[..., object], *args: Any) -> TimerHandle:

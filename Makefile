@@ -9,6 +9,8 @@ INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check -c c
 EXPLAIN = { echo 'If a package could not be built: it has no build for this version of Python yet. Remove $(VENV), and choose another one: make PYTHON=python3.13'; exit 1; }
 BINARIES := $(wildcard tools/binaries/*)
 TOOLS := build/packaging/bin
+# .ci/run sets CI_ARGS, so that a skipped test fails. ARGS is for the user.
+PYTEST = PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest $(CI_ARGS)
 # Each target installs only what it needs, and records that in one of these files.
 PROJECT_STAMP := $(VENV)/.installed-project
 RUN_STAMP := $(VENV)/.installed
@@ -68,10 +70,10 @@ demo: $(RUN_STAMP)  ## Run a shop on real nodes: a new version under load, a los
 	@exec $(BIN)/python examples/shop/demo.py $(or $(RUNTIME),process)
 
 test: $(TEST_STAMP)  ## Test the core, and each application once, on all cores (ARGS='tests/kvcluster/raft' for a part)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -p tests.without_integration -n auto --dist worksteal $(ARGS)
+	$(PYTEST) -p tests.without_integration -n auto --dist worksteal $(ARGS)
 
 integration: $(INTEGRATION_STAMP)  ## Run the tests that `make test` leaves out, except the slow ones (ARGS='tests/docs' for a part)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m 'integration and not slow and not third_party' -n auto --dist worksteal $(ARGS)
+	$(PYTEST) -m 'integration and not slow and not third_party' -n auto --dist worksteal $(ARGS)
 
 SITE_PACKAGES := -c 'import sysconfig; print(sysconfig.get_path("purelib"))'
 OLDEST_TESTS := tests/architecture/test_architecture_help.py tests/kvcluster/cli/test_cli_commands.py \
@@ -84,7 +86,7 @@ test-oldest: $(TEST_STAMP)  ## Test the command lines and authentication with th
 	$(BIN)/python -m pip --python build/oldest/bin/python install --quiet --disable-pip-version-check bcrypt==4.0.1 click==8.1.8
 	{ pwd; $(BIN)/python $(SITE_PACKAGES); } >"$$(build/oldest/bin/python $(SITE_PACKAGES))/shared.pth"
 	ln -s "$(CURDIR)/$(BIN)/kubectl" "$(CURDIR)/$(BIN)/etcdctl" build/oldest/bin  # `up` looks for them beside Python
-	PATH="$(CURDIR)/$(BIN):$$PATH" build/oldest/bin/python -m pytest -p tests.oldest_versions -p tests.without_integration $(OLDEST_TESTS) $(ARGS)
+	PATH="$(CURDIR)/$(BIN):$$PATH" build/oldest/bin/python -m pytest $(CI_ARGS) -p tests.oldest_versions -p tests.without_integration $(OLDEST_TESTS) $(ARGS)
 
 APPLICATIONS := kvcluster/bench apiserver/dashboard apiserver/explore apiserver/load apiserver/manifest_check apiserver/real_nodes
 
@@ -115,14 +117,14 @@ test-fast: fast $(INTEGRATION_STAMP)  ## Run the tests on the compiled packages 
 	$(call copy_checkout,build/fast/checkout)
 	cd build/fast/lib/python3*/site-packages && cp -R apiserver kvcluster kvcluster__mypyc.* $(CURDIR)/build/fast/checkout
 	cd build/fast/checkout && PATH="$(CURDIR)/$(BIN):$$PATH" PYTHONPATH="$$PWD" \
-	  $(CURDIR)/$(BIN)/python -m pytest -n auto --dist worksteal $(or $(ARGS),tests/kvcluster tests/apiserver)
+	  $(CURDIR)/$(BIN)/python -m pytest $(CI_ARGS) -n auto --dist worksteal $(or $(ARGS),tests/kvcluster tests/apiserver)
 
 slow: $(INTEGRATION_STAMP)  ## Run the slow tests: more seeds and larger sizes of the tests that CI runs
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m '(slow or hypothesis) and not third_party' --hypothesis-profile slow $(or $(ARGS),-n auto --dist worksteal)
+	$(PYTEST) -m '(slow or hypothesis) and not third_party' --hypothesis-profile slow $(or $(ARGS),-n auto --dist worksteal)
 
 third-party: $(INTEGRATION_STAMP)  ## Run the tests that install third-party programs, such as Spark and the components of Kubernetes
 	@$(BIN)/python tools/binaries kubeadm kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler || test -z "$$STRICT_INSTALL"  # or tests skip
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest -m third_party $(or $(ARGS),-n auto --dist worksteal)
+	$(PYTEST) -m third_party $(or $(ARGS),-n auto --dist worksteal)
 
 real-images: $(INTEGRATION_STAMP)  ## Test real images as root and as an ordinary user, on containerd 1.6, 1.7 and 2 (RELEASES=sid for the last)
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python tools/real_images.py $(ARGS)
@@ -132,7 +134,7 @@ repeat: $(TEST_STAMP)  ## Explore each corrected example operator ten times, and
 
 explore-recordings: $(INTEGRATION_STAMP)  ## Record the explorations that tests replay (ARGS='-k drift' for some)
 	PATH="$(CURDIR)/$(BIN):$$PATH" RECORD_EXPLORATIONS=1 $(BIN)/python -m pytest tests/apiserver/explore -m recorded -n auto --dist worksteal $(ARGS)
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest tests/apiserver/explore -m recorded -n auto $(ARGS)
+	$(PYTEST) tests/apiserver/explore -m recorded -n auto $(ARGS)
 
 load-recordings: $(TEST_STAMP)  ## Record the clients of `apiserver load` that `make test` replays (ARGS='waits' for one)
 	$(BIN)/python -m tests.apiserver.load.recordings $(ARGS)
@@ -214,10 +216,10 @@ differential: $(TEST_STAMP)  ## Compare with a real etcd (OPERATIONS=200000), ku
 	compare tests.apiserver.differential.kinds.run --requests $(or $(REQUESTS),100000) --seed $(or $(SEED),1); \
 	compare tests.apiserver.differential.scheduler.run --pods $(or $(PODS),5000) --seed $(or $(SEED),1); \
 	compare tests.apiserver.differential.scheduler_queue.run --scenarios $(or $(SCENARIOS),30) --seed $(or $(SEED),1); \
-	test -z "$$failed" || { echo "These comparisons have failed:$$failed"; exit 1; }
+	test -z "$$failed" || { echo "These comparisons failed:$$failed"; exit 1; }
 
 decisions: $(TEST_STAMP)  ## Compare what controllers and scheduler decide with Kubernetes (RECORD=KUBECONFIG records it anew, with two simulated nodes)
-	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m pytest tests/decisions)
+	$(if $(RECORD),$(BIN)/python -m tests.decisions.record $(RECORD),$(PYTEST) tests/decisions)
 
 $(TOOLS)/uv: constraints.txt
 	$(PYTHON) -m venv build/packaging

@@ -29,7 +29,7 @@ class CountedCalls:
 
     def __enter__(self) -> CountedCalls:
         if build_version().endswith("compiled"):
-            pytest.skip("needs the pure Python build")
+            pytest.skip("does not apply: needs the pure Python build")
         self._was_collecting = gc.isenabled()
         gc.disable()
         sys.setprofile(self._see)

@@ -126,4 +126,4 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     if build_version().endswith("compiled"):
         for item in items:
             if item.get_closest_marker("pure"):
-                item.add_marker(pytest.mark.skip(reason="needs the pure Python build"))
+                item.add_marker(pytest.mark.skip(reason="does not apply: needs the pure Python build"))

@@ -13,7 +13,7 @@ ALLOWED_REASONS = (
     "the kernel has no IPv6",
     "the module br_netfilter is not loaded",
     "needs Linux 6.12 with Landlock",
-    # A parametrized test does not apply to one of its cases, on any host.
+    # A test does not apply to one of its cases, or to the compiled build, on any host.
     "does not apply: ",
 )
 """The beginnings of the reasons for which CI may skip a test."""

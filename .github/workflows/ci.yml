@@ -1,4 +1,4 @@
-# Every job calls a target of the Makefile, so a failure can be reproduced with the same command.
+# .ci/run installs what the tests need and decides what runs, so a failure can be reproduced with the same command.
 name: CI
 
 on:
@@ -14,51 +14,37 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
-env:
-  STRICT_INSTALL: "1" # a test library or binary that cannot be installed is an error, not a reason to skip
-
 jobs:
-  lint:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 20
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: actions/setup-python@v6
-        with:
-          python-version: "3.11"
-      - run: make lint
-
   test:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    runs-on: ${{ matrix.runner }}
+    # .ci/run needs root on Debian 12, and the tests of real nodes create namespaces and mounts.
+    container:
+      image: python:${{ matrix.python }}-bookworm
+      options: --privileged --init
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
+        runner: [ubuntu-24.04]
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+        include:
+          - {runner: ubuntu-24.04-arm, python: "3.13", targets: test}
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-node@v5
         with:
-          python-version: ${{ matrix.python }}
-      - name: Prepare the runner for the tests of real nodes
-        run: |
-          sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends nftables iproute2 uidmap busybox-static nginx-light containernetworking-plugins podman docker-registry faketime valgrind
-          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: make --keep-going test test-oldest integration
+          node-version: 20
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # it belongs to the runner's user
+      - run: .ci/run ${{ matrix.targets }}
 
-  # These runners allow no user namespaces, so the test of real nodes is skipped.
-  test-on-arm-and-macos:
-    runs-on: ${{ matrix.runner }}
+  # macOS has neither Debian's packages nor namespaces, so it must skip tests. It runs the README's command as a user does.
+  macos:
+    runs-on: macos-15
     timeout-minutes: 45
-    strategy:
-      fail-fast: false
-      matrix:
-        runner: [ubuntu-24.04-arm, macos-15]
+    env:
+      STRICT_INSTALL: "1" # a test library or binary that cannot be installed is an error, not a reason to skip
     steps:
       - uses: actions/checkout@v5
         with:
@@ -67,19 +53,3 @@ jobs:
         with:
           python-version: "3.13"
       - run: make test
-
-  dist:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 15
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: actions/setup-python@v6
-        with:
-          python-version: ${{ matrix.python }}
-      - run: make dist

@@ -1,4 +1,4 @@
-# What takes too long for every commit, and what can break without one. Every job calls targets of the Makefile.
+# What takes too long for every commit, and what can break without one. Every job gives targets of the Makefile to .ci/run.
 name: Nightly
 
 on:
@@ -9,13 +9,14 @@ on:
 permissions:
   contents: read
 
-env:
-  STRICT_INSTALL: "1" # a test library or binary that cannot be installed is an error, not a reason to skip
-
 jobs:
   make:
     name: make ${{ matrix.target }}
     runs-on: ubuntu-24.04
+    # .ci/run needs root on Debian 12, and the tests of real nodes create namespaces and mounts.
+    container:
+      image: python:3.11-bookworm
+      options: --privileged --init
     timeout-minutes: 240
     strategy:
       fail-fast: false
@@ -36,14 +37,10 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-node@v5
         with:
-          python-version: "3.11"
+          node-version: 20
       - name: Install micromamba, with which tools/binaries gets the binaries of Kubernetes
         uses: mamba-org/setup-micromamba@v2
-      - name: Prepare the runner for the tests of real nodes
-        run: |
-          sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends nftables iproute2 uidmap busybox-static nginx-light containernetworking-plugins podman docker-registry faketime valgrind
-          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: make ${{ matrix.target }}
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # it belongs to the runner's user
+      - run: .ci/run ${{ matrix.target }}

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import yaml
 
 pytestmark = pytest.mark.integration
 
@@ -33,18 +34,38 @@ def test_only_a_listed_reason_may_skip_a_test(tmp_path: Path, code: str, workers
     assert ("CI must not skip" in run.stdout) is bool(exit_code)
 
 
-def test_ci_fails_if_a_debian_package_is_missing(tmp_path: Path):
+def run_ci(tmp_path: Path, *targets: str, missing: str = "nothing") -> subprocess.CompletedProcess[str]:
+    """Runs .ci/run with stubs. The package `missing` cannot be installed, and make only prints its commands."""
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
     stubs = {
         "apt-get": "exit 100",
-        "dpkg-query": 'case "$*" in *faketime) exit 1;; *) printf installed;; esac',
+        "dpkg-query": f'case "$*" in *{missing}) exit 1;; *) printf installed;; esac',
         "git": "true",
-        "make": "true",
+        "make": f'case "$1" in --keep-going) exec {shutil.which("make")} --dry-run --directory {ROOT} "$@";; esac',
     }
     for name, script in stubs.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o755)
     environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
-    run = subprocess.run([tmp_path / ".ci/run"], env=environment, capture_output=True, text=True)
+    return subprocess.run([tmp_path / ".ci/run", *targets], env=environment, capture_output=True, text=True)
+
+
+@pytest.mark.parametrize("targets", [(), ("slow",)])
+def test_ci_fails_if_a_debian_package_is_missing(tmp_path: Path, targets: tuple[str, ...]):
+    run = run_ci(tmp_path, *targets, missing="faketime")
     assert run.returncode == 1
     assert "CI needs these Debian packages: faketime\n" in run.stderr
+
+
+@pytest.mark.parametrize("targets", [(), ("slow", "third-party", "test-fast")])
+def test_each_run_of_the_tests_in_ci_fails_on_a_skip(tmp_path: Path, targets: tuple[str, ...]):
+    commands = [line for line in run_ci(tmp_path, *targets).stdout.splitlines() if "-m pytest" in line]
+    assert len(commands) == 3
+    assert all("-p tests.strict_skips" in command for command in commands)
+
+
+@pytest.mark.parametrize("workflow", sorted(ROOT.glob(".github/workflows/*.yml")), ids=lambda path: path.name)
+def test_each_job_on_linux_calls_the_script(workflow: Path):
+    for job in yaml.safe_load(workflow.read_text())["jobs"].values():
+        if not job["runs-on"].startswith("macos"):
+            assert job["steps"][-1]["run"].startswith(".ci/run")

@@ -121,7 +121,7 @@ class ControlPlane:
             self.server.save(),
             components,
             None if clock is None else clock.read(),
-            () if fleet is None else fleet.rules.active,
+            {} if fleet is None else fleet.rules.active,
             fleet.find_down() if fleet is not None and fleet.registered.is_set() else (),
             () if self.builtin.fault_injector is None else self.builtin.fault_injector.faults.calls.save(),
         )

@@ -6,7 +6,8 @@ A snapshot is never changed. State that it does not name does not survive a rest
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
@@ -26,7 +27,7 @@ class ClusterSnapshot(NamedTuple):
         server: What the API server knows besides the store.
         components: The simulated nodes, what they have assumed, and which components are still dormant.
         clock: The time of the virtual clock; None with the real clock.
-        pod_rules: The active rules of simulated pods. Only a baseline has them.
+        pod_rules: The active rules of simulated pods, with the UIDs that count towards `times`. Only a baseline has them.
         down_nodes: The simulated nodes that have failed or were removed. Only a baseline has them.
         faults: The active faults of the API server. Only a baseline has them.
         kubeconfig: The kubeconfig file if clients have changed it, or else b"". Only a baseline has it; others have None.
@@ -45,7 +46,7 @@ class ClusterSnapshot(NamedTuple):
     server: SavedServer
     components: ComponentState
     clock: ClockReading | None
-    pod_rules: Sequence[PodRule] = ()
+    pod_rules: Mapping[PodRule, frozenset[str]] = MappingProxyType({})
     down_nodes: Sequence[str] = ()
     faults: Sequence[SavedFault] = ()
     kubeconfig: bytes | None = None

@@ -47,12 +47,12 @@ def arguments_of(kube: LocalCluster) -> Mapping[str, Any]:
     return kube._arguments
 
 
-def copy_pod_rules(kube: LocalCluster) -> list[PodRule]:
+def copy_pod_rules(kube: LocalCluster) -> dict[PodRule, frozenset[str]]:
     """Returns copies of the active rules of `kube.pods`, for a snapshot that another cluster restores."""
     fleet = backend_of(kube)._started_plane.builtin.fleet
     if fleet is None:
-        return []
-    return [copy(rule) for rule in fleet.rules.active]
+        return {}
+    return {copy(rule): takers for rule, takers in fleet.rules.active.items()}
 
 
 def find_real_nodes(cluster: LocalBackend) -> RealNodes | None:

@@ -973,7 +973,7 @@ class LocalBackend:
         See `LocalCluster.snapshot`.
         """
         state = await self.save()
-        return state._replace(pod_rules=(), down_nodes=(), faults=(), kubeconfig=None)
+        return state._replace(pod_rules={}, down_nodes=(), faults=(), kubeconfig=None)
 
     async def save(self) -> ClusterSnapshot:
         """Captures what `snapshot` does, and also the faults, pod rules, failed nodes and kubeconfig, for a baseline."""

@@ -103,96 +103,118 @@ class AsyncPods:
         return f"<{self._pods.found or 'pods'}>"
 
     @in_cluster_loop
-    async def hold(self, *, optional: bool = False) -> AsyncRule:
+    async def hold(self, *, times: int | None = None, optional: bool = False) -> AsyncRule:
         """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating. See `Pods.hold`."""
-        rule = self._pods.get().hold(optional=optional)
+        rule = self._pods.get().hold(times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
-    async def slow_start(self, seconds: float, *, optional: bool = False) -> AsyncRule:
+    async def slow_start(self, seconds: float, *, times: int | None = None, optional: bool = False) -> AsyncRule:
         """Delays the start of the pods. See `Pods.slow_start`."""
-        rule = self._pods.get().slow_start(seconds, optional=optional)
+        rule = self._pods.get().slow_start(seconds, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
-    async def image_pull_error(self, message: str = "", *, optional: bool = False) -> AsyncRule:
+    async def image_pull_error(
+        self, message: str = "", *, times: int | None = None, optional: bool = False
+    ) -> AsyncRule:
         """Makes image pulls fail for pods that have not started (ErrImagePull, then ImagePullBackOff).
 
         See `Pods.image_pull_error`.
         """
-        rule = self._pods.get().image_pull_error(message, optional=optional)
+        rule = self._pods.get().image_pull_error(message, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
-    async def keep_running(self, *, optional: bool = False) -> AsyncRule:
+    async def keep_running(self, *, times: int | None = None, optional: bool = False) -> AsyncRule:
         """Keeps the containers running. See `Pods.keep_running`."""
-        rule = self._pods.get().keep_running(optional=optional)
+        rule = self._pods.get().keep_running(times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
-    async def not_ready(self, *, optional: bool = False) -> AsyncRule:
+    async def not_ready(self, *, times: int | None = None, optional: bool = False) -> AsyncRule:
         """Keeps the containers running, but not ready, as if their readiness probes failed. See `Pods.not_ready`."""
-        rule = self._pods.get().not_ready(optional=optional)
+        rule = self._pods.get().not_ready(times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
-    async def crash_loop(self, exit_code: int = 1, *, optional: bool = False) -> AsyncRule:
+    async def crash_loop(self, exit_code: int = 1, *, times: int | None = None, optional: bool = False) -> AsyncRule:
         """Makes the containers exit after every start (CrashLoopBackOff). See `Pods.crash_loop`."""
-        rule = self._pods.get().crash_loop(exit_code, optional=optional)
+        rule = self._pods.get().crash_loop(exit_code, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
-    async def out_of_memory(self, *, optional: bool = False) -> AsyncRule:
+    async def out_of_memory(self, *, times: int | None = None, optional: bool = False) -> AsyncRule:
         """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
 
         See `Pods.out_of_memory`.
         """
-        rule = self._pods.get().out_of_memory(optional=optional)
+        rule = self._pods.get().out_of_memory(times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
-    async def fail(self, exit_code: int = 1, seconds: float = 0.0, *, optional: bool = False) -> AsyncRule:
+    async def fail(
+        self, exit_code: int = 1, seconds: float = 0.0, *, times: int | None = None, optional: bool = False
+    ) -> AsyncRule:
         """Makes the containers of each pod fail once. See `Pods.fail`."""
-        rule = self._pods.get().fail(exit_code, seconds, optional=optional)
+        rule = self._pods.get().fail(exit_code, seconds, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
-    async def finish(self, seconds: float = 0.0, *, optional: bool = False) -> AsyncRule:
+    async def finish(self, seconds: float = 0.0, *, times: int | None = None, optional: bool = False) -> AsyncRule:
         """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
 
         See `Pods.finish`.
         """
-        rule = self._pods.get().finish(seconds, optional=optional)
+        rule = self._pods.get().finish(seconds, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
-    async def handle_term(self, exit_code: int = 0, seconds: float = 0.0, *, optional: bool = False) -> AsyncRule:
+    async def handle_term(
+        self, exit_code: int = 0, seconds: float = 0.0, *, times: int | None = None, optional: bool = False
+    ) -> AsyncRule:
         """Makes the containers handle SIGTERM. Use it to test graceful shutdown. See `Pods.handle_term`."""
-        rule = self._pods.get().handle_term(exit_code, seconds, optional=optional)
+        rule = self._pods.get().handle_term(exit_code, seconds, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
     async def evict(
-        self, resource: str = "memory", seconds: float = 0.0, *, grace_period_s: float = 1.0, optional: bool = False
+        self,
+        resource: str = "memory",
+        seconds: float = 0.0,
+        *,
+        grace_period_s: float = 1.0,
+        times: int | None = None,
+        optional: bool = False,
     ) -> AsyncRule:
         """Makes the kubelet evict the pods, as under node pressure. Their replacements are spared. See `Pods.evict`."""
-        rule = self._pods.get().evict(resource, seconds, grace_period_s=grace_period_s, optional=optional)
+        rule = self._pods.get().evict(resource, seconds, grace_period_s=grace_period_s, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
     async def use(
-        self, *, cpu: str = "", memory: str = "", together: bool = False, optional: bool = False
+        self,
+        *,
+        cpu: str = "",
+        memory: str = "",
+        together: bool = False,
+        times: int | None = None,
+        optional: bool = False,
     ) -> AsyncRule:
         """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers. See `Pods.use`."""
-        rule = self._pods.get().use(cpu=cpu, memory=memory, together=together, optional=optional)
+        rule = self._pods.get().use(cpu=cpu, memory=memory, together=together, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
     async def on_logs(
-        self, function: Callable[[Object, str], str | Iterable[str]], *, optional: bool = False
+        self,
+        function: Callable[[Object, str], str | Iterable[str]],
+        *,
+        times: int | None = None,
+        optional: bool = False,
     ) -> AsyncRule:
         """Supplies the logs of the containers from a callback, which runs in a separate thread. See `Pods.on_logs`."""
-        rule = self._pods.get().on_logs(function, optional=optional)
+        rule = self._pods.get().on_logs(function, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
@@ -201,10 +223,11 @@ class AsyncPods:
         function: Callable[[Object, str, list[str], str], str | tuple[int, str, str]]
         | Callable[[Object, str, list[str], TextIO], Iterator[str | tuple[str, str]]],
         *,
+        times: int | None = None,
         optional: bool = False,
     ) -> AsyncRule:
         """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread. See `Pods.on_exec`."""
-        rule = self._pods.get().on_exec(function, optional=optional)
+        rule = self._pods.get().on_exec(function, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
@@ -220,6 +243,11 @@ class Pods:
     but `write_log` returns a `Rule`. If several rules apply to a pod, the newest one wins, and the others have no
     effect on it. Durations are in seconds of the cluster's clock, and exit codes range from 0 to 255.
 
+    With `times`, only that many pods take a rule: the first on which it can still act, and for which no newer rule hides
+    it. Pods that are on nodes already come first, by age and then by name. `handle_term`, `on_logs` and `on_exec` go to
+    the first pods that get SIGTERM or a request. A pod keeps the rule until the rule ends, and its deletion frees no
+    place. Any `times` but None or a whole number from 1 on raises `ValueError` or `TypeError`.
+
     Example:
 
         with kube.pods("app=web").crash_loop(exit_code=3, optional=True):
@@ -234,24 +262,26 @@ class Pods:
         return repr(self._pods)
 
     @checked
-    def hold(self, *, optional: bool = False) -> Rule:
+    def hold(self, *, times: int | None = None, optional: bool = False) -> Rule:
         """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating.
 
         Args:
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no pod is held. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule. The pods start when it ends.
         """
-        rule = self._caller.call(self._pods.hold, optional=optional)
+        rule = self._caller.call(self._pods.hold, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
-    def slow_start(self, seconds: float, *, optional: bool = False) -> Rule:
+    def slow_start(self, seconds: float, *, times: int | None = None, optional: bool = False) -> Rule:
         """Delays the start of the pods.
 
         Args:
             seconds: The delay, in seconds of cluster time. It shows in timestamps even if `time="auto"` skips it.
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no start is delayed. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -260,59 +290,63 @@ class Pods:
         Raises:
             ValueError: `seconds` is negative.
         """
-        rule = self._caller.call(self._pods.slow_start, seconds, optional=optional)
+        rule = self._caller.call(self._pods.slow_start, seconds, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
-    def image_pull_error(self, message: str = "", *, optional: bool = False) -> Rule:
+    def image_pull_error(self, message: str = "", *, times: int | None = None, optional: bool = False) -> Rule:
         """Makes image pulls fail for pods that have not started (ErrImagePull, then ImagePullBackOff).
 
         Args:
             message: The registry's error. By default, the image is not found.
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no pull fails. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
         """
-        rule = self._caller.call(self._pods.image_pull_error, message, optional=optional)
+        rule = self._caller.call(self._pods.image_pull_error, message, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
-    def keep_running(self, *, optional: bool = False) -> Rule:
+    def keep_running(self, *, times: int | None = None, optional: bool = False) -> Rule:
         """Keeps the containers running.
 
         Use it to observe a Job in progress, whose pods otherwise complete after a second.
 
         Args:
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no container runs under it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
         """
-        rule = self._caller.call(self._pods.keep_running, optional=optional)
+        rule = self._caller.call(self._pods.keep_running, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
-    def not_ready(self, *, optional: bool = False) -> Rule:
+    def not_ready(self, *, times: int | None = None, optional: bool = False) -> Rule:
         """Keeps the containers running, but not ready, as if their readiness probes failed.
 
         Args:
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no running container is unready by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
         """
-        rule = self._caller.call(self._pods.not_ready, optional=optional)
+        rule = self._caller.call(self._pods.not_ready, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
-    def crash_loop(self, exit_code: int = 1, *, optional: bool = False) -> Rule:
+    def crash_loop(self, exit_code: int = 1, *, times: int | None = None, optional: bool = False) -> Rule:
         """Makes the containers exit after every start (CrashLoopBackOff).
 
         They are restarted with exponential backoff if the restartPolicy allows it.
 
         Args:
             exit_code: The exit code of the containers, from 0 to 255.
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no container exits by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -321,24 +355,27 @@ class Pods:
         Raises:
             ValueError: The exit code is out of range.
         """
-        rule = self._caller.call(self._pods.crash_loop, exit_code, optional=optional)
+        rule = self._caller.call(self._pods.crash_loop, exit_code, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
-    def out_of_memory(self, *, optional: bool = False) -> Rule:
+    def out_of_memory(self, *, times: int | None = None, optional: bool = False) -> Rule:
         """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
 
         Args:
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no container exits by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
             The rule, which applies until its `end` is called.
         """
-        rule = self._caller.call(self._pods.out_of_memory, optional=optional)
+        rule = self._caller.call(self._pods.out_of_memory, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
-    def fail(self, exit_code: int = 1, seconds: float = 0.0, *, optional: bool = False) -> Rule:
+    def fail(
+        self, exit_code: int = 1, seconds: float = 0.0, *, times: int | None = None, optional: bool = False
+    ) -> Rule:
         """Makes the containers of each pod fail once.
 
         With restartPolicy Never, the pod fails. Otherwise the containers are restarted.
@@ -346,6 +383,7 @@ class Pods:
         Args:
             exit_code: The exit code of the containers, from 1 to 255.
             seconds: How long each container runs, from its start. One that has already run for longer exits at once.
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no container exits by it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -354,15 +392,16 @@ class Pods:
         Raises:
             ValueError: The exit code is out of range, or `seconds` is negative.
         """
-        rule = self._caller.call(self._pods.fail, exit_code, seconds, optional=optional)
+        rule = self._caller.call(self._pods.fail, exit_code, seconds, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
-    def finish(self, seconds: float = 0.0, *, optional: bool = False) -> Rule:
+    def finish(self, seconds: float = 0.0, *, times: int | None = None, optional: bool = False) -> Rule:
         """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
 
         Args:
             seconds: How long each container runs, from its start. One that has already run for longer exits at once.
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no container runs under it. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -371,11 +410,13 @@ class Pods:
         Raises:
             ValueError: `seconds` is negative.
         """
-        rule = self._caller.call(self._pods.finish, seconds, optional=optional)
+        rule = self._caller.call(self._pods.finish, seconds, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
-    def handle_term(self, exit_code: int = 0, seconds: float = 0.0, *, optional: bool = False) -> Rule:
+    def handle_term(
+        self, exit_code: int = 0, seconds: float = 0.0, *, times: int | None = None, optional: bool = False
+    ) -> Rule:
         """Makes the containers handle SIGTERM. Use it to test graceful shutdown.
 
         Without this rule, they exit at once with code 143. After the grace period, they are killed with code 137.
@@ -383,6 +424,7 @@ class Pods:
         Args:
             exit_code: The exit code after SIGTERM, from 0 to 255.
             seconds: The time from SIGTERM to the exit, in seconds of cluster time.
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no container gets SIGTERM. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -391,14 +433,20 @@ class Pods:
         Raises:
             ValueError: The exit code is out of range, or `seconds` is negative.
         """
-        rule = self._caller.call(self._pods.handle_term, exit_code, seconds, optional=optional)
+        rule = self._caller.call(self._pods.handle_term, exit_code, seconds, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
     def evict(
-        self, resource: str = "memory", seconds: float = 0.0, *, grace_period_s: float = 1.0, optional: bool = False
+        self,
+        resource: str = "memory",
+        seconds: float = 0.0,
+        *,
+        grace_period_s: float = 1.0,
+        times: int | None = None,
+        optional: bool = False,
     ) -> Rule:
-        """Makes the kubelet evict the pods, as under node pressure. Their replacements are spared.
+        """Makes the kubelet evict the pods, as under node pressure. Their replacements are spared, unless `times` leaves room.
 
         The containers get SIGTERM, and are not restarted. When they have stopped, the pod is Failed with the reason Evicted,
         and has the condition DisruptionTarget with the reason TerminationByKubelet. It also gets the Event Evicted, and is
@@ -410,6 +458,7 @@ class Pods:
             seconds: How long a container must have run, in seconds of cluster time. An init container counts only if
                 the selection names it with `container`.
             grace_period_s: The limit of the pod's grace period. The default is that of a hard eviction threshold.
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether the rule may evict no pod. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -418,11 +467,21 @@ class Pods:
         Raises:
             ValueError: The resource is unknown, or a duration is negative.
         """
-        rule = self._caller.call(self._pods.evict, resource, seconds, grace_period_s=grace_period_s, optional=optional)
+        rule = self._caller.call(
+            self._pods.evict, resource, seconds, grace_period_s=grace_period_s, times=times, optional=optional
+        )
         return Rule(self._caller, rule)
 
     @checked
-    def use(self, *, cpu: str = "", memory: str = "", together: bool = False, optional: bool = False) -> Rule:
+    def use(
+        self,
+        *,
+        cpu: str = "",
+        memory: str = "",
+        together: bool = False,
+        times: int | None = None,
+        optional: bool = False,
+    ) -> Rule:
         """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers.
 
         Sidecars count as containers. An older rule still sets the resource that this one leaves out.
@@ -432,6 +491,7 @@ class Pods:
             memory: A quantity such as "64Mi". With "", the memory usage is unchanged.
             together: Treats the values as totals and splits them evenly among the containers, as behind a load
                 balancer.
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether to allow that no request for metrics gets its values. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -440,11 +500,19 @@ class Pods:
         Raises:
             ValueError: A quantity is invalid or negative, or neither is given.
         """
-        rule = self._caller.call(self._pods.use, cpu=cpu, memory=memory, together=together, optional=optional)
+        rule = self._caller.call(
+            self._pods.use, cpu=cpu, memory=memory, together=together, times=times, optional=optional
+        )
         return Rule(self._caller, rule)
 
     @checked
-    def on_logs(self, function: Callable[[Object, str], str | Iterable[str]], *, optional: bool = False) -> Rule:
+    def on_logs(
+        self,
+        function: Callable[[Object, str], str | Iterable[str]],
+        *,
+        times: int | None = None,
+        optional: bool = False,
+    ) -> Rule:
         """Supplies the logs of the containers from a callback, which runs in a separate thread.
 
         The callback is called once for each run of a container, at the first request for its log. That request waits for
@@ -456,6 +524,7 @@ class Pods:
                 lines, `kubectl logs -f` shows each one at once, and the generator is closed when the container has
                 exited. If it raises before its first line, requests fail with 500. A failed `assert` in it, or a result of
                 another type, fails the test.
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -464,7 +533,7 @@ class Pods:
         Raises:
             TypeError: `function` has other parameters, or is defined with `async def`.
         """
-        rule = self._caller.call(self._pods.on_logs, function, optional=optional)
+        rule = self._caller.call(self._pods.on_logs, function, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked
@@ -473,6 +542,7 @@ class Pods:
         function: Callable[[Object, str, list[str], str], str | tuple[int, str, str]]
         | Callable[[Object, str, list[str], TextIO], Iterator[str | tuple[str, str]]],
         *,
+        times: int | None = None,
         optional: bool = False,
     ) -> Rule:
         """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread.
@@ -485,6 +555,7 @@ class Pods:
                 dialogue: `stdin` is a text file from which it reads while the client writes. It yields stdout, or a
                 tuple of stdout and stderr, and may return an exit code. Exit codes range from 0 to 255. A failed `assert`
                 in either, or any other result, fails the test.
+            times: The number of pods that take the rule, at least 1. By default, all do. See `Pods`.
             optional: Whether the callback may never be called. Otherwise that raises `UnusedFaultError`.
 
         Returns:
@@ -501,7 +572,7 @@ class Pods:
 
             kube.pods("app=web").on_exec(shell, optional=True)
         """
-        rule = self._caller.call(self._pods.on_exec, function, optional=optional)
+        rule = self._caller.call(self._pods.on_exec, function, times=times, optional=optional)
         return Rule(self._caller, rule)
 
     @checked

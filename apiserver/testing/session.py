@@ -203,7 +203,7 @@ def add_changes(base: ClusterSnapshot, before: ClusterSnapshot, after: ClusterSn
         server=server,
         components=base.components.add_changes(before.components, after.components),
         clock=clock,
-        pod_rules=_merge_items(base.pod_rules, before.pod_rules, after.pod_rules),
+        pod_rules=_merge(base.pod_rules, before.pod_rules, after.pod_rules),
         down_nodes=_merge_items(base.down_nodes, before.down_nodes, after.down_nodes),
         faults=tuple(faults.values()),
         kubeconfig=kubeconfig,

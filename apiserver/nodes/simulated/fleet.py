@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from functools import partial
 from random import Random
 
 from apiserver.client import (
@@ -179,7 +180,8 @@ class Fleet:
         context = RunContext(
             client, self._clock, steady, self._recorder, references, asyncio.Semaphore(MAX_REQUESTS),
             self._sizes.find_rejection, self._find_rejection, DELAY_TABLES[delays], self.assumptions,
-            nodes, self._inputs, self._logs.read_running, self.rules.record_effect, gate,
+            nodes, self._inputs, self._logs.read_running, self.rules.record_effect,
+            partial(self.rules.offer_on_demand, "handle_term"), gate,
         )  # fmt: skip
         self._runs = PodRuns(
             context, Random(seed).random, self._find_behaviors, self._pods.owned_by, self._nodes.failure.set
@@ -416,9 +418,11 @@ class Fleet:
     def _rule_changed(self, rule: PodRule) -> None:
         self._skipper.note_change()  # a rule can change the usage that an HPA polls
         with using_features(self._features):
-            for pod in self._pods.list():
-                if rule.pods.covers(pod):
-                    self._pod_changed(pod)
+            pods = [pod for pod in self._pods.list() if rule.pods.covers(pod)]
+            # The order decides which pods take a rule with `times`.
+            pods.sort(key=lambda pod: (pod["metadata"]["creationTimestamp"], key_of(pod)))
+            for pod in pods:
+                self._pod_changed(pod)
 
     def _pod_added(self, pod: Object) -> None:
         self._sizes.adopt(pod)
@@ -444,6 +448,7 @@ class Fleet:
         node = self._nodes.find(pod["spec"].get("nodeName") or "")
         if node is None or is_mirror(pod):
             return
+        self.rules.offer(pod)
         self._logs.pod_changed(pod)
         self._requests.pod_changed(pod)
         self._inputs.pod_changed(pod)

@@ -113,7 +113,9 @@ class SimulatedPods:
         def count_shares(rule: PodRule) -> int:
             if not rule.action.together:
                 return 1
-            containers = (container for pod in running if rule.pods.covers(pod) for container in _list_measured(pod))
+            containers = (
+                container for pod in running if self._rules.applies(rule, pod) for container in _list_measured(pod)
+            )
             return sum(rule.pods.container in ("", container["name"]) for container in containers)
 
         usage: dict[tuple[str, str], dict[str, ContainerUsage]] = {}

@@ -14,6 +14,9 @@ behavior (behaviors.py).
 In a test, a rule that affects no pod raises UnusedFaultError, as every other fault does (kvcluster/support/faults/ledger.py).
 A match is not enough: rule_effects.py says what counts for each rule.
 
+With `times`, a rule applies only to the pods that have taken it. The fleet offers it to each pod before the pod is
+simulated (`PodRules.offer`), in the one event loop, so no further pod can slip in.
+
 `use` sets the CPU and memory usage of pods. `on_logs` and `on_exec` serve requests with a callback. It runs in a
 separate thread, so it may block and use the cluster. `write_log` is no rule: it acts once, on running containers.
 """
@@ -23,6 +26,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
+from itertools import product
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, Self
 
@@ -44,11 +48,11 @@ from apiserver.nodes.simulated.callbacks import ExecFunction, LogFunction
 from apiserver.nodes.simulated.command_outcomes import Exit, Inputs
 from apiserver.nodes.simulated.container_logs import container_names
 from apiserver.nodes.simulated.evictions import HARD_GRACE_S, RESOURCES, Eviction, is_critical
-from apiserver.nodes.simulated.rule_effects import NEEDS, Effect, describe_containers
+from apiserver.nodes.simulated.rule_effects import NEEDS, Chance, Effect, describe_containers, has_chance
 from apiserver.nodes.simulated.run_log import split_lines
 from apiserver.objects.meta import int_value, load_documents, milli_value, parse_label_selector
 from kvcluster.support.faults.ledger import Ledger
-from kvcluster.support.faults.rules import MAX_NEAREST
+from kvcluster.support.faults.rules import MAX_NEAREST, check_count
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.user_files import read_file
 
@@ -79,17 +83,19 @@ class PodRule:
         method: The name of the method that added it.
         pods: The pods that it applies to.
         action: An Override, a Usage, or a callback for requests.
+        times: The number of pods that may take it, or None if it applies to all that match.
         owner: The rules of the fleet that has this rule. A restore changes it.
         original: The rule that the test has added: this one, unless it is a copy.
         hidden_by: The last newer rule that has taken its place for a container, or None.
         last_match: The key of the last pod on a working node that it has matched, or "".
     """
 
-    def __init__(self, method: str, pods: PodSelection, action: Any, owner: PodRules) -> None:
+    def __init__(self, method: str, pods: PodSelection, action: Any, times: int | None, owner: PodRules) -> None:
         self.is_over = False
         self.method = method
         self.pods = pods
         self.action = action
+        self.times = times
         self.owner = owner
         self.original = self
         self.hidden_by: PodRule | None = None
@@ -97,7 +103,7 @@ class PodRule:
 
     def __copy__(self) -> PodRule:
         """Returns a rule for `adopt` in another cluster. If it affects a pod there, this rule counts as used."""
-        copy = PodRule(self.method, self.pods, self.action, self.owner)
+        copy = PodRule(self.method, self.pods, self.action, self.times, self.owner)
         copy.original = self.original
         return copy
 
@@ -151,6 +157,8 @@ class PodRule:
             return f"no working simulated node runs it (it is on {pod['spec']['nodeName']})"
         if self.method == "evict" and is_critical(pod):
             return "it is system-critical"
+        if self.times is not None and self.last_match not in ("", key_of(pod)) and not self.owner.has_taken(self, pod):
+            return f"{self.last_match} took the rule, which has times={self.times}"
         description = describe_containers(pod, self.pods.container)
         if isinstance(self.action, Override) and not self.pods.container and pod["spec"].get("initContainers"):
             description += "; a rule applies to an init container only if `container` names it"
@@ -210,61 +218,67 @@ class PodSelection:
             and (not self.container or self.container in container_names(pod))
         )
 
-    def hold(self, *, optional: bool = False) -> PodRule:
+    def hold(self, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Keeps pods that have not started in the phase Pending, with the reason ContainerCreating. See `Pods.hold`."""
-        return self._rules.add("hold", self, HOLD, optional=optional)
+        return self._rules.add("hold", self, HOLD, times=times, optional=optional)
 
-    def slow_start(self, seconds: float, *, optional: bool = False) -> PodRule:
+    def slow_start(self, seconds: float, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Delays the start of the pods. See `Pods.slow_start`."""
         _check_seconds(seconds)
-        return self._rules.add("slow_start", self, Override({"start_s": seconds}), optional=optional)
+        return self._rules.add("slow_start", self, Override({"start_s": seconds}), times=times, optional=optional)
 
-    def image_pull_error(self, message: str = "", *, optional: bool = False) -> PodRule:
+    def image_pull_error(self, message: str = "", *, times: int | None = None, optional: bool = False) -> PodRule:
         """Makes image pulls fail for pods that have not started (ErrImagePull, then ImagePullBackOff).
 
         See `Pods.image_pull_error`.
         """
-        return self._rules.add("image_pull_error", self, fail_pulls(message), optional=optional)
+        return self._rules.add("image_pull_error", self, fail_pulls(message), times=times, optional=optional)
 
-    def keep_running(self, *, optional: bool = False) -> PodRule:
+    def keep_running(self, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Keeps the containers running. See `Pods.keep_running`."""
-        return self._rules.add("keep_running", self, KEEP_RUNNING, optional=optional)
+        return self._rules.add("keep_running", self, KEEP_RUNNING, times=times, optional=optional)
 
-    def not_ready(self, *, optional: bool = False) -> PodRule:
+    def not_ready(self, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Keeps the containers running, but not ready, as if their readiness probes failed. See `Pods.not_ready`."""
-        return self._rules.add("not_ready", self, NOT_READY, optional=optional)
+        return self._rules.add("not_ready", self, NOT_READY, times=times, optional=optional)
 
-    def crash_loop(self, exit_code: int = 1, *, optional: bool = False) -> PodRule:
+    def crash_loop(self, exit_code: int = 1, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Makes the containers exit after every start (CrashLoopBackOff). See `Pods.crash_loop`."""
-        return self._rules.add("crash_loop", self, crash(_validate_exit_code(exit_code)), optional=optional)
+        return self._rules.add(
+            "crash_loop", self, crash(_validate_exit_code(exit_code)), times=times, optional=optional
+        )
 
-    def out_of_memory(self, *, optional: bool = False) -> PodRule:
+    def out_of_memory(self, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Makes the containers exit after every start, with the reason OOMKilled and exit code 137.
 
         See `Pods.out_of_memory`.
         """
-        return self._rules.add("out_of_memory", self, crash(137, "OOMKilled"), optional=optional)
+        return self._rules.add("out_of_memory", self, crash(137, "OOMKilled"), times=times, optional=optional)
 
-    def fail(self, exit_code: int = 1, seconds: float = 0.0, *, optional: bool = False) -> PodRule:
+    def fail(
+        self, exit_code: int = 1, seconds: float = 0.0, *, times: int | None = None, optional: bool = False
+    ) -> PodRule:
         """Makes the containers of each pod fail once. See `Pods.fail`."""
         if _validate_exit_code(exit_code) == 0:
             raise ValueError("exit_code 0 is not a failure; use finish()")
         _check_seconds(seconds)
-        return self._rules.add("fail", self, exit_once(exit_code, seconds), optional=optional)
+        return self._rules.add("fail", self, exit_once(exit_code, seconds), times=times, optional=optional)
 
-    def finish(self, seconds: float = 0.0, *, optional: bool = False) -> PodRule:
+    def finish(self, seconds: float = 0.0, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Makes the containers of each pod exit once, with exit code 0. With restartPolicy Always, they are restarted.
 
         See `Pods.finish`.
         """
         _check_seconds(seconds)
-        return self._rules.add("finish", self, exit_once(0, seconds), optional=optional)
+        return self._rules.add("finish", self, exit_once(0, seconds), times=times, optional=optional)
 
-    def handle_term(self, exit_code: int = 0, seconds: float = 0.0, *, optional: bool = False) -> PodRule:
+    def handle_term(
+        self, exit_code: int = 0, seconds: float = 0.0, *, times: int | None = None, optional: bool = False
+    ) -> PodRule:
         """Makes the containers handle SIGTERM. Use it to test graceful shutdown. See `Pods.handle_term`."""
         _check_seconds(seconds)
         on_term = Override({"on_term": Exit(seconds, _validate_exit_code(exit_code))})
-        return self._rules.add("handle_term", self, on_term, optional=optional)
+        return self._rules.add("handle_term", self, on_term, times=times, optional=optional)
 
     def evict(
         self,
@@ -272,6 +286,7 @@ class PodSelection:
         seconds: float = 0.0,
         *,
         grace_period_s: float = HARD_GRACE_S,
+        times: int | None = None,
         optional: bool = False,
     ) -> PodRule:
         """Makes the kubelet evict the pods, as under node pressure. Their replacements are spared. See `Pods.evict`."""
@@ -281,9 +296,17 @@ class PodSelection:
         if not grace_period_s >= 0:
             raise ValueError(f"grace_period_s {grace_period_s}: it must not be negative")
         eviction = Override({"eviction": Eviction(resource, seconds, grace_period_s)})
-        return self._rules.add("evict", self, eviction, optional=optional)
+        return self._rules.add("evict", self, eviction, times=times, optional=optional)
 
-    def use(self, *, cpu: str = "", memory: str = "", together: bool = False, optional: bool = False) -> PodRule:
+    def use(
+        self,
+        *,
+        cpu: str = "",
+        memory: str = "",
+        together: bool = False,
+        times: int | None = None,
+        optional: bool = False,
+    ) -> PodRule:
         """Sets the resource usage of each container, for `kubectl top` and HorizontalPodAutoscalers. See `Pods.use`."""
         if not (cpu or memory):
             raise ValueError('use needs cpu or memory, such as cpu="250m"')
@@ -291,17 +314,17 @@ class PodSelection:
         memory_bytes = int_value(memory) if memory else None
         if (cpu_nanos or 0) < 0 or (memory_bytes or 0) < 0:
             raise ValueError(f"cpu {cpu!r}, memory {memory!r}: a usage must not be negative")
-        return self._rules.add("use", self, Usage(cpu_nanos, memory_bytes, together), optional=optional)
+        return self._rules.add("use", self, Usage(cpu_nanos, memory_bytes, together), times=times, optional=optional)
 
-    def on_logs(self, function: LogFunction, *, optional: bool = False) -> PodRule:
+    def on_logs(self, function: LogFunction, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Supplies the logs of the containers from a callback, which runs in a separate thread. See `Pods.on_logs`."""
         check_callback("function", function, ["pod", "container"], may_yield=True)
-        return self._rules.add("on_logs", self, function, optional=optional)
+        return self._rules.add("on_logs", self, function, times=times, optional=optional)
 
-    def on_exec(self, function: ExecFunction, *, optional: bool = False) -> PodRule:
+    def on_exec(self, function: ExecFunction, *, times: int | None = None, optional: bool = False) -> PodRule:
         """Handles `kubectl exec` in the containers with a callback, which runs in a separate thread. See `Pods.on_exec`."""
         check_callback("function", function, ["pod", "container", "command", "stdin"], may_yield=True)
-        return self._rules.add("on_exec", self, function, optional=optional)
+        return self._rules.add("on_exec", self, function, times=times, optional=optional)
 
     async def write_log(self, lines: str | Sequence[str]) -> None:
         """Appends lines to the logs of the containers that are running. See `Pods.write_log`."""
@@ -349,13 +372,25 @@ class PodRules:
         self._rules: list[PodRule] = []
         self._callbacks: list[PodRule] = []
         self._victims: dict[PodRule, set[str]] = {}  # after a rule's first eviction: the UIDs of the pods that are left
+        self._takers: dict[
+            PodRule, set[str]
+        ] = {}  # for each rule with `times`: the UIDs of the pods that have taken it
 
     def add(
-        self, method: str, pods: PodSelection, action: Override | Usage | Callable[..., Any], *, optional: bool
+        self,
+        method: str,
+        pods: PodSelection,
+        action: Override | Usage | Callable[..., Any],
+        *,
+        times: int | None,
+        optional: bool,
     ) -> PodRule:
         """Adds a rule that overrides the behavior of containers, or has a callback. `method` is that of PodSelection."""
+        check_count("times", times)
         self._check()
-        rule = PodRule(method, pods, action, self)
+        rule = PodRule(method, pods, action, times, self)
+        if times is not None:
+            self._takers[rule] = set()
         self._list_of(rule).append(rule)
         if not optional:
             self._ledger.expect_hit(rule, has_grace=method in WITH_GRACE)
@@ -365,10 +400,50 @@ class PodRules:
     def remove(self, rule: PodRule) -> None:
         self._list_of(rule).remove(rule)
         self._victims.pop(rule, None)
+        self._takers.pop(rule, None)
         self._on_change(rule)
 
     def _list_of(self, rule: PodRule) -> list[PodRule]:
         return self._rules if isinstance(rule.action, Override) else self._callbacks
+
+    def offer(self, pod: Object) -> None:
+        """Lets a pod on a working node take the rules with `times` that can still act on it. Call it for each change."""
+        for rule in reversed(self._takers):  # the newest first, because it may hide an older one
+            if self._may_take(rule, pod) and has_chance(NEEDS[rule.method].chance, pod, rule.pods.container):
+                self._take(rule, pod)
+
+    def offer_on_demand(self, method: str, pod: Object, container: str) -> bool:
+        """Lets a pod take a rule with `times`, because a container needs a rule of this method. Returns whether it has."""
+        assert NEEDS[method].chance is Chance.ON_DEMAND
+        for rule in reversed(self._takers):
+            if rule.method == method and self._may_take(rule, pod) and container in _list_selected(rule, pod):
+                self._take(rule, pod)
+                if self.has_taken(rule, pod):
+                    return True
+        return False
+
+    def has_taken(self, rule: PodRule, pod: Object) -> bool:
+        """Returns whether a pod has taken an active rule with `times`."""
+        return pod["metadata"]["uid"] in self._takers.get(rule, ())
+
+    def _has_room(self, rule: PodRule) -> bool:
+        return rule.times is not None and len(self._takers[rule]) < rule.times
+
+    def _may_take(self, rule: PodRule, pod: Object) -> bool:
+        return self._has_room(rule) and not self.has_taken(rule, pod) and _matches(rule, pod)
+
+    def _take(self, rule: PodRule, pod: Object) -> None:
+        """Gives a rule to a pod, unless newer rules hide it there. Two rules with times=1 thus go to two pods."""
+        visible = _list_subjects(rule, pod)
+        rules = self._list_of(rule)
+        for newer in rules[rules.index(rule) + 1 :]:
+            if self.applies(newer, pod):
+                visible -= _list_subjects(newer, pod)
+                if not visible:
+                    rule.hidden_by = newer
+                    return
+        self._takers[rule].add(pod["metadata"]["uid"])
+        rule.last_match = key_of(pod)
 
     def record_effect(self, effect: Effect, behavior: Behavior) -> None:
         """Gives a hit to the rule that has caused an effect on a container with this behavior, if there is one."""
@@ -385,10 +460,11 @@ class PodRules:
     def _choose_victims(self, rule: PodRule) -> None:
         """From its first eviction on, a rule is only for the pods that are on nodes then, and it ends with the last of them.
 
-        Otherwise a controller and the node would replace and evict pods in a hot loop.
+        Otherwise a controller and the node would replace and evict pods in a hot loop. `times` limits that loop, so such a
+        rule waits until all its pods have taken it.
         """
-        if rule not in self._victims and not rule.is_over:
-            victims = (pod for pod in self.list_pods() if self._applies(rule, pod) and not is_finished(pod))
+        if rule not in self._victims and not rule.is_over and not self._has_room(rule):
+            victims = (pod for pod in self.list_pods() if self.applies(rule, pod) and not is_finished(pod))
             self._victims[rule] = {victim["metadata"]["uid"] for victim in victims}
 
     def on_pod_ended(self, pod: Object) -> None:
@@ -401,12 +477,13 @@ class PodRules:
             if not victims:
                 asyncio.get_running_loop().call_soon(rule.stop)  # the end updates the fleet that has called us
 
-    def _applies(self, rule: PodRule, pod: Object) -> bool:
-        if not rule.pods.covers(pod):
+    def applies(self, rule: PodRule, pod: Object) -> bool:
+        """Returns whether an active rule is for this pod. A newer rule may still hide it."""
+        if not _matches(rule, pod):
             return False
         if rule in self._victims:
             return pod["metadata"]["uid"] in self._victims[rule]
-        return rule.method != "evict" or not is_critical(pod)
+        return rule.times is None or self.has_taken(rule, pod)
 
     def _record_hit(self, rule: PodRule) -> None:
         rule.original.owner._ledger.settle(rule.original)
@@ -419,14 +496,16 @@ class PodRules:
         self._ledger.check_rule(rule)
 
     @property
-    def active(self) -> tuple[PodRule, ...]:
-        """The rules that have not ended, for `adopt` in another fleet."""
-        return (*self._rules, *self._callbacks)
+    def active(self) -> dict[PodRule, frozenset[str]]:
+        """The rules that have not ended, each with the UIDs of the pods that count towards its `times`. See `adopt`."""
+        return {rule: frozenset(self._takers.get(rule, ())) for rule in (*self._rules, *self._callbacks)}
 
-    def adopt(self, rules: Iterable[PodRule]) -> None:
+    def adopt(self, rules: Mapping[PodRule, frozenset[str]]) -> None:
         """Activates the rules of a stopped fleet, even those that have ended since. Their `end` then acts on this one."""
-        for rule in rules:
+        for rule, takers in rules.items():
             self._list_of(rule).append(rule)
+            if rule.times is not None:
+                self._takers[rule] = set(takers)
             rule.is_over = False
             rule.owner = self
 
@@ -440,6 +519,7 @@ class PodRules:
 
         The rule counts as used from then on, so the caller must call the callback.
         """
+        self.offer_on_demand(method, pod, container)
         rules = self._find_for_request(method, pod, container)
         return self._choose_newest(rules).action if rules else None
 
@@ -456,7 +536,7 @@ class PodRules:
         return [
             rule
             for rule in self._callbacks
-            if rule.method == method and rule.pods.container in ("", container) and rule.pods.covers(pod)
+            if rule.method == method and rule.pods.container in ("", container) and self.applies(rule, pod)
         ]
 
     def _choose_newest(self, rules: Sequence[PodRule]) -> PodRule:
@@ -468,13 +548,37 @@ class PodRules:
 
     def find_behaviors(self, pod: Object, done: Container[object], inputs: Mapping[str, Inputs]) -> dict[str, Behavior]:
         """Returns the behavior of each container by name. See `behaviors.find_behaviors` for the arguments."""
-        rules = [rule for rule in self._rules if self._applies(rule, pod)]
+        rules = [rule for rule in self._rules if self.applies(rule, pod)]
         overrides = [ScopedOverride(rule, rule.action, rule.pods.container) for rule in rules]
         behaviors = find_behaviors(pod, overrides, done, inputs, assume_success=self._assume_success)
         for rule in rules:
             if rule in self._ledger.unchecked:
                 _note_match(rule, pod, behaviors)
         return behaviors
+
+
+def _matches(rule: PodRule, pod: Object) -> bool:
+    return rule.pods.covers(pod) and (rule.method != "evict" or not is_critical(pod))
+
+
+def _list_selected(rule: PodRule, pod: Object) -> list[str]:
+    """Returns the names of the containers of a matching pod that a rule is for."""
+    if rule.pods.container:
+        return [rule.pods.container]
+    if isinstance(rule.action, Override):
+        return [container["name"] for container in pod["spec"]["containers"]]
+    return container_names(pod)
+
+
+def _list_subjects(rule: PodRule, pod: Object) -> set[tuple[str, str]]:
+    """Returns what a rule decides for a matching pod, as pairs of a container and a property."""
+    if isinstance(rule.action, Override):
+        properties = list(rule.action.fields)
+    elif isinstance(rule.action, Usage):
+        properties = [name for name in ("cpu_nanos", "memory_bytes") if getattr(rule.action, name) is not None]
+    else:
+        properties = [rule.method]
+    return set(product(_list_selected(rule, pod), properties))
 
 
 def _note_match(rule: PodRule, pod: Object, behaviors: Mapping[str, Behavior]) -> None:

@@ -123,6 +123,8 @@ class RunContext(NamedTuple):
     read_log: Callable[[Object, str], bytes]
     # Called when something that a rule may have caused happens to a container with this behavior.
     on_effect: Callable[[Effect, Behavior], None]
+    # Called with a pod and the name of a container that is about to get SIGTERM. Returns whether its behavior has changed.
+    before_sigterm: Callable[[Object, str], bool]
     gate: StateGate | None = None
 
 
@@ -842,6 +844,8 @@ class PodRun:
         self._record("Normal", "Pulled", message, name)
 
     def _stop(self, action: PodAction, now_s: float) -> None:
+        if self._context.before_sigterm(self.state_machine.pod, action.name):
+            self._behaviors = self._find_behaviors(self.state_machine.pod)
         self._context.on_effect(Effect.GETS_SIGTERM, self._behaviors[action.name])
         end = self._behaviors[action.name].on_term
         after_s = end.after_s or self._jitter_s()

@@ -11,7 +11,9 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
-from apiserver.client import Object
+from apiserver.client import Object, is_deleting, is_finished
+from apiserver.objects.meta import is_condition_true
+from apiserver.objects.placement.restarts import should_restart
 
 
 class Effect(Enum):
@@ -30,6 +32,19 @@ class Effect(Enum):
     IS_EVICTED = auto()
 
 
+class Chance(Enum):
+    """When a pod can take a rule that has `times`. A pod on which the rule cannot act must not use it up."""
+
+    BEFORE_SANDBOX = auto()
+    """Until the pod has its sandbox. If the rule names a container, this is the same as BEFORE_CREATION."""
+    BEFORE_CREATION = auto()
+    """Until the selected containers have been created."""
+    BEFORE_END = auto()
+    """Until the selected containers have exited for good, or the pod is being deleted."""
+    ON_DEMAND = auto()
+    """When a container gets SIGTERM or a request. Until then, the rule makes no difference."""
+
+
 class Need(NamedTuple):
     """What a rule needs for a hit.
 
@@ -37,11 +52,13 @@ class Need(NamedTuple):
         field: The field of Behavior in which the rule must be the newest, or "" for a rule with a callback.
         effects: Each of them is a hit.
         description: Completes the sentence "It needs …".
+        chance: When a pod can take the rule, if only some may.
     """
 
     field: str
     effects: tuple[Effect, ...]
     description: str
+    chance: Chance = Chance.BEFORE_END
 
 
 _EXIT = Need("end", (Effect.EXITS,), "a container that exits by it")
@@ -57,24 +74,66 @@ NEEDS = {
     "fail": _EXIT._replace(description="a container that exits by it, after it has run for the rule's seconds"),
     "finish": _SETUP,
     "handle_term": Need(
-        "on_term", (Effect.GETS_SIGTERM,), "a running container that gets SIGTERM, as when its pod is deleted"
+        "on_term",
+        (Effect.GETS_SIGTERM,),
+        "a running container that gets SIGTERM, as when its pod is deleted",
+        Chance.ON_DEMAND,
     ),
-    "hold": Need("start_s", (Effect.WAITS,), "a new pod that would have started without it"),
-    "image_pull_error": Need("pull_failure", (Effect.PULL_FAILS,), "a container whose image is still to be pulled"),
+    "hold": Need("start_s", (Effect.WAITS,), "a new pod that would have started without it", Chance.BEFORE_SANDBOX),
+    "image_pull_error": Need(
+        "pull_failure", (Effect.PULL_FAILS,), "a container whose image is still to be pulled", Chance.BEFORE_CREATION
+    ),
     "keep_running": _SETUP,
     "not_ready": Need("is_ready", (Effect.IS_UNREADY,), "a running container that would be ready without it"),
-    "on_exec": Need("", (), "a client that runs a command in a running container"),
-    "on_logs": Need("", (), "a client that reads the log of a container that has started"),
+    "on_exec": Need("", (), "a client that runs a command in a running container", Chance.ON_DEMAND),
+    "on_logs": Need("", (), "a client that reads the log of a container that has started", Chance.ON_DEMAND),
     "out_of_memory": _EXIT,
     # The delay counts even if a virtual clock skips it: it is in cluster time, so it shows in timestamps and deadlines.
     "slow_start": Need(
-        "start_s", (Effect.WAITS, Effect.IS_RELEASED), "a new pod that would have started earlier without it"
+        "start_s",
+        (Effect.WAITS, Effect.IS_RELEASED),
+        "a new pod that would have started earlier without it",
+        Chance.BEFORE_SANDBOX,
     ),
     "use": Need(
         "", (), "a request for metrics while the pod is Running, as from `kubectl top` or a HorizontalPodAutoscaler"
     ),
 }
 """The need of each rule, by the name of its method."""
+
+
+def has_chance(chance: Chance, pod: Object, container: str) -> bool:
+    """Returns whether a pod's state lets it take a rule for this container, or with "" for its main containers."""
+    if chance is Chance.ON_DEMAND or is_finished(pod) or is_deleting(pod):
+        return False
+    if chance is Chance.BEFORE_SANDBOX and not container:
+        return not is_condition_true(pod, "PodReadyToStartContainers")
+    for field in ("initContainers", "containers", "ephemeralContainers"):
+        statuses = {each["name"]: each for each in (pod.get("status") or {}).get(f"{field[:-1]}Statuses") or ()}
+        for spec in pod["spec"].get(field) or ():
+            is_selected = spec["name"] == container if container else field == "containers"
+            if not is_selected:
+                continue
+            status = statuses.get(spec["name"], {})
+            if not status.get("containerID"):
+                return True
+            if chance is Chance.BEFORE_END and not _has_ended(pod, field, spec, status):
+                return True
+    return False
+
+
+def _has_ended(pod: Object, field: str, spec: Object, status: Object) -> bool:
+    """Returns whether a container has exited and will not be restarted. `field` is its list in the pod's spec."""
+    terminated = (status.get("state") or {}).get("terminated")
+    if terminated is None:
+        return False
+    if field == "ephemeralContainers":
+        return True
+    exit_code = terminated.get("exitCode") or 0
+    if field == "initContainers" and exit_code == 0:
+        return spec.get("restartPolicy") != "Always"
+    policy = spec.get("restartPolicy") or pod["spec"].get("restartPolicy") or "Always"
+    return not should_restart(spec, exit_code, policy)
 
 
 def describe_containers(pod: Object, only: str) -> str:

@@ -305,9 +305,8 @@ class RequestRule(FaultRule[Selection], Generic[Selection, Action]):
         probability: float | None = None,
         optional: bool = False,
     ) -> None:
-        for field, number in (("nth", nth), ("times", times)):
-            if number is not None and (type(number) is not int or number < 1):
-                raise ValueError(f"{field} {number!r}: it must be a whole number, at least 1")
+        check_count("nth", nth)
+        check_count("times", times)
         if nth is not None and times is not None:
             raise ValueError("nth selects a single request: omit times")
         if probability is not None and not 0 < probability <= 1:
@@ -419,3 +418,9 @@ def split_frequency(arguments: Any) -> tuple[dict[str, Any], dict[str, Any]]:
 def _release(future: asyncio.Future[None]) -> None:
     if not future.done():
         future.set_result(None)
+
+
+def check_count(argument: str, number: int | None) -> None:
+    """Raises ValueError unless an argument such as `times` is None, or a whole number from 1 on."""
+    if number is not None and (type(number) is not int or number < 1):
+        raise ValueError(f"{argument} {number!r}: it must be a whole number, at least 1")

@@ -112,7 +112,7 @@ def main(argv: Sequence[str] | None = None, cases: Sequence[Case] = CASES, root:
                 publish(case, result, cases, root)
 
     if failed:
-        print(f"These cases have failed: {', '.join(failed)}", file=sys.stderr)
+        print(f"These cases failed: {', '.join(failed)}", file=sys.stderr)
         return 1
     return 0
 

@@ -104,7 +104,7 @@ def run_phases(
                 line = process.stdout.readline()
                 work = meter.read(pids) - work_before
                 if not line.startswith(f"{phase} "):
-                    raise RuntimeError(f"the phase {phase} has failed")
+                    raise RuntimeError(f"the phase {phase} failed")
                 _, operations, seconds = line.split()
                 figures[f"{phase} per_s"] = int(operations) / float(seconds)
                 figures[f"{phase} cpu_us"] = work / int(operations) * 1e6

@@ -110,9 +110,9 @@ class CorruptLogError(KvClusterError):
     def __init__(self, name: str, problem: str) -> None:
         self.name, self.problem = name, problem
         super().__init__(
-            f"{name} {problem}. The member does not start, because it would serve without data that it has acknowledged. If "
+            f"{name} {problem}. The member does not start, because it would serve without data that it acknowledged. If "
             "the cluster has other members, remove this one (etcdctl member remove), add it again, and start it with an empty "
-            "data directory. Otherwise restore into a new directory what `kvcluster snapshot save` has saved, or the newest file "
+            "data directory. Otherwise restore into a new directory what `kvcluster snapshot save` saved, or the newest file "
             "*.snapshot of this directory: kvcluster snapshot restore"
         )
 

@@ -237,5 +237,5 @@ def test_each_phase_of_the_go_clients_has_a_row():
 def test_a_client_that_exits_early_gives_no_result():
     client = ["sh", "-c", "read line; echo first 10 0.5; read line"]
     assert run_phases(client, ["first"], [os.getpid()])["first per_s"] == 20
-    with pytest.raises(RuntimeError, match="the phase second has failed"):
+    with pytest.raises(RuntimeError, match="the phase second failed"):
         run_phases(client, ["first", "second"], [os.getpid()])

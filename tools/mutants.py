@@ -172,7 +172,7 @@ def try_mutant(cosmic_ray: str, copy: Path, mutant: Mutant, tests: list[str]) ->
 
     # A test that also fails without the mutation has not caught it.
     passes_otherwise, _ = run_tests(copy, [failed_test] if failed_test else tests)
-    return "killed" if passes_otherwise else "inconclusive", [*report, failed_test or "pytest has ended early"]
+    return "killed" if passes_otherwise else "inconclusive", [*report, failed_test or "pytest ended early"]
 
 
 def main() -> None:

@@ -103,7 +103,7 @@ def find_addresses(state_dir: Path | None) -> Addresses:
     directory = open_dir(state_dir)
     (process,) = directory.require_members()
     if not is_running(process):
-        raise ClusterError(f"the cluster has exited unexpectedly; its log: {process.log}")
+        raise ClusterError(f"the cluster exited unexpectedly; its log: {process.log}")
     if not directory.ready_file.exists():
         raise ClusterError("the cluster is starting or stopping")
     return parse_addresses(read_own_file(directory.ready_file).decode())

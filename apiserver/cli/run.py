@@ -47,7 +47,7 @@ def run_with_cluster(options: UpOptions, command: Sequence[str], log_level: str,
             with PrivateDir() as run_dir:
                 code = await run_wrapped(command, _prepare_environment(running, Path(run_dir)), EXIT_S)
             if failure.done():  # tests that pass without a scheduler, for example, prove nothing
-                return fail(f"the cluster has failed while the command ran: {failure.result()}", code or 1)
+                return fail(f"the cluster failed while the command ran: {failure.result()}", code or 1)
         outcome = f"{os.path.basename(command[0])} exited with code {code}"
         with suppress(OSError):  # a full disk behind stderr must not replace the command's exit code
             if isinstance(running.cluster, LocalBackend) and (warning := running.cluster.take_observer_warning()):

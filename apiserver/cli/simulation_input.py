@@ -187,7 +187,7 @@ def _assume_provisioning(loaded: SimulationInput) -> None:
 
 def _note_unplaced_pods(loaded: SimulationInput, reschedule: bool) -> None:
     """Notes the pods that appear neither among the placements nor in the usage of a node."""
-    loaded.note("ignored, because they have finished", list(filter(is_finished, loaded.pods)))
+    loaded.note("ignored, because they finished", list(filter(is_finished, loaded.pods)))
     if not reschedule:
         names = {"", *(node["metadata"]["name"] for node in loaded.nodes)}
         active = [pod for pod in loaded.pods if not is_finished(pod)]

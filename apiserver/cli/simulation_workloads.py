@@ -128,7 +128,7 @@ class _Expander:
         if workload["spec"].get("paused") and not owned:
             return "it is paused"
         if kind == "Job" and job_status.is_finished(workload):
-            return "it has finished"
+            return "it finished"
         if kind == "CronJob" and not all(map(job_status.is_finished, owned)):
             return "its running Job is in the files"
         if kind == "ReplicaSet" and self._keys.intersection(_owners(workload)):

@@ -157,7 +157,7 @@ async def _report_health(client: Client) -> None:
         await asyncio.sleep(HEALTH_CHECK_S)
         problems = (await check_health(client)).problems
         if problems != known:
-            for line in problems or ["the control plane has recovered"]:
+            for line in problems or ["the control plane recovered"]:
                 echo(line, file=sys.stderr, flush=True)
         known = problems
 

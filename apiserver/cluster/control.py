@@ -185,7 +185,7 @@ class StoreControl(Control):
         return await endpoint_status(self._endpoints, self._tls)
 
     async def change(self, name: str, verb: str) -> None:
-        raise ValueError(f"{name}: `apiserver {verb}` needs a cluster that `apiserver up` has started")
+        raise ValueError(f"{name}: `apiserver {verb}` needs a cluster that `apiserver up` started")
 
 
 class LocalControl(Control):

@@ -113,7 +113,7 @@ async def _log_alarms(store: ProcessCluster) -> None:
         rows = await store.status()
         alarms = describe_disks(rows) + describe_alarms(rows)
         if alarms != logged and any(row.id for row in rows):  # if no member responds, the alarms are unknown
-            log.warning("%s", "; ".join(alarms) or "the store's alarms have cleared")
+            log.warning("%s", "; ".join(alarms) or "the store's alarms cleared")
             logged = alarms
 
 
@@ -291,7 +291,7 @@ class SupervisedCluster:
         ):  # a sole in-memory member is never restarted, so it must not reach the loop below
             await unpatched.sleep(MEMBER_CHECK_S)
             if not store.is_running("m0"):
-                raise ClusterError("the only member of the store has exited, and its data was in memory")
+                raise ClusterError("the only member of the store exited, and its data was in memory")
         while True:
             await unpatched.sleep(MEMBER_CHECK_S)
             for name, is_new in (await store.start_exited(exclude=self._killed_members)).items():
@@ -387,7 +387,7 @@ class SupervisedCluster:
         response = await forward_request(self._socket("nodes"), request)
         assumptions = Assumptions.from_json(decode_json(response.whole_body).obj)
         if self._starts["nodes"] > 1:
-            return assumptions._replace(gap="the process of the nodes was restarted, and has lost its earlier record")
+            return assumptions._replace(gap="the process of the nodes was restarted, and lost its earlier record")
         return assumptions
 
     def pid_of(self, name: str) -> int:

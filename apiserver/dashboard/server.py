@@ -35,7 +35,7 @@ class DashboardServer:
     def __init__(self, client: Client, namespace: str | None = None) -> None:
         self._client = client
         self._namespace = namespace
-        self._address = CapabilityUrl("that `apiserver up` or `apiserver dashboard` has printed")
+        self._address = CapabilityUrl("that `apiserver up` or `apiserver dashboard` printed")
         self._listener: asyncio.Server | None = None
         self._web: Any = None  # aiohttp.web.Server
         self.url = ""

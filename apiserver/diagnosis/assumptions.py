@@ -15,7 +15,7 @@ TIMEOUT_S = 5.0
 HEADING = "Only assumed, because simulated pods run nothing (--runtime cri runs real images):"
 REAL_NODES_HEADING = "Only assumed to work, because the nodes are not machines:"
 _PREDICATES = {
-    Outcome.UNKNOWN: "has an unknown outcome, so the pod has failed (see --assume-success)",
+    Outcome.UNKNOWN: "has an unknown outcome, so the pod failed (see --assume-success)",
     Outcome.COMPLETES: "succeeds",
     Outcome.SUCCEEDS: "succeeds",
     Outcome.FAILS: "fails",
@@ -54,7 +54,7 @@ def describe_assumptions(assumptions: Assumptions, *, max_lines: int | None = MA
     if unlisted := len(assumptions.pods) - len(listed):
         lines.append(f"and {unlisted} more")
     if dropped := sum(assumptions.dropped.values()):
-        lines.append(f"and {dropped} that the record has dropped, because it was full")
+        lines.append(f"and {dropped} that the record dropped, because it was full")
     if assumptions.gap:
         lines.append(f"perhaps more: {assumptions.gap}")
     if not lines:

@@ -96,7 +96,7 @@ class History(list[HistoryEntry]):
     def _join(self, lines: list[str]) -> str:
         if self.gap:
             lines = [f"… {self.gap}", *lines]
-        return "\n".join(lines) or "nothing has changed"
+        return "\n".join(lines) or "nothing changed"
 
     def _by_object(self) -> dict[str, list[str]]:
         """Returns the lines for each object. Objects are ordered by their first change."""

@@ -183,7 +183,7 @@ class ClusterCopy:
             result = scenario(view)
         if inspect.iscoroutine(result) or inspect.isgenerator(result):
             result.close()
-            raise TypeError(f"the scenario has returned a {type(result).__name__}, so its steps have not run")
+            raise TypeError(f"the scenario returned a {type(result).__name__}, so its steps did not run")
 
 
 class _InterceptingCaller(BlockingCaller):

@@ -102,7 +102,7 @@ class Explorer:
         # A replay needs the first references too, since they show the timers for which all other references wait.
         if inputs.samples:
             await self._record_first_references()
-            say(f"the first reference has finished; {REFERENCES} more run without a fault")
+            say(f"the first reference finished; {REFERENCES} more run without a fault")
 
         # If the scenario fails without a fault, the checks may still show why.
         references: list[Recording] = []
@@ -132,7 +132,7 @@ class Explorer:
         self.planned = [*(case.planned for case in fault_cases), *checks]
         if not inputs.list_only:
             size = f"{pluralize(len(fault_cases), 'fault')} and {pluralize(len(checks), 'check')}"
-            say(f"the runs without a fault have finished; the plan has {size}")
+            say(f"the runs without a fault finished; the plan has {size}")
             self.is_running_cases = True
             # A replay has no deadline, but the same scenario as the exploration that has printed it.
             budget_s = inf if selection.is_replay else self._budget_s
@@ -165,7 +165,7 @@ class Explorer:
         try:
             objects = (await record_reference(self._pool, experiment)).last.state.objects
         except ExplorationError as error:
-            raise ExplorationError(f"{missing}\n\nThe operator has not installed the CRD either: {error}") from None
+            raise ExplorationError(f"{missing}\n\nThe operator did not install the CRD either: {error}") from None
         crds = [obj for name, obj in objects.items() if name.kind == "CustomResourceDefinition"]
         return read_samples(inputs.samples, crds, inputs.namespaces)
 
@@ -385,7 +385,7 @@ class Explorer:
             if "path-independence" in kinds:
                 coverage += checks.list_coverage(results)
                 if not checks.first.changes.is_complete:
-                    hint = "The budget or `only` has left them out." if self._inputs.all_fields else ALL_FIELDS_HINT
+                    hint = "The budget or `only` left them out." if self._inputs.all_fields else ALL_FIELDS_HINT
                     notes.append(f"The schema of {checks.sample.label} has further fields. {hint}")
         runs = [results[planned] for planned in in_order if planned in results]
         vacuous = {case.planned: case.why_vacuous for case in self._cases if case.why_vacuous}

@@ -399,7 +399,7 @@ def _has_failed_only_once(failed_runs: int) -> bool:
 UNCONFIRMED = ToleranceWithCondition(
     "unconfirmed",
     Effect.WARN,
-    "No second run has failed.",
+    "No second run failed.",
     "The failure may be chance.",
     holds=_has_failed_only_once,
 )
@@ -617,7 +617,7 @@ class Tolerances:
 
     def list_notes(self) -> list[str]:
         """Returns a sentence for each mask that has excluded nothing so far. It may be misspelt, or no longer needed."""
-        return [f"The mask {mask.text} has matched nothing." for mask in self._masks if mask not in self._used_masks]
+        return [f"The mask {mask.text} matched nothing." for mask in self._masks if mask not in self._used_masks]
 
     def is_excluded(self, name: ObjectName, path: Path) -> bool:
         """Returns whether a field is never compared; with the empty path, whether the object is."""

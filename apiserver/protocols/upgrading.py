@@ -90,7 +90,7 @@ async def upgrade(request: web.BaseRequest, headers: Mapping[str, str]) -> Upgra
     await response.prepare(request)
     transport = request.transport
     if transport is None:
-        raise ConnectionResetError("the client has disconnected")
+        raise ConnectionResetError("the client disconnected")
     reader = asyncio.StreamReader(BUFFER_BYTES)
     protocol = _Upgraded(reader, request.protocol)
     transport.set_protocol(protocol)

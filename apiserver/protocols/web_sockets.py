@@ -81,7 +81,7 @@ class WebSocket:
     async def write(self, data: bytes, *, is_text: bool = False) -> None:
         """Sends a message with backpressure. Raises ConnectionError if the client has disconnected."""
         if self._frames.state is not ConnectionState.OPEN:
-            raise ConnectionResetError("the client has disconnected")
+            raise ConnectionResetError("the client disconnected")
         await self._connection.write(self._frames.send(_message(data, is_text)))
 
     def write_nowait(self, data: bytes, *, is_text: bool = False) -> None:

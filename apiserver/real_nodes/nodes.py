@@ -164,7 +164,7 @@ class RealNodes:
                     start(name)
                 while network.is_running:
                     await self._clock.routine.sleep(CHECK_S)
-                raise OSError("the pod network has stopped, which terminated all pods")
+                raise OSError("the pod network stopped, which terminated all pods")
         finally:
             cloud.close()
 
@@ -192,7 +192,7 @@ class RealNodes:
                     async with Nursery(expected=KUBELET_ERRORS) as nursery:  # `pause` cancels only the kubelet
                         self._kubelet_tasks[name] = nursery.start(kubelet.run(), f"kubelet of {name}")
                 except KUBELET_ERRORS:
-                    log.exception("the kubelet of %s has failed", name)
+                    log.exception("the kubelet of %s failed", name)
                 except Exception as error:
                     report_bug(f"kubelet of {name}", error)
                 finally:

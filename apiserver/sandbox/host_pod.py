@@ -71,7 +71,7 @@ class HostPod:
             if (unconnected := await self._sockets.get()) is not None:
                 return unconnected
             self._sockets.put_nowait(None)  # for the next caller that waits
-        raise ConnectionRefusedError(errno.ECONNREFUSED, "the pod has ended")
+        raise ConnectionRefusedError(errno.ECONNREFUSED, "the pod ended")
 
     def close(self) -> None:
         """Closes the connection to the pod, but does not kill the guard. This method is idempotent."""

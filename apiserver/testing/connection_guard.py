@@ -136,7 +136,7 @@ def _check(host: object, port: object) -> None:
         return
     if any(address in block.forbidden for block in blocks):
         raise RuntimeError(
-            f"kube.env() has blocked a connection to {host}:{port}, which is another cluster than the one under test. "
+            f"kube.env() blocked a connection to {host}:{port}, which is another cluster than the one under test. "
             "The client was probably created before the block, for example at an import; create it inside the block"
         )
 

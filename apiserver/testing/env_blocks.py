@@ -207,7 +207,7 @@ class AsyncAccountBlock:
         self._block = EnvBlock(environment)
         self._open_account = open_account
         self._unstarted_calls = unstarted_calls
-        message = "env(service_account=…) was never entered, so no client has got its token; use it in `async with`"
+        message = "env(service_account=…) was never entered, so no client got its token; use it in `async with`"
         unstarted_calls.add(self, message)
 
     async def __aenter__(self) -> Path:

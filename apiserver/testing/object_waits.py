@@ -167,7 +167,7 @@ class ObjectWait:
         if self.is_default_namespace and (elsewhere := await self._find_elsewhere(resource, **selector)):
             (text,) = selector.values()
             warnings.warn(
-                f"the wait for the deletion of {resource.name.plural} with {text} has passed at once, because they are "
+                f"the wait for the deletion of {resource.name.plural} with {text} passed at once, because they are "
                 f"not in the namespace {self.namespace}; but they exist in {elsewhere}. Is namespace= missing?",
                 stacklevel=1,
             )

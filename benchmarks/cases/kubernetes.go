@@ -297,7 +297,7 @@ func expectEvent(events watch.Interface, expected watch.EventType) {
 	select {
 	case event := <-events.ResultChan():
 		if event.Type != expected {
-			log.Fatalf("a watch has sent %q instead of %q: %v", event.Type, expected, event.Object)
+			log.Fatalf("a watch sent %q instead of %q: %v", event.Type, expected, event.Object)
 		}
 	case <-time.After(timeout):
 		log.Fatalf("a watch has not sent %q", expected)

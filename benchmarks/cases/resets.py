@@ -81,7 +81,7 @@ def run_pytest(suite: Path, packages: Path, selection: str, tests: int, meter: M
     meter.read([])  # the process measures itself, so in lockstep only its start can wait for the other side
     run = subprocess.run(command, cwd=suite, env=environment, stdout=subprocess.PIPE, text=True, check=False)
     if run.returncode:
-        raise RuntimeError(f"the tests have failed with the packages in {packages}:\n{run.stdout}")
+        raise RuntimeError(f"the tests failed with the packages in {packages}:\n{run.stdout}")
 
 
 def measure(side: Side) -> Figures:

@@ -92,7 +92,7 @@ def _claim_completion(run: Run) -> Claim:
     claim = BenchStatement.COMPLETES.claim(right=sum(series.operations for series in kinds.values()))
 
     if run.interrupted == STOPPED_BY_USER or run.has_lost_worker:
-        return claim.with_doubt(f"the run has ended early: {run.interrupted}")
+        return claim.with_doubt(f"the run ended early: {run.interrupted}")
     if run.interrupted:
         return claim._replace(wrong=max(run.errors, 1), detail=run.interrupted)
     if run.errors and not run.operations:

@@ -19,7 +19,7 @@ from kvcluster.support.errors import STORE_ERRORS
 
 MARK = b"\xffkvbench"
 """The end of every value. No UTF-8 text has the first byte, and 8 bytes fit the default value of etcd's `benchmark`."""
-NOT_OURS = "another client has written the key; pass --yes to overwrite it"
+NOT_OURS = "another client wrote the key; pass --yes to overwrite it"
 """The error of a conditional write that has found a value without the mark."""
 
 FIRST_PAGE_KEYS = 16
@@ -76,11 +76,11 @@ async def check_overwrites(plan: Plan) -> None:
     except PermissionDeniedError:
         raise LoadError(
             f'the user may not read the keys with the prefix "{plan.prefix}", so the run may overwrite keys that no '
-            "load test has written; pass --yes to allow that"
+            "load test wrote; pass --yes to allow that"
         ) from None
     if key is not None:
         raise LoadError(
-            f"the run would overwrite the key {key!r}, which no load test has written; "
+            f"the run would overwrite the key {key!r}, which no load test wrote; "
             "choose another --prefix, or pass --yes to overwrite it"
         )
 

@@ -211,7 +211,7 @@ def up(
             if conflict := _find_conflict(cluster, layout, flags, faults=faults):
                 subject = "the running cluster"
                 if not any(map(is_running, cluster.members)):
-                    subject = f"the cluster in {cluster.data_dir}, which has exited,"
+                    subject = f"the cluster in {cluster.data_dir}, which exited,"
                 return fail(f"{subject} {conflict}, or stop it first with: kvcluster down", 1)
             echo(_describe_started(await cluster.start_exited()), file=sys.stderr if json else sys.stdout)
         await show_status(cluster, as_json=json)
@@ -378,7 +378,7 @@ def _find_conflict(running: ProcessCluster, layout: Layout, flags: Mapping[str, 
 def _describe_started(replaced: Mapping[str, bool]) -> str:
     """Describes the started members. `replaced` maps each name to whether the member was replaced."""
     if not replaced:
-        return "another command has started the members"
+        return "another command started the members"
     lost = [name for name, is_new in replaced.items() if is_new]
     message = f"started {', '.join(replaced)}"
     if lost:

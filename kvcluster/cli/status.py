@@ -34,7 +34,7 @@ MAX_LIVE_EVENTS = 100
 
 The value is more than the height of a usual terminal.
 """
-SHOWN_IN_STATE = ("the process has exited", "the process is paused", NoLeaderError.message)
+SHOWN_IN_STATE = ("the process exited", "the process is paused", NoLeaderError.message)
 """Errors that the STATE column already shows, so they need no line below the table."""
 _STYLES = {"leader": "bold green", "follower": "green", "learner": "yellow"}
 

@@ -205,7 +205,7 @@ class ChunkReader:
         """Starts the next chunk, after the end of the current one."""
         self._update_checksum()
         has_arrived = self.has(1)
-        assert has_arrived, "the decoder has not waited for its bytes"
+        assert has_arrived, "the decoder did not wait for its bytes"
         if not self._ahead:
             raise EOFError("unexpected end of data")
         self._chunk = self._ahead.popleft()

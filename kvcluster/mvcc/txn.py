@@ -52,7 +52,7 @@ class Txn:
     def put(self, key: bytes, value: bytes, lease: int = 0) -> KeyValue:
         """Writes a new version and returns the stored pair."""
         if not self._open:
-            raise RuntimeError("the transaction has ended")
+            raise RuntimeError("the transaction ended")
         event = self._index.put(key, value, lease, self.view.revision)
         self._events.append(event)
         # `_add_records`, inlined: 4 % of a transaction of puts
@@ -64,7 +64,7 @@ class Txn:
     def delete_range(self, key: bytes, range_end: bytes = b"", limit: int = sys.maxsize) -> list[KeyValue]:
         """Deletes the first `limit` live keys of the range. Returns the deleted pairs in key order."""
         if not self._open:
-            raise RuntimeError("the transaction has ended")
+            raise RuntimeError("the transaction ended")
         if not range_end:
             event = self._index.delete(key, self.view.revision)
             if event is None:
@@ -89,7 +89,7 @@ class Txn:
     def get(self, key: bytes) -> KeyValue | None:
         """Returns the newest version, including changes of this transaction."""
         if not self._open:
-            raise RuntimeError("the transaction has ended")
+            raise RuntimeError("the transaction ended")
         return self._index.find(key)
 
     def commit(self) -> list[Event]:
@@ -98,7 +98,7 @@ class Txn:
         A large transaction returns none. The watch hub reads those that watchers need from the history, in steps.
         """
         if not self._open:
-            raise RuntimeError("the transaction has ended")
+            raise RuntimeError("the transaction ended")
         self._open = False
         events = [] if self.is_large else self._events
         self._end(self.records, events)

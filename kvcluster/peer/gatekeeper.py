@@ -63,7 +63,7 @@ def check_flags(
     if rival is not None:
         raise ConfigError(
             f"{contradiction}, which belongs to member {rival:x}. Start each member with its own data directory and its "
-            "own peer URL. If `member update` has given it that URL while it was down, start it once with its former URL "
+            "own peer URL. If `member update` gave it that URL while it was down, start it once with its former URL "
             "in --initial-advertise-peer-urls"
         )
     # A copy of the only voter would be a quorum by itself.
@@ -291,13 +291,13 @@ class Gatekeeper:
             if self._data_dir:
                 cause = f"its data directory {self._data_dir} was emptied or replaced"
             else:
-                cause = "it has restarted without --data-dir"
+                cause = "it restarted without --data-dir"
             self._stop(
                 PeerRejectedError(
-                    f"{self._describe(own_id)} has lost its log and its vote: {cause}. It may not rejoin the cluster "
+                    f"{self._describe(own_id)} lost its log and its vote: {cause}. It may not rejoin the cluster "
                     f"under its old identity, because {self._describe_with_url(peer_id)} knows it with another log. "
                     f"{self._explain_lost_log(own_id)}. "
-                    "If you have founded or restored the cluster anew, stop that peer, whose data is of the earlier cluster"
+                    "If you founded or restored the cluster anew, stop that peer, whose data is of the earlier cluster"
                 )
             )
         else:
@@ -345,7 +345,7 @@ class Gatekeeper:
                 )
             case Verdict.PEER_LOST_LOG:
                 return (
-                    "it has lost its log and its vote, because its data directory was emptied, replaced or left out. "
+                    "it lost its log and its vote, because its data directory was emptied, replaced or left out. "
                     + self._explain_lost_log(dialed)
                 )
             case Verdict.UNKNOWN_HISTORY:
@@ -369,7 +369,7 @@ class Gatekeeper:
         return (
             f"{MemberRemovedError.message}: {self._describe_with_url(survivor_id)} was started with --force-new-cluster. "
             f"If that was a mistake, stop {survivor}, start the other members as before, and replace {survivor}: {_REPLACE}. "
-            f"That discards what {survivor} has written since. "
+            f"That discards what {survivor} wrote since. "
             f"If it was intended, and you want to use {own_name} again, {self._explain_rejoining()}"
         )
 

@@ -345,7 +345,7 @@ def _describe_failed_dial(error: Exception) -> str:
     """Returns what an administrator must correct after a failed dial, or "" if the peer may just be down."""
     if isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError):
         return (
-            f"the TLS handshake has failed: {error}. A member with an https peer URL must listen with https, and needs a "
+            f"the TLS handshake failed: {error}. A member with an https peer URL must listen with https, and needs a "
             "certificate from the CA in --peer-trusted-ca-file that is valid for that URL"
         )
     if isinstance(error, ValueError):

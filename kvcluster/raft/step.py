@@ -133,7 +133,7 @@ def _validate(raft: Raft, m: Message) -> None:
     if type is PROP and not all(entry.data for entry in m.entries):
         raise StepRejected(f"PROP from {m.sender} carries an empty proposal")
     if raft.role is LEADER and m.term == raft.term and type in _FROM_LEADER:
-        raise LogLost(f"member {m.sender:x} leads in term {m.term}, and so does this one: a member has voted twice")
+        raise LogLost(f"member {m.sender:x} leads in term {m.term}, and so does this one: a member voted twice")
 
 
 def _check_committed(raft: Raft, m: Message) -> None:

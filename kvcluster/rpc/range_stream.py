@@ -156,7 +156,7 @@ class RangeStream:
                 if kvs:
                     self._next_key = kvs[-1].key + b"\0"
                 yield cursor.cost + sum(map(len, encoded))
-            assert cursor.count == key_count, "the view has changed since it was counted"
+            assert cursor.count == key_count, "the view changed since it was counted"
             self._unsent_keys -= key_count
 
         if self._auth_revision not in (None, self._member.auth.revision):

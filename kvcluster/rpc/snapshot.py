@@ -117,7 +117,7 @@ class SnapshotStream:
     def expire(self) -> None:
         """Fails the call, because its client does not read."""
         self.on_cancel()
-        self._call.finish(codes.DEADLINE_EXCEEDED, f"the client has not read the snapshot for {MAX_STALL_S} s")
+        self._call.finish(codes.DEADLINE_EXCEEDED, f"the client did not read the snapshot for {MAX_STALL_S} s")
 
     def on_half_close(self) -> None: ...
 

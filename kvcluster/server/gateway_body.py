@@ -66,7 +66,7 @@ class ResponseBody:
         """Writes to the connection itself, because aiohttp makes a chunk of every write."""
         transport = self._request.transport
         if transport is None or transport.is_closing():
-            raise ConnectionResetError("the client has disconnected")
+            raise ConnectionResetError("the client disconnected")
         transport.write(text.encode())
         await self._request.writer.drain()
 

@@ -95,7 +95,7 @@ def _find_own_id(config: ServerConfig, sponsor: Identity, sponsors: Sequence[Ide
         state = f"its data directory {config.data_dir} is empty" if config.data_dir else "it has no --data-dir"
         can_have_quorum = sponsor.membership.has_quorum_without([own_id])
         raise ConfigError(
-            f"--initial-cluster-state: member {config.name} ({own_id:x}) has lost its log and its vote: it has run before, "
+            f"--initial-cluster-state: member {config.name} ({own_id:x}) lost its log and its vote: it ran before, "
             f"and {state}. {explain_lost_log(own_id, config.name, wanted, can_have_quorum=can_have_quorum)}"
         )
     return own_id

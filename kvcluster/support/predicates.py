@@ -129,4 +129,4 @@ def is_true(result: object) -> bool:
         remedy = "call it"
     else:
         return bool(result)
-    raise TypeError(f"the predicate has returned a {type(result).__name__}, which is always true; {remedy}")
+    raise TypeError(f"the predicate returned a {type(result).__name__}, which is always true; {remedy}")

@@ -77,7 +77,7 @@ class Backlog:
         extent = self.extents[self._find_extent(index)]
         data = self._files.read(extent.name, extent.offset, extent.size_bytes)
         if zlib.crc32(data) != extent.checksum:
-            raise CorruptLogError(extent.name, f"has changed after byte {extent.offset} since the member started")
+            raise CorruptLogError(extent.name, f"changed after byte {extent.offset} since the member started")
         payloads = [payload for payload, _ in split_frames(data, len(data))]
         if not extent.offset:
             _, payloads[0] = decode_segment_header(payloads[0])

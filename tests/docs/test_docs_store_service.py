@@ -72,7 +72,7 @@ def test_systemd_accepts_the_unit(tmp_path: Path):
     assert verified.returncode == 0 and file.name not in verified.stderr, verified.stderr
 
 
-@pytest.mark.logs_errors("has lost its log")
+@pytest.mark.logs_errors("lost its log")
 async def test_three_machines_with_mtls_outlast_a_member_that_is_set_up_wrongly(tmp_path: Path, caplog):
     caplog.set_level(logging.INFO, "kvcluster")
     (tmp_path / "kvcluster").mkdir()
@@ -105,7 +105,7 @@ async def test_three_machines_with_mtls_outlast_a_member_that_is_set_up_wrongly(
 
         # The third machine is set up again: first with its old file, and then without the line `initial-cluster`.
         shutil.rmtree(configs[2].data_dir)
-        with pytest.raises(PeerRejectedError, match="member m2 .* has lost its log"):
+        with pytest.raises(PeerRejectedError, match="member m2 .* lost its log"):
             async with Server(configs[2]) as m2:
                 await m2.wait_stopped()
         shutil.rmtree(configs[2].data_dir)

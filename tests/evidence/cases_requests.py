@@ -207,7 +207,7 @@ def a_request_hangs(kube: LocalCluster) -> None:
         assert not response.done()
 
 
-@without_effect(LocalCluster.hang, "No client has sent a request", **BARE)
+@without_effect(LocalCluster.hang, "No client sent a request", **BARE)
 def no_request_hangs(kube: LocalCluster) -> None:
     kube.hang()
 

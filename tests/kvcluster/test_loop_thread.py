@@ -43,7 +43,7 @@ class ExitingLoop(asyncio.SelectorEventLoop):
         raise SystemExit
 
 
-@pytest.mark.logs_errors("has tried to exit")
+@pytest.mark.logs_errors("tried to exit")
 def test_the_thread_stops_although_a_callback_exits_at_that_moment():
     thread = LoopThread("the loop", ExitingLoop)
     thread.start()

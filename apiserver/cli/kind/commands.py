@@ -229,7 +229,7 @@ def _delete(clusters: Clusters, name: str, kubeconfig: str) -> None:
             _say(f"Deleted nodes: {_quote(cluster.nodes)}")
         for path in kubeconfigs.remove_cluster(kubeconfigs.list_files(kubeconfig), name):
             _say(
-                f'{path} keeps its entries "{kubeconfigs.context_name(name)}": the stand-in for kind has not written them'
+                f'{path} keeps its entries "{kubeconfigs.context_name(name)}": the stand-in for kind did not write them'
             )
 
 

@@ -69,7 +69,7 @@ def check_free(files: list[Path], cluster: str) -> None:
 def _check_free(path: Path, root: yaml.MappingNode, name: str) -> None:
     if _has_foreign_entries(root, name):
         raise KindError(
-            f'{path} has entries "{name}" that kvcluster\'s stand-in for kind has not written, probably those of a real '
+            f'{path} has entries "{name}" that kvcluster\'s stand-in for kind did not write, probably those of a real '
             "kind cluster; choose another --name or --kubeconfig"
         )
 

@@ -205,4 +205,4 @@ def describe_timelines(timelines: Iterable[Timeline]) -> str:
         return ""
     if len(lines) > MAX_REPORTED:
         lines[:-MAX_REPORTED] = [f"  {len(lines) - MAX_REPORTED} older ones are left out"]
-    return "\n".join(["States that the client has seen, and [not seen]:", *lines])
+    return "\n".join(["States that the client saw, and [not seen]:", *lines])

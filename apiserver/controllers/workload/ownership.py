@@ -91,4 +91,4 @@ async def _check_owner(client: Client, owner: Object) -> None:
     resource = ResourceName(group, version, f"{owner['kind'].lower()}s")
     current = await client.get(resource, metadata["name"], metadata["namespace"])
     if current["metadata"]["uid"] != metadata["uid"] or is_deleting(current):
-        raise conflict(group, resource.plural, metadata["name"], "the owner has been deleted and cannot adopt objects")
+        raise conflict(group, resource.plural, metadata["name"], "the owner was deleted and cannot adopt objects")

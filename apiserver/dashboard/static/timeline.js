@@ -42,7 +42,7 @@ export class Timeline {
           expectMore()
           this.receive(JSON.parse(line))
         }, ending.signal)
-        this.outage = 'The dashboard server has stopped.'
+        this.outage = 'The dashboard server stopped.'
       } catch (error) {
         this.outage = error.status ? error.message : 'The dashboard server does not respond.'
       }

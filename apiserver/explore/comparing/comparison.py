@@ -278,7 +278,7 @@ class ExpectedState:
     def _compare_inputs(self, run: StableState) -> Iterator[Difference]:
         for (pod, source, is_refreshed), count in sorted(run.outdated_inputs.items()):
             if count and self._must_be_current(pod, source, is_refreshed):
-                predicate = f" has started with an earlier version of {source}, and was not restarted"
+                predicate = f" started with an earlier version of {source}, and was not restarted"
                 yield self._describe(run, "stale pod", pod, predicate, (Segment(Role.INPUT, str(source)),))
 
     # ---- sentences ----

@@ -129,4 +129,4 @@ class AcceptedChanges:
         except StatusError as error:
             if error.code == 404:
                 raise ExplorationError(f"the sample {self._sample.label} is deleted right after its creation") from None
-            return f"the dry run has failed: {error}"
+            return f"the dry run failed: {error}"

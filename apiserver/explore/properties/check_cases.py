@@ -392,7 +392,7 @@ def _tolerate_simulated_pod(failure: Run, recording: Recording, tolerances: Tole
         return failure
     for request in recording.last.requests:
         if SIMULATED_POD.holds(request, has_exec_handlers=recording.has_exec_handlers):
-            reason = f"the operator has tried to reach a simulated pod ({request.resource_path})"
+            reason = f"the operator tried to reach a simulated pod ({request.resource_path})"
             return tolerate(failure, SIMULATED_POD, tolerances, reason)
     return failure
 

@@ -110,7 +110,7 @@ def write_scripts(
         ),
         *(
             [_damage(sample, drift) for drift in drifts]
-            or [_omit(sample, "drift", "the operator has created no object that it should restore")]
+            or [_omit(sample, "drift", "the operator created no object that it should restore")]
         ),
         *(
             [_break_and_undo(sample, change) for change in broken]

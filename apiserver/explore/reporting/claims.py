@@ -96,7 +96,7 @@ def find_unclaimed(exploration: Exploration) -> dict[str, str]:
     for run in exploration.runs:
         if run.trial:
             possible.add(run.trial.kind)
-            reasons.setdefault(run.trial.kind, run.remark or "the fault has had no effect")
+            reasons.setdefault(run.trial.kind, run.remark or "the fault had no effect")
     if not possible.isdisjoint(FAULT_KINDS):  # otherwise no faults were planned
         reasons.update((kind, CANNOT_HAPPEN) for kind in FAULT_KINDS if kind not in possible)
     subjects = _find_subjects(exploration)
@@ -117,7 +117,7 @@ def explain_outcome(exploration: Exploration) -> str:
     unshown = [claim for claim in list_claims(exploration) if claim.outcome is Outcome.INCONCLUSIVE]
     untried = _list_kinds_over_budget(exploration)
     if untried:
-        return f"the budget has ended before a run of {', '.join(untried)}; {_suggest_budget(exploration)}"
+        return f"the budget ended before a run of {', '.join(untried)}; {_suggest_budget(exploration)}"
     further = " (further claims have no evidence either)" if len(unshown) > 1 else ""
     return (unshown[-1].gap or f"nothing shows that {unshown[-1].statement}") + further
 
@@ -182,7 +182,7 @@ def _build_claim(subject: str, exploration: Exploration) -> Claim:
 
     gap = ""
     if undecided:
-        gap = f"the run {undecided[0].id} has failed, but its cause could not be confirmed"
+        gap = f"the run {undecided[0].id} failed, but its cause could not be confirmed"
     elif not right and not wrong:
         gap = _explain_lack_of_evidence(subject, exploration, omissions)
 

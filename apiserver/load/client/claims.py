@@ -37,8 +37,8 @@ class LoadStatement(Statement):
     READS = "the client reads each change that is sent to it", "changes"
     IS_LOADED = "the changes come at the requested rate, after the client's first pass", "changes"
     CATCHES_UP = "the client catches up after each incident", "incidents"
-    REACTS = "the last change of each object has had its reaction", "objects"
-    CLEANS_UP = "what the client has created for a deleted object is gone, or is owned by that object", "objects"
+    REACTS = "the last change of each object had its reaction", "objects"
+    CLEANS_UP = "what the client created for a deleted object is gone, or is owned by that object", "objects"
     WORK_IS_MEASURED = "the work that {subject} limits is measured", "runs"
 
 
@@ -77,7 +77,7 @@ def list_claims(result: Result, incidents: int) -> list[Claim]:
     unknown = abs(changes - unselected - result.operations - result.errors)
     gap = ""
     if changes and unselected == changes:
-        gap = "the selectors of its watches match none of the changed objects, so the server has sent it no change"
+        gap = "the selectors of its watches match none of the changed objects, so the server sent it no change"
     elif unknown:
         gap = f"{changes:,} changes were written"
     reads = LoadStatement.READS.claim(right=result.operations, wrong=result.errors, undecided=unknown, gap=gap)
@@ -88,7 +88,7 @@ def list_claims(result: Result, incidents: int) -> list[Claim]:
     unwritten = count_unwritten(result.plan, changes)
     gap = ""
     if unwritten:
-        gap = "the run has ended early" if result.interrupted else OUR_SIDE
+        gap = "the run ended early" if result.interrupted else OUR_SIDE
     is_loaded = LoadStatement.IS_LOADED.claim(right=changes, undecided=unwritten, gap=gap)
     doubt = "; ".join(_list_doubts_about_first_pass(result))
     if not doubt and "idle_ms" not in metrics:
@@ -109,11 +109,11 @@ def _claim_recoveries(result: Result, incidents: int) -> Claim:
     lossy = int(result.metrics.get("lossy_incidents", 0))
     claim = LoadStatement.CATCHES_UP.claim(right=recovered - lossy, wrong=lossy, undecided=incidents - recovered)
     if lossy:
-        claim = claim._replace(detail="changes that were made during an outage have had no reaction")
+        claim = claim._replace(detail="changes that were made during an outage had no reaction")
     if claim.undecided:
-        claim = claim._replace(gap=f"it has read no later change after {claim.undecided} of {incidents} incidents")
+        claim = claim._replace(gap=f"it read no later change after {claim.undecided} of {incidents} incidents")
     elif result.errors:
-        claim = claim.with_doubt("it has missed changes, perhaps because of an incident")
+        claim = claim.with_doubt("it missed changes, perhaps because of an incident")
     return claim
 
 
@@ -132,7 +132,7 @@ def _claim_reactions(machine: LoadMachine) -> Claim:
     claim = _count_verdicts(LoadStatement.REACTS, verdicts, machine, gap)
     if claim.wrong:
         name = machine.names.name_of(_find_first_wrong(verdicts))
-        return claim._replace(detail=f"the last change of {name} has had no reaction")
+        return claim._replace(detail=f"the last change of {name} had no reaction")
     return claim
 
 
@@ -143,7 +143,7 @@ def _claim_cleanup(machine: LoadMachine) -> Claim:
     if claim.wrong:
         copy = _find_first_wrong(verdicts)
         orphan = dependents.list_orphans(copy)[0]
-        return claim._replace(detail=f"{machine.names.name_of(copy)} has left {orphan.resource}/{orphan.name} behind")
+        return claim._replace(detail=f"{machine.names.name_of(copy)} left {orphan.resource}/{orphan.name} behind")
     return claim
 
 

@@ -139,7 +139,7 @@ class Copies:
 
     @property
     def cache(self) -> WatchCache:
-        assert self._cache is not None, "the sample has not been admitted"
+        assert self._cache is not None, "the sample was not admitted"
         return self._cache
 
     def are_selected(self, namespace: str, name: str, query: Mapping[str, str]) -> bool:

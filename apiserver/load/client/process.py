@@ -145,7 +145,7 @@ class ClientProcess:
             try:
                 await supervisor.start()
             except OperatorStartError as error:
-                raise LoadError(f"the restart has failed: {error}") from None
+                raise LoadError(f"the restart failed: {error}") from None
         self._incidents.append((incident.action, perf_counter()))
 
     # ---- the samples ----
@@ -224,13 +224,13 @@ class ClientProcess:
 
     def _explain_no_start(self) -> str:
         if problem := self._supervisor.pod.webhook_problem:
-            return f"the client has not started: {problem}"
+            return f"the client did not start: {problem}"
         waited_s = perf_counter() - self._started_s
         plural = self._copies.resource.plural
         if self._watches.has_watched:
-            return f"the client has not read all {plural} from its watch within {waited_s:.0f} s"
+            return f"the client did not read all {plural} from its watch within {waited_s:.0f} s"
         if self._watches.in_flight:
-            return f"the fake cluster has not answered the client's list of {plural} within {waited_s:.0f} s; raise --timeout"
+            return f"the fake cluster did not respond to the client's list of {plural} within {waited_s:.0f} s; raise --timeout"
         if self.machine.requests.missing_rules:
             reason = f"a request was denied: {next(iter(self.machine.requests.missing_rules))}"
         elif self._watches.unselected:
@@ -240,8 +240,8 @@ class ClientProcess:
         elif self.machine.requests.counts:
             reason = f"its most frequent request is {self.machine.requests.counts.most_common(1)[0][0]}"
         else:
-            reason = "it has sent no request to the server that $KUBECONFIG names"
-        return f"the client has not watched {plural} within {waited_s:.0f} s: {reason}"
+            reason = "it sent no request to the server that $KUBECONFIG names"
+        return f"the client did not watch {plural} within {waited_s:.0f} s: {reason}"
 
     async def _add_evidence(self, sentence: str) -> str:
         """Appends the client's last line of output, without the values of Secrets."""

@@ -119,9 +119,7 @@ def _conclude(result: Result) -> list[str]:
     metrics = result.metrics
     sentences = _describe_watch_leak(result)
     if "sync_ms" not in metrics:
-        sentences.append(
-            "The client has never asked for all objects, so it has no time to sync and no cost per object."
-        )
+        sentences.append("The client never asked for all objects, so it has no time to sync and no cost per object.")
     elif is_sync_ours(result):
         sentences.append(
             f"The time to sync is an upper limit: the fake cluster computed for {metrics['our_sync_cpu_ms']:,.0f} ms of it."

@@ -139,7 +139,7 @@ def build_client_result(machine: LoadMachine) -> Result:
     if reading is not None and reading.error:
         notes.append(f"The client's metrics could not be read: {reading.error}.")
     elif is_queue_unused:
-        notes.append("The client's work queues have had no item. If it filters out our changes, use --change.")
+        notes.append("The client's work queues had no item. If it filters out our changes, use --change.")
     if requests.counts:
         most_frequent = ", ".join(f"{count:,} {kind}" for kind, count in requests.counts.most_common(5))
         notes.append(f"The client's most frequent requests during the changes: {most_frequent}.")

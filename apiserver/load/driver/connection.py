@@ -111,7 +111,7 @@ class Connection(asyncio.Protocol):
         response = self._response
         try:
             if response is None:
-                raise StreamError("the server has sent bytes without a request")
+                raise StreamError("the server sent bytes without a request")
             self._parser.feed_data(data)
             if self._pieces:
                 body = b"".join(self._pieces)
@@ -140,7 +140,7 @@ class Connection(asyncio.Protocol):
 
     def on_message_begin(self) -> None:
         if self._is_complete:
-            raise StreamError("the server has sent bytes without a request")
+            raise StreamError("the server sent bytes without a request")
 
     def on_header(self, name: bytes, value: bytes) -> None:
         assert self._response is not None

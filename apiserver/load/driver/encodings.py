@@ -195,7 +195,7 @@ def _decoding(what: str, data: bytes) -> Iterator[None]:
     try:
         yield
     except _MALFORMED:
-        raise DecodeError(f"the server has sent something that is not {what}: {data[:100]!r}") from None
+        raise DecodeError(f"the server sent something that is not {what}: {data[:100]!r}") from None
 
 
 def _with_metadata(obj: Object) -> Object:

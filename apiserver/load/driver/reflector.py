@@ -409,7 +409,7 @@ class Reflector:
             if event_type in VERBS:  # the last step before the deletion of a pod
                 return False
             if event_type != "BOOKMARK":
-                raise DecodeError(f"the server has sent an event of the type {event_type!r}")
+                raise DecodeError(f"the server sent an event of the type {event_type!r}")
             self._watcher.progress(revision)
         except DecodeError as error:
             self._shared.deliveries.reject(str(error))

@@ -69,7 +69,7 @@ class DeviceHandle:
         """Removes the device from its pool. Pods that already have it keep running."""
         self._check_present("remove")
         self._node.devices.remove(self._keys)
-        await self._changed("Unknown", "the device has vanished")
+        await self._changed("Unknown", "the device vanished")
 
     async def recover(self) -> None:
         """Undoes `fail`, `busy` and `remove`: the device is healthy and allocatable again."""

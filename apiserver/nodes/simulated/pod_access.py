@@ -175,7 +175,7 @@ async def _serve_while_node_works(
         if serving.done():
             return serving.result()
     await request.node_recovery
-    raise RejectedError(0, "the kubelet has restarted")
+    raise RejectedError(0, "the kubelet restarted")
 
 
 def _list_measured(pod: Object) -> list[Object]:

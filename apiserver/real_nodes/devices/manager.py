@@ -169,7 +169,7 @@ class DeviceManager:
         try:
             mounts, nodes = self._files.locate_driver_mounts(mounts, nodes)
         except OSError as error:
-            message = f"failed to mount what a device driver has requested: {format_os_error(error)}"
+            message = f"failed to mount what a device driver requested: {format_os_error(error)}"
             raise RuntimeFailure("CreateContainerConfigError", message) from error
         return ContainerDevices(
             {name: value for allocation in allocated for name, value in allocation.envs.items()},

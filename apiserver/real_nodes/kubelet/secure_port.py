@@ -109,7 +109,7 @@ class SecurePort:
                 if await self._allows(user, verb, subresource):
                     return
         except (StatusError, ServerUnreachableError) as error:
-            raise RejectedError(500, f"delegated authentication or authorization has failed: {error}") from error
+            raise RejectedError(500, f"delegated authentication or authorization failed: {error}") from error
         details = f"user={user['user']}, verb={verb}, resource=nodes, subresource(s)=[{' '.join(subresources)}]"
         raise RejectedError(403, f"Forbidden ({details})")
 

@@ -280,7 +280,7 @@ class Http1Connection(web.RequestHandler):
         if self._drained is not None:
             await self._drained.wait()
         if self.transport is None or self.transport.is_closing():
-            raise ConnectionResetError("the client has disconnected")
+            raise ConnectionResetError("the client disconnected")
 
     def abort(self) -> None:
         if self.transport is not None:

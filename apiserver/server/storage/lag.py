@@ -51,7 +51,7 @@ class PastCaches:
                 return cls(revision, await _read_all(kv, revision, serializable=True))
             return cls(revision, await _read_all(kv, revision, serializable=False))
         except CompactedError:
-            raise ValueError(f"resource_version {revision}: the store has compacted it") from None
+            raise ValueError(f"resource_version {revision}: the store compacted it") from None
         except FutureRevisionError:
             raise ValueError(f"resource_version {revision}: the store has not reached it") from None
 

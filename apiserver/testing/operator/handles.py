@@ -30,7 +30,7 @@ class AsyncOperator:
         self._caller = caller
         self._checks = checks
         self._runner = runner
-        message = "run_operator(…) was never entered, so the operator has not run; use it in a `with` statement"
+        message = "run_operator(…) was never entered, so the operator did not run; use it in a `with` statement"
         checks.unstarted_calls.add(runner, message)
 
     @property

@@ -175,14 +175,14 @@ class OperatorRunner:
         if await self._wait(has_started, self._timeout_s):
             return
         if not history.latest.has_connected:
-            problem = "it has sent no request"
+            problem = "it sent no request"
         elif supervisor.pod.webhook_problem:
             problem = supervisor.pod.webhook_problem
         elif history.failure is not None:
-            problem = f"it watches nothing, and its last request has failed: {history.failure}"
+            problem = f"it watches nothing, and its last request failed: {history.failure}"
         else:
             problem = "it watches nothing"
-        message = f"the operator has not started within {self._timeout_s:g} s: {problem}"
+        message = f"the operator did not start within {self._timeout_s:g} s: {problem}"
         raise TimeoutError(await self._add_evidence(message))
 
     def _judge(self, quiet_s: float) -> Judgement:

@@ -121,7 +121,7 @@ class RunHooks:
         kubectl = ["kubectl", f"--kubeconfig={self._source}", f"--context={self.kubeconfig['current-context']}"]
         arguments = [",".join(leftovers.resources), "--all-namespaces", f"--selector={RUN_LABEL}={leftovers.run_id}"]
         return [
-            f"The run {leftovers.run_id} of {leftovers.started} has left {', '.join(names)}.",
+            f"The run {leftovers.run_id} of {leftovers.started} left {', '.join(names)}.",
             "Unless it is still running, remove them:",
             f"  {shlex.join([*kubectl, 'delete', *arguments])}",
         ]

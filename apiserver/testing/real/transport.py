@@ -309,7 +309,7 @@ class ScopedTransport(KubeconfigTransport):
                 return check
             if _read_content(check) == _read_content(current):
                 return current
-        return self._skip(f"changes {write.target.object_path}, which it has not created")
+        return self._skip(f"changes {write.target.object_path}, which it did not create")
 
     async def _reject_create(self, write: _Write) -> TransportResponse:
         """Handles a create in another user's namespace: returns its error if it would fail, and otherwise skips the test.
@@ -321,7 +321,7 @@ class ScopedTransport(KubeconfigTransport):
             return check
         namespace = write.target.namespace
         return self._skip(
-            f"creates {write.target.resource.plural} in the namespace {namespace}, which it has not created",
+            f"creates {write.target.resource.plural} in the namespace {namespace}, which it did not create",
             f"--kvcluster-allow-namespace={namespace} allows that",
         )
 
@@ -354,7 +354,7 @@ class ScopedTransport(KubeconfigTransport):
         uid = orjson.loads(current.body)["metadata"].get("uid") or ""
         owners = self._run.inventory.list_owners(uid)
         if owners != [self._scope.namespace]:
-            reason = "another test or the session uses" if owners else "it has not created"
+            reason = "another test or the session uses" if owners else "it did not create"
             self._skip(f"deletes {target.path}, which {reason}")
 
         # The precondition protects an object of the same name that another user might create after the check above.

@@ -137,7 +137,7 @@ class _Replay:
             detail = f"it is missing, although the watch has reached revision {self._passed}"
             self._report("lost", lost[0], self._find_missing_key(lost[0]), detail)
         if undelivered and not may_be_behind:
-            detail = f"the watch has stayed at revision {self._passed}"
+            detail = f"the watch stayed at revision {self._passed}"
             self._report("undelivered", undelivered[0], self._find_missing_key(undelivered[0]), detail)
 
         if self.first is not None:
@@ -173,7 +173,7 @@ class _Replay:
         problem = self._history.judgement.wrong.get(position)
         is_foreign = position in self._history.judgement.foreign
         if problem is None and isinstance(key, int) and key not in self._watcher.keys:
-            problem = "the watcher has not selected this key"
+            problem = "the watcher did not select this key"
         if problem is None and revision <= self._watcher.since:
             problem = f"the watch begins after revision {self._watcher.since}"
         if problem is not None:

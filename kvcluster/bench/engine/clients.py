@@ -93,7 +93,7 @@ class Writer(ABC):
         log.verbs.extend([verb] * len(keys))
         log.stamps.extend(stamps)
         if tickets.stop > MAX_WRITES:
-            self._context.interrupt(f"a worker has made {MAX_WRITES:,} writes, the most that it can check")
+            self._context.interrupt(f"a worker made {MAX_WRITES:,} writes, the most that it can check")
         return tickets, stamps
 
     def _on_success(self, tickets: Sequence[int], revisions: Sequence[int]) -> None:

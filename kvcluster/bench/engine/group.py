@@ -178,7 +178,7 @@ class Group:
         unchecked = ""
         if self.history is not None and self.history.uncheckable:
             unchecked = (
-                f"the server has acknowledged {self.history.uncheckable:,} writes without a revision of their own, "
+                f"the server acknowledged {self.history.uncheckable:,} writes without a revision of their own, "
                 "so their events cannot be checked"
             )
         return GroupReport(

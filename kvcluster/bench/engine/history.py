@@ -292,7 +292,7 @@ class History:
             if stamp == FOREIGN or self.rules.keeps_stamps:
                 self.judgement.foreign.add(position)
             else:
-                wrong[position] = "this run has never written this key"
+                wrong[position] = "this run never wrote this key"
         elif verb == DELETE and self._claim_deletion(key, revision):
             self._own[revision] = (revision, key, DELETE, FOREIGN)
         elif verb != DELETE and stamp in self._pending_by_stamp:
@@ -387,9 +387,9 @@ class History:
             if problem := self._compare_expiry(position, put, lease):
                 judgement.wrong[position] = problem
             elif revisions_by_lease.setdefault(lease, revision) != revision:
-                judgement.wrong[position] = f"its lease has expired at revision {revisions_by_lease[lease]}"
+                judgement.wrong[position] = f"its lease expired at revision {revisions_by_lease[lease]}"
             elif leases_by_revision.setdefault(revision, lease) != lease:
-                judgement.wrong[position] = "another lease has expired at this revision"
+                judgement.wrong[position] = "another lease expired at this revision"
             elif following is not None and 0 < origins.get(following[0], 0) < revision:
                 judgement.wrong[position] = f"the key still existed at revision {following[0]}"
 
@@ -397,7 +397,7 @@ class History:
         for position in judgement.foreign:
             revision, key = self.tape[position][:2]
             if revision in leases_by_revision and key not in uncertain_keys:
-                judgement.wrong[position] = "the lease that has expired at this revision did not have this key"
+                judgement.wrong[position] = "the lease that expired at this revision did not have this key"
 
     def _compare_expiry(self, position: int, put: Change, lease: Lease) -> str | None:
         """Returns how the event of an expiry contradicts the last put of its key."""

@@ -174,7 +174,7 @@ class WatchStream:
         watcher = self._by_id.get(response.watch_id)
         if response.created:
             if not self._unconfirmed:
-                deliveries.reject("the server has confirmed a watcher that was never requested")
+                deliveries.reject("the server confirmed a watcher that was never requested")
                 return
             watcher = self._unconfirmed.popleft()
             if not response.canceled:
@@ -182,7 +182,7 @@ class WatchStream:
                 watcher.confirm(watcher.revision)
 
         if response.events and watcher is None:
-            deliveries.reject(f"the server has sent events for the unknown watch id {response.watch_id}")
+            deliveries.reject(f"the server sent events for the unknown watch id {response.watch_id}")
         elif response.events and watcher is not None:
             watcher.deliver(deliveries.register(self._context.codec.convert(response.events), len(payload)))
 

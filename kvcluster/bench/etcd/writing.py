@@ -174,7 +174,7 @@ class LeasePutter(_Connections):
             return _describe(outcome)
         response = pb.LeaseGrantResponse.FromString(outcome.payload)
         if not response.ID:
-            return Failure(response.error or "the server has granted a lease without an ID")
+            return Failure(response.error or "the server granted a lease without an ID")
         return Grant(response.ID, response.TTL)
 
     async def put(self, key: int, stamp: int, lease_id: int) -> int | Failure:

@@ -78,12 +78,12 @@ class Curve:
         if self.knee is None and limit is not None and not has_inconclusive_limit:
             sustains = sustains._replace(wrong=1, detail="no step was sustained")
         elif len(proven) < len(sustained):
-            sustains = sustains._replace(gap="the result of a sustained step has not passed")
+            sustains = sustains._replace(gap="the result of a sustained step did not pass")
 
         ends = BenchStatement.SEARCH_ENDS.claim(right=1 if self.steps else 0)
         if self.interrupted is None:
             if has_inconclusive_limit:
-                ends = ends.with_doubt("the search has ended at an inconclusive step")
+                ends = ends.with_doubt("the search ended at an inconclusive step")
         elif self.interrupted == STOPPED_BY_USER or len(self.steps) in (0, self.sweep.max_steps):
             ends = ends.with_doubt(self.interrupted)
         else:  # a later step could not start: the server has died

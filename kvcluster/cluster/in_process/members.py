@@ -331,7 +331,7 @@ class LocalMembers:
             leader = self.followed_leader()
             if leader is not None and leader == before:
                 raise
-            lack = "the cluster has no leader with a quorum" if leader is None else "the leader has changed meanwhile"
+            lack = "the cluster has no leader with a quorum" if leader is None else "the leader changed meanwhile"
             raise type(error)(f"{str(error) or 'the request timed out'}: {lack} ({self.describe()})") from None
 
     def describe(self) -> str:

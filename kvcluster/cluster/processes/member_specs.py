@@ -162,7 +162,7 @@ class MemberPlanner:
         lost = {spec.name for spec in specs if spec.has_data and not self.has_data(spec.name)}
         if lost and 2 * len(lost) >= len(specs):
             raise ClusterError(
-                f"{self.data_dir} has lost the data of {', '.join(sorted(lost))}, and {len(specs) - len(lost)} of "
+                f"{self.data_dir} lost the data of {', '.join(sorted(lost))}, and {len(specs) - len(lost)} of "
                 f"{len(specs)} members are too few for a quorum. Put the directories back, or restore a snapshot "
                 "into a new directory: kvcluster snapshot restore"
             )

@@ -201,7 +201,7 @@ class StateDir:
         while (lock := self._try_lock(creates=creates)) is None:
             if unpatched.monotonic() > deadline_s:
                 raise ClusterError(
-                    f"another command has locked the state directory {self.path} for {LOCK_TIMEOUT_S:g} s; "
+                    f"another command locked the state directory {self.path} for {LOCK_TIMEOUT_S:g} s; "
                     "wait for that command, or stop it"
                 )
             await unpatched.sleep(POLL_S)
@@ -266,7 +266,7 @@ class StateDir:
         recorded = self.find_data_dir()
         if recorded is None:
             return
-        problem = f"the previous cluster has exited, and its data is in {recorded}"
+        problem = f"the previous cluster exited, and its data is in {recorded}"
         if recorded.resolve() == self.restored_dir.resolve():
             if not self.is_starting():  # otherwise, it was killed before it had any data but its snapshot
                 raise ClusterError(
@@ -429,7 +429,7 @@ class StateDir:
         while left := remove_recorded_dirs(self.private_dirs_file):
             if unpatched.monotonic() > deadline_s:
                 raise ClusterError(
-                    f"the cluster has stopped, but these directories cannot be removed: {', '.join(map(str, left))}. "
+                    f"the cluster stopped, but these directories cannot be removed: {', '.join(map(str, left))}. "
                     f"They may contain Secrets and volumes; remove them as root, and run `{self._down}` again"
                 )
             await unpatched.sleep(LEFTOVERS_POLL_S)

@@ -139,7 +139,7 @@ async def _query_once(member: MemberProcess) -> tuple[MemberStatus, int]:
 
     base = MemberStatus(member.name, member.pid, member.client_url, True, "no response")
     if not is_running(member):
-        return base._replace(alive=False, state="exited", error=_fatal_error(member) or "the process has exited"), 0
+        return base._replace(alive=False, state="exited", error=_fatal_error(member) or "the process exited"), 0
     if is_paused(member.pid):
         return base._replace(state="paused", error="the process is paused"), 0
     return await _query_url(member.client_url, client_tls(member.flags), base)

@@ -258,7 +258,7 @@ class FaultRule(Generic[Selection]):
             f"\n  {summary}{f' ({count} times)' if count > 1 else ''}: {reason}"
             for (summary, reason), count in list(lines.items())[:MAX_NEAREST]
         ]
-        no_requests = f"No client has sent a request. {self._rules.note}".rstrip()
+        no_requests = f"No client sent a request. {self._rules.note}".rstrip()
         requests = f"The nearest requests:{''.join(nearest)}" if nearest else no_requests
         if gap := self._rules.log.describe_gap():
             requests += f"\n  {gap}"

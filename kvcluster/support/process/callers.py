@@ -256,6 +256,6 @@ class _RecordedCall(functools.partial[Coroutine[Any, Any, Any]]):
             return await self.func(*arguments, **options)
 
         coroutine = call()
-        message = f"{self.func.__name__}(…) was never awaited, so it has done nothing; put `await` before it"
+        message = f"{self.func.__name__}(…) was never awaited, so it did nothing; put `await` before it"
         self._calls.add(coroutine, message)
         return coroutine

@@ -110,7 +110,7 @@ def report_failed_check(error: BaseException) -> None:
         loop = asyncio.get_running_loop()
     except RuntimeError:  # for example in a simulation of the scheduler, whose result shows the error
         return
-    loop.call_exception_handler({"message": "a check has failed in a callback", "exception": error})
+    loop.call_exception_handler({"message": "a check failed in a callback", "exception": error})
 
 
 def will_fail_test(error: BaseException) -> bool:
@@ -184,7 +184,7 @@ class FailedChecks:
         """Raises the error of the failed check, once."""
         if (error := self._take()) is not None:
             if not isinstance(error, TaskFailedError):
-                error.add_note("This check has failed in a callback that the cluster has called.")
+                error.add_note("This check failed in a callback that the cluster called.")
             raise error
 
     def add_to(self, later_error: BaseException) -> None:

@@ -59,7 +59,7 @@ def build_stop_timeout(name: str, timeout_s: float, callbacks: Sequence[str], fa
         reason = f"the callback {callbacks[0]} is still running"
     else:
         reason = f"these callbacks are still running: {', '.join(callbacks)}"
-    return TimeoutError(f"{name} has not stopped within {timeout_s:g} s: {reason}")
+    return TimeoutError(f"{name} did not stop within {timeout_s:g} s: {reason}")
 
 
 def note_callbacks(error: BaseException, callbacks: Sequence[str]) -> None:
@@ -174,7 +174,7 @@ async def finish(work: Awaitable[T]) -> T:
     if cancellation is None:
         return future.result()
     if not future.cancelled() and (error := future.exception()) is not None:
-        context = {"message": "a task has failed while its caller was being cancelled", "exception": error}
+        context = {"message": "a task failed while its caller was being cancelled", "exception": error}
         future.get_loop().call_exception_handler(context)
     raise cancellation
 

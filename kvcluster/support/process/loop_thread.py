@@ -123,7 +123,7 @@ class LoopThread:
             try:
                 loop.run_forever()
             except (SystemExit, KeyboardInterrupt) as error:
-                loop.call_exception_handler({"message": "a callback has tried to exit", "exception": error})
+                loop.call_exception_handler({"message": "a callback tried to exit", "exception": error})
         loop.close()
 
     # -- calls ----------------------------------------------------------------------------------------------------------
@@ -222,7 +222,7 @@ class LoopThread:
             frame = self._find_frame()
             callback = name_calling_callback(frame)
             if callback and not is_in_debugger(frame):
-                raise TimeoutError(f"the callback {callback} has blocked {self.name} for {self.stop_timeout_s:g} s")
+                raise TimeoutError(f"the callback {callback} blocked {self.name} for {self.stop_timeout_s:g} s")
 
     def _answer_probe(self) -> None:
         self._probed_s = None

@@ -163,7 +163,7 @@ class _ForkServer:
             socket.send_fds(self._requests, [b"%d\n" % number], descriptors)
             response = self._requests.recv(_LINE_BYTES)
         if not response:
-            raise ChildProcessError(f"the fork server of the workers has exited with code {self._child.join()}")
+            raise ChildProcessError(f"the fork server of the workers exited with code {self._child.join()}")
         return int(response)
 
 

@@ -58,4 +58,4 @@ def set_command_line(command: Sequence[str]) -> None:
     if libc.prctl(PR_SET_MM, PR_SET_MM_MAP, ctypes.addressof(memory_map), MEMORY_MAP.size, 0) != 0:
         raise OSError(ctypes.get_errno(), "the kernel does not let a process change its command line")
     if libc.sbrk(0) != heap_end:
-        raise OSError("the heap has changed its size during the call")
+        raise OSError("the heap changed its size during the call")

@@ -343,6 +343,6 @@ async def run_in_task(work: Awaitable[T], context: Context | None = None) -> T:
     if not is_cancelled():
         return task.result()
     if not task.cancelled() and (error := task.exception()) is not None:
-        message = "a task has failed while it was being cancelled"
+        message = "a task failed while it was being cancelled"
         task.get_loop().call_exception_handler({"message": message, "exception": error})
     raise asyncio.CancelledError

@@ -288,7 +288,7 @@ class VirtualClock(_Timers):
     @property
     def loop(self) -> _Loop:
         if self._loop is None:
-            raise RuntimeError("the clock needs an event loop that it has created: use new_event_loop")
+            raise RuntimeError("the clock needs an event loop that it created: use new_event_loop")
         return self._loop
 
     # -- reading and timers ---------------------------------------------------------------------------------------------
@@ -449,7 +449,7 @@ class VirtualClock(_Timers):
             async with asyncio.timeout(timeout_s):
                 await settled
         except TimeoutError:
-            raise TimeoutError(f"the cluster has not settled after {timeout_s:g} s: {self._describe_work()}") from None
+            raise TimeoutError(f"the cluster did not settle after {timeout_s:g} s: {self._describe_work()}") from None
         finally:
             if settled in self._settling:
                 self._settling.remove(settled)

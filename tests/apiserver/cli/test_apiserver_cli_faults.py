@@ -69,7 +69,7 @@ async def test_components_of_an_external_cluster_cannot_be_stopped(tmp_path: Pat
             assert not shown["canChange"]
             _, _, err = await asyncio.to_thread(run, tmp_path, "kill", "m0", "--kubeconfig=admin")
             assert strip_waiting_notice(err) == (
-                "apiserver: m0: `apiserver kill` needs a cluster that `apiserver up` has started\n"
+                "apiserver: m0: `apiserver kill` needs a cluster that `apiserver up` started\n"
             )
         finally:
             server.terminate()

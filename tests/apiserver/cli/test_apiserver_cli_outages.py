@@ -158,7 +158,7 @@ def test_status_reports_a_lost_quorum_and_a_paused_or_killed_api_server(tmp_path
         assert printed == f"the API server is paused; `kill -CONT {pid}` resumes it\n"
         while is_alive(cluster_pid, identity):  # a supervisor first stops its other processes
             assert processes.invoke(tmp_path, "why").exit_code == 1
-        assert "the cluster has exited unexpectedly" in output_of("why")
+        assert "the cluster exited unexpectedly" in output_of("why")
     finally:
         output_of("down")
 

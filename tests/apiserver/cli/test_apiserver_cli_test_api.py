@@ -206,7 +206,7 @@ def test_an_earlier_state_is_restored(kube: Kube):
     kube("delete", reference="configmap/a")
     kube("restore", snapshot=snapshot["id"])
     assert kube("get", reference="configmap/a")["metadata"]["name"] == "a"
-    assert kube("history", reference="configmap/a") == "nothing has changed"
+    assert kube("history", reference="configmap/a") == "nothing changed"
     kube("reset")
     assert kube("get", reference="configmap/a") is None
 

@@ -146,7 +146,7 @@ async def test_a_factory_shares_watches_and_stops_them_after_its_last_user(clien
             pods = factory.informer("pods")
             await factory.synced()
             await settle()
-        assert pods.is_synced() and not api.streams[0].closed, "the watch has ended before its last user"
+        assert pods.is_synced() and not api.streams[0].closed, "the watch ended before its last user"
     assert all(stream.closed for stream in api.streams)
 
 

@@ -223,7 +223,7 @@ async def test_the_deadline_names_the_callback_and_releases_ports_and_files(
     thread = thread_of(kube).run(threading.current_thread)
     await reach_the_gate(kube.aio, gate)
 
-    with pytest.raises(TimeoutError, match=r"(?s)the cluster has not stopped within 0.5 s: .*Gated.reconcile \(.*line"):
+    with pytest.raises(TimeoutError, match=r"(?s)the cluster did not stop within 0.5 s: .*Gated.reconcile \(.*line"):
         if is_blocking:
             kube.stop()
         else:
@@ -297,7 +297,7 @@ async def test_a_call_does_not_wait_forever_for_a_blocked_loop(
     await kube.aio.start()
     try:
         await reach_the_gate(kube.aio, gate)
-        with pytest.raises(TimeoutError, match="the callback .*Gated.reconcile.* has blocked the cluster"):
+        with pytest.raises(TimeoutError, match="the callback .*Gated.reconcile.* blocked the cluster"):
             if is_blocking:
                 kube.reset()
             else:

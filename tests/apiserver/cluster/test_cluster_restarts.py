@@ -260,4 +260,4 @@ async def test_the_cluster_fails_if_its_store_loses_all_data(tmp_path: Path):
     async with without_components(tmp_path) as cluster:
         os.kill(cluster.pid_of("m0"), signal.SIGKILL)
         async with asyncio.timeout(WAIT_S):
-            assert "the only member of the store has exited, and its data was in memory" in await cluster.wait_failed()
+            assert "the only member of the store exited, and its data was in memory" in await cluster.wait_failed()

@@ -150,7 +150,7 @@ def test_a_budget_that_was_too_small_is_named_with_one_that_would_do():
     left_out = [LeftOut(FAULTS[1], "over budget"), LeftOut(FAULTS[8], "over budget"), LeftOut(CHECKS[8], "over budget")]
     document = describe(plan([build_run(FAULTS[0])])._replace(left_out=left_out, budget_s=10))
     assert document["error"] == (
-        "the budget has ended before a run of restart, lost-response; a budget of 30s would do (--budget 30s)"
+        "the budget ended before a run of restart, lost-response; a budget of 30s would do (--budget 30s)"
     )
 
 

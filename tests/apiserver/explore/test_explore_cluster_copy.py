@@ -163,11 +163,11 @@ def test_each_effect_belongs_to_a_method():
 
 def test_a_run_that_has_ended_can_keep_its_scenario_from_the_cluster():
     async def reject(call: Call) -> None:
-        raise RuntimeError(f"the run has ended before {call.method}")
+        raise RuntimeError(f"the run ended before {call.method}")
 
     def scenario(view: LocalCluster) -> None:
         for method, arguments in (("list", ["pods"]), ("fail", []), ("pods", []), ("node", ["node-0"])):
-            with pytest.raises(RuntimeError, match=f"the run has ended before {method}"):
+            with pytest.raises(RuntimeError, match=f"the run ended before {method}"):
                 getattr(view, method)(*arguments)
 
     with LocalCluster() as kube:

@@ -333,7 +333,7 @@ FROM_VOLUME = pod(
     containers=[container(volumeMounts=[{"name": "v", "mountPath": "/v"}])],
     volumes=[{"name": "v", "configMap": {"name": "c"}}],
 )
-STALE = "pod/p has started with an earlier version of configmap/c, and was not restarted"
+STALE = "pod/p started with an earlier version of configmap/c, and was not restarted"
 
 
 @pytest.mark.parametrize("reader", [FROM_ENVIRONMENT, FROM_VOLUME], ids=["environment", "volume"])

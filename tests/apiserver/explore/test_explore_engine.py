@@ -247,7 +247,7 @@ def test_a_control_that_fails_on_its_way_confirms_nothing(kube: LocalCluster):
 @pytest.mark.recorded
 def test_a_mask_that_matches_nothing_is_noted(kube: LocalCluster):
     result = kube.explore(scenario, operator=mirror(), only=AFTER_FIRST, masks=["secret/blog-b", "secert/blog-a"])
-    assert [note for note in result.notes if "mask" in note] == ["The mask secert/blog-a has matched nothing."]
+    assert [note for note in result.notes if "mask" in note] == ["The mask secert/blog-a matched nothing."]
 
 
 @pytest.mark.usefixtures("one_reference")
@@ -271,7 +271,7 @@ def test_a_fault_that_has_begun_within_the_budget_is_decided(kube: LocalCluster,
 @pytest.mark.recorded
 def test_a_budget_says_what_it_has_left_out(kube: LocalCluster, monkeypatch: pytest.MonkeyPatch):
     end_budget_after_first_run(monkeypatch)
-    with pytest.raises(ExplorationError, match=r"the budget has ended before a run of .* \d+s would do") as caught:
+    with pytest.raises(ExplorationError, match=r"the budget ended before a run of .* \d+s would do") as caught:
         kube.explore(scenario, operator=mirror(), budget_s=0.001)
     assert caught.value.exploration is not None
     assert {reason for _, reason in caught.value.exploration.left_out} == {"over budget"}

@@ -101,5 +101,5 @@ def test_a_scenario_that_only_returns_a_coroutine_is_an_error(kube: LocalCluster
         await cluster.aio.apply(BLOG)
 
     kube.apply(installation())
-    with pytest.raises(ExplorationError, match="the scenario has returned a coroutine"):
+    with pytest.raises(ExplorationError, match="the scenario returned a coroutine"):
         kube.explore(lambda cluster: create_site(cluster), operator=mirror())

@@ -254,7 +254,7 @@ controller.run(reconcile)
     [warning] = result.warnings
     assert not result.alarms
     assert warning.symptoms[0] == "spec.image: changing it has no effect on pod/blog"
-    assert warning.runs[0].remark.endswith("has tried to reach a simulated pod (pods/proxy)")
+    assert warning.runs[0].remark.endswith("tried to reach a simulated pod (pods/proxy)")
 
 
 @pytest.mark.recorded
@@ -371,7 +371,7 @@ controller.run(reconcile)
 @pytest.mark.recorded
 def test_a_fault_that_is_named_beside_the_checks_cannot_get_lost_in_the_budget(kube: LocalCluster, monkeypatch):
     end_budget_after_first_run(monkeypatch)
-    with pytest.raises(ExplorationError, match="the budget has ended before a run of "):
+    with pytest.raises(ExplorationError, match="the budget ended before a run of "):
         kube.explore(samples=SAMPLE, operator=OPERATOR, only=["restart:*", KILL], budget_s=0.01, patience_s=1)
 
 

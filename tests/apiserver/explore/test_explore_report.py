@@ -205,13 +205,13 @@ def test_a_run_with_a_further_symptom_is_never_cut_from_its_group():
     ("runs", "options", "message"),
     [
         ([], {}, "no fault was injected"),
-        ([], {"left_out": [LeftOut(fault("kill", "a"), "over budget")]}, "the budget has ended before a run of kill"),
+        ([], {"left_out": [LeftOut(fault("kill", "a"), "over budget")]}, "the budget ended before a run of kill"),
         ([Run(fault("kill", "a"), "not checked")], {}, "no run reached its point"),
         ([PASSED, Run(fault("kill", "a"), "not checked")], {"only": [fault("kill", "a").id]}, "a:1 was not injected"),
         (
             [PASSED],
             {"only": [fault("kill", "a").id], "left_out": [LeftOut(fault("kill", "a"), "over budget")]},
-            "the budget has ended before a run of kill",
+            "the budget ended before a run of kill",
         ),
     ],
 )

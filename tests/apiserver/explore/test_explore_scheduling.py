@@ -124,7 +124,7 @@ def test_a_symptom_is_confirmed_once(kube: LocalCluster):
 def test_a_budget_begins_after_the_references_and_does_not_pass_what_it_has_left_out(kube: LocalCluster, monkeypatch):
     end_budget_after_first_run(monkeypatch)
     options = {"faults": ["500", "kill"], "properties": ["restart"], "budget_s": 0.01}
-    with pytest.raises(ExplorationError, match=r"^the budget has ended before a run of restart.* would do") as caught:
+    with pytest.raises(ExplorationError, match=r"^the budget ended before a run of restart.* would do") as caught:
         explore_source(kube, SCALER, scenario=scale_to_three, samples=build_site(servers=3), **options)
     assert caught.value.exploration.runs[0].fault is not None
 

@@ -178,7 +178,7 @@ async def test_bad_input_gets_one_sentence(settings: dict[str, Any], sentence: s
 @pytest.mark.parametrize(
     ("command", "timeout_s", "sentence"),
     [
-        (["sleep", "3600"], 0.1, r"^the client has not watched sites within \d+ s: it has sent no request"),
+        (["sleep", "3600"], 0.1, r"^the client did not watch sites within \d+ s: it sent no request"),
         (["sh", "-c", "echo no config; exit 3"], 60, "^the client exited with code 3; its last output is: no config$"),
         pytest.param([sys.executable, CLIENT, "polls"], 12, "it has only listed them$", marks=pytest.mark.integration),
     ],
@@ -257,7 +257,7 @@ async def test_a_restart_that_fails_is_an_error(tmp_path: Path) -> None:
     launcher.write_text('#!/bin/sh\nrm "$0"\nexec "$@"\n')  # it can only be started once
     launcher.chmod(0o700)
     load = build_load("reads", incidents=["restart@0"])
-    with pytest.raises(LoadError, match="the restart has failed: .*there is no executable .*launcher"):
+    with pytest.raises(LoadError, match="the restart failed: .*there is no executable .*launcher"):
         await run_client_load(replace(load, command=[launcher, *load.command]))
 
 

@@ -60,7 +60,7 @@ def test_each_claim_catches_its_mutant(statement: Statement, subject: str) -> No
 
 def test_the_report_names_what_is_left_behind() -> None:
     report = format_client_report(replay_result("litters"))
-    assert "(2 of 3 objects right, 1 wrong); blog-000002 has left configmaps/blog-000002 behind" in report
+    assert "(2 of 3 objects right, 1 wrong); blog-000002 left configmaps/blog-000002 behind" in report
     assert "no backlog" not in report
 
 
@@ -105,7 +105,7 @@ def test_a_slow_host_puts_only_the_timings_in_doubt(name: str, outcome: str) -> 
 
 def test_no_load_excuses_lost_work() -> None:
     lossy = replay_result("misspells", waited_share=0.95)
-    with pytest.raises(AssertionError, match="failed: the last change of blog-000001 has had no reaction"):
+    with pytest.raises(AssertionError, match="failed: the last change of blog-000001 had no reaction"):
         assert_sustained(lossy)
     sustained = replace(evaluate_step(3, replay_result("mirrors"), []), verdict="sustained")
     assert Curve(sweep=Sweep(), steps=[sustained, evaluate_step(6, lossy, [])]).outcome is Outcome.FAILED

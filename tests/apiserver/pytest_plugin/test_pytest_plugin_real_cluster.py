@@ -92,7 +92,7 @@ async def test_collection(kube):
         await client.delete_collection(ROLES)
 """
     report = run_on(kube, tmp_path, suite)
-    assert "2 skipped" in report and "clusterroles/replaced, which it has not created" in report, report
+    assert "2 skipped" in report and "clusterroles/replaced, which it did not create" in report, report
     assert kube.get("clusterrole/replaced")
 
 
@@ -126,7 +126,7 @@ async def test_evict(kube):
     resources = ("namespaces", "clusterroles", "configmaps", "replicationcontrollers", "pods")
     before = [kube.list(name) for name in resources]
     report = run_on(kube, tmp_path, suite)
-    assert "1 passed, 5 skipped" in report and "clusterroles/theirs, which it has not created" in report, report
+    assert "1 passed, 5 skipped" in report and "clusterroles/theirs, which it did not create" in report, report
     assert [kube.list(name) for name in resources] == before
 
 
@@ -190,7 +190,7 @@ def test_theirs(kube, tmp_path):
         "{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration, metadata: {name: theirs}}"
     )
     report = run_on(kube, tmp_path, suite, f"--basetemp={tmp_path}/temp", "--kvcluster-allow-namespace=kube-public")
-    assert "1 passed, 1 skipped" in report and "configurations/theirs, which it has not created" in report, report
+    assert "1 passed, 1 skipped" in report and "configurations/theirs, which it did not create" in report, report
     assert kube.list("validatingwebhookconfigurations") == before
 
 

@@ -183,7 +183,7 @@ def test_killed(kube):
     )
 
     report = run_on(kube, tmp_path, "def test_next(kube): pass", "-q")
-    assert "1 passed" in report and "has left namespaces/pytest-" in report, report
+    assert "1 passed" in report and "left namespaces/pytest-" in report, report
     subprocess.run(shlex.split(re.findall("kubectl .*", report)[0]), check=True, capture_output=True)
     assert kube.list("validatingwebhookconfigurations") == kube.list("validatingadmissionpolicies") == []
     assert kube.list("crds") == kube.list("namespaces", label_selector=RUN_LABEL) == []

@@ -194,7 +194,7 @@ def test_a_failed_check_in_any_callback_fails_its_test_and_no_other(tmp_path: Pa
     passed, failed = list_tests(report, "PASSED"), list_tests(report, "FAILED")
     assert (len(passed), len(failed), list_tests(report, "ERROR")) == (6, 16, set()), report
     assert all("by_another_error" in name for name in passed)
-    assert report.count("This check has failed in a callback") >= 14
+    assert report.count("This check failed in a callback") >= 14
     assert "Before this error, a check had failed in a callback" in report
 
 

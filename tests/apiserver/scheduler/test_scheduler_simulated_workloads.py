@@ -76,7 +76,7 @@ def simulate(tmp_path: Path) -> Simulate:
         (builders.job(parallelism=5, completions=2, completionMode="Indexed"), "work-0 work-1", "2 pods"),
         (builders.job(parallelism=3, completions=5) | {"status": {"succeeded": 4}}, "work-0", "1 pod"),
         (builders.job(suspend=True), "", "no new pods, because it is suspended"),
-        (builders.job() | {"status": {"conditions": [{"type": "Failed", "status": "True"}]}}, "", "it has finished"),
+        (builders.job() | {"status": {"conditions": [{"type": "Failed", "status": "True"}]}}, "", "it finished"),
         (cron_job(), "work-0 work-1", "cronjob/work: 2 pods for one run"),
         (cron_job(suspend=True), "", "no new pods, because it is suspended"),
     ],
@@ -173,7 +173,7 @@ def test_no_document_is_ignored_without_a_note(simulate: Simulate):
     assert result.output.splitlines()[-5:] == [
         "ignored, because their file is given to --nodes but not to --pods: pod/running",
         "defined more than once, and the last one is used: pod/twice",
-        "ignored, because they have finished: pod/done",
+        "ignored, because they finished: pod/done",
         "ignored, because their node is not in the files: pod/far",
         "ignored, because the scheduler does not read them: job/custom, configmap/v, configmap/w, configmap/x and 2 more",
     ]

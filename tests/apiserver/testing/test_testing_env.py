@@ -19,7 +19,7 @@ from apiserver import LocalCluster
 from apiserver.cluster.kubeconfig import build_kubeconfig
 from tests.builders import config_map
 
-BLOCKED = "has blocked a connection"
+BLOCKED = "blocked a connection"
 ReadOwner = Callable[[], str]
 """Reads the ConfigMap "owner" through one client, to find out which cluster that client reaches."""
 

@@ -68,7 +68,7 @@ def test_an_operator_that_exits_at_its_start_fails_the_with_statement(kube: Loca
 
 
 def test_an_operator_that_never_connects_times_out(kube: LocalCluster):
-    with pytest.raises(TimeoutError, match="has not started within 0.2 s: it has sent no request"):
+    with pytest.raises(TimeoutError, match="did not start within 0.2 s: it sent no request"):
         kube.run_operator(["sleep", "3600"], timeout_s=0.2).start()
 
 

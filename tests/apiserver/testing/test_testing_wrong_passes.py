@@ -151,5 +151,5 @@ def test_settle_does_not_wait_for_a_service_and_has_a_timeout(kube: LocalCluster
     kube.settle()
     kube.create(run_command("task", "sleep", "600"))
     kube.wait("pod/task", "Ready")
-    with pytest.raises(TimeoutError, match=r"has not settled after 0.2 s: its next work.* is due in \d+ s"):
+    with pytest.raises(TimeoutError, match=r"did not settle after 0.2 s: its next work.* is due in \d+ s"):
         kube.settle(timeout_s=0.2)

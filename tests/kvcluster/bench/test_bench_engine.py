@@ -186,7 +186,7 @@ def test_requests_that_were_not_sent_do_not_count_as_responses(monkeypatch: pyte
     plan = Plan(workload="put", rate=10, total=600, warm_up_s=0.0, timeout_s=2)
     result = in_virtual_time(Stub(Queue(0.01, pause=(1, 1000))), run_workers(plan))
     assert result.interrupted == "no response for 2 s"
-    assert result.error_messages[NOT_SENT] < 60, "the run has ended long before its 60 s"
+    assert result.error_messages[NOT_SENT] < 60, "the run ended long before its 60 s"
 
 
 @pytest.mark.parametrize("stopped_worker", [0, 1, 2], ids=["first watchers", "other watchers", "writer"])

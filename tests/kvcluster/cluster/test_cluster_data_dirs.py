@@ -172,7 +172,7 @@ async def test_members_without_their_data_do_not_vote_but_are_replaced(tmp_path:
         await client.put(b"a", b"1")
     shutil.rmtree(data / "m1")
     (data / "m2").rename(data / "elsewhere")
-    with pytest.raises(ClusterError, match="has lost the data of m1, m2, and 1 of 3 members are too few"):
+    with pytest.raises(ClusterError, match="lost the data of m1, m2, and 1 of 3 members are too few"):
         await ProcessCluster(**options).start()
     (data / "elsewhere").rename(data / "m2")
     async with ProcessCluster(**options) as cluster:

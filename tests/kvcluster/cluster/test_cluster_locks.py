@@ -145,7 +145,7 @@ async def test_a_relative_state_directory_may_hold_the_data_too(tmp_path: Path, 
 
 async def test_a_command_does_not_wait_forever_for_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(state, "LOCK_TIMEOUT_S", 0)
-    with holding_lock(tmp_path), pytest.raises(ClusterError, match="another command has locked the state directory"):
+    with holding_lock(tmp_path), pytest.raises(ClusterError, match="another command locked the state directory"):
         await build_cluster(tmp_path).start()
     assert os.listdir(tmp_path) == []
 

@@ -286,7 +286,7 @@ async def test_status_shows_exited_members(tmp_path: Path):
         follower = next(row.name for row in rows if not row.is_leader)
         await cluster.faults.kill(follower)
         ended = next(row for row in await cluster_status(directory) if row.name == follower)
-        assert (ended.alive, ended.id, ended.error) == (False, 0, "the process has exited")
+        assert (ended.alive, ended.id, ended.error) == (False, 0, "the process exited")
 
 
 async def test_no_process_or_file_is_left_after_the_end(tmp_path: Path):

@@ -292,7 +292,7 @@ async def test_a_member_that_restarts_without_its_log_is_rejected(net: Net):
     await two.transport.stop()
     again = await net.start(2, log_id=101)
     rejection = await again.rejection
-    assert "member 2 has lost its log and its vote" in str(rejection)
+    assert "member 2 lost its log and its vote" in str(rejection)
     assert isinstance(rejection, PeerRejectedError)
     again.transport.send([append(2, 1)])
     assert one.inbox.empty()

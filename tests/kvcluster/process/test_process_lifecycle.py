@@ -95,9 +95,7 @@ async def test_the_deadline_names_the_callback_and_runs_the_remaining_steps():
     running = asyncio.create_task(stubborn_callback())
     await asyncio.sleep(0)
     lifecycle = Lifecycle("the server", [running.cancel, lambda: running, lambda: done.append("closed")], 0.01)
-    with pytest.raises(
-        TimeoutError, match=r"the server has not stopped within 0.01 s: the callback .*stubborn_callback"
-    ):
+    with pytest.raises(TimeoutError, match=r"the server did not stop within 0.01 s: the callback .*stubborn_callback"):
         await lifecycle.stop()
     assert done == ["closed"]
     may_end.set()

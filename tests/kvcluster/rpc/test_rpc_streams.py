@@ -504,4 +504,4 @@ def test_a_snapshot_fails_if_its_client_does_not_read(bench: Bench) -> None:
     bench.tick(10 * MAX_STALL_S - 1)
     assert stream.call.status is None
     bench.tick()
-    assert stream.call.status == (4, "the client has not read the snapshot for 30 s")
+    assert stream.call.status == (4, "the client did not read the snapshot for 30 s")

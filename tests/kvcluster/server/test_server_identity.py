@@ -22,7 +22,7 @@ from tests.ports import free_ports
 
 from .conftest import build_member_config
 
-pytestmark = pytest.mark.logs_errors("the server stops: .*(has lost its log|the voters reject|permanently removed)")
+pytestmark = pytest.mark.logs_errors("the server stops: .*(lost its log|the voters reject|permanently removed)")
 
 
 class Administrator:
@@ -199,7 +199,7 @@ async def test_a_new_member_rejects_an_emptied_one_that_only_its_sponsor_has_met
     await admin.stop("ac")
     admin.delete_directory("b")
     # b does not know d, so it is d that dials.
-    assert f"member b ({id:x}) has lost its log" in await admin.start_rejected("b")
+    assert f"member b ({id:x}) lost its log" in await admin.start_rejected("b")
 
 
 async def test_the_emptied_first_member_of_a_cluster_that_has_grown_from_one_stops(admin: Administrator):
@@ -210,7 +210,7 @@ async def test_the_emptied_first_member_of_a_cluster_that_has_grown_from_one_sto
     await admin.assert_serving("ab")
     await admin.stop("a")
     admin.delete_directory("a")
-    assert "has lost its log" in await admin.start_rejected("a", "a")
+    assert "lost its log" in await admin.start_rejected("a", "a")
 
 
 async def test_an_emptied_member_cannot_join_through_a_peer_that_has_never_met_it(admin: Administrator):
@@ -220,7 +220,7 @@ async def test_an_emptied_member_cannot_join_through_a_peer_that_has_never_met_i
     await admin.start("c")
     await admin.assert_serving("c")
     reason = await admin.start_rejected("b", data_dir=admin.directory / "wrong", initial_cluster_state="existing")
-    assert "it has run before" in reason
+    assert "it ran before" in reason
     await admin.start("b")
     await admin.assert_serving("abc")
 
@@ -356,7 +356,7 @@ async def test_new_founders_do_not_serve_an_empty_store_beside_a_member_that_has
     await admin.found()
     await admin.stop("ab")
     admin.delete_directory("a")
-    assert "If you have founded or restored the cluster anew, stop that peer" in await admin.start_rejected("a")
+    assert "If you founded or restored the cluster anew, stop that peer" in await admin.start_rejected("a")
 
 
 # ---- what is no mistake ----

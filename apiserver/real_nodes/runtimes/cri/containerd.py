@@ -240,7 +240,7 @@ class Containerd:
             async with asyncio.timeout(START_S):
                 while not await self._is_responding():
                     if running.exited.done():
-                        raise RuntimeFailure("", f"containerd has exited: {self._last_log_line()}")
+                        raise RuntimeFailure("", f"containerd exited: {self._last_log_line()}")
                     await unpatched.sleep(POLL_S)
         except TimeoutError:
             raise RuntimeFailure(

@@ -61,7 +61,7 @@ class SpdyClientSession(asyncio.Protocol):
         for start in range(0, len(data), CHUNK_BYTES):
             await self._may_write.wait()
             if self._transport.is_closing() or self._streams[stream].at_eof():
-                raise BrokenPipeError("the process has closed its input")
+                raise BrokenPipeError("the process closed its input")
             self._spdy.send(stream, data[start : start + CHUNK_BYTES])
             self._flush()
 
@@ -133,7 +133,7 @@ async def open_session(url: str, protocol: str, new_socket: NewSocket) -> SpdyCl
             message = f"cannot reach the runtime's streaming server at {target.netloc}: {error}"
             raise RuntimeFailure("", message) from error
         except InvalidResponseError:
-            raise RuntimeFailure("", "the runtime has closed the stream") from None
+            raise RuntimeFailure("", "the runtime closed the stream") from None
         if response.status != 101:
             reason = response.rest.decode(errors="replace").strip() or f"status {response.status}"
             raise RuntimeFailure("", f"the runtime rejected the stream: {reason}")

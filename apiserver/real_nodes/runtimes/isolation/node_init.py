@@ -181,7 +181,7 @@ class NodeInit:
 
     def _require_workload(self, process: int) -> None:
         if process not in self._workloads:
-            raise ProcessLookupError(3, "the process has exited")
+            raise ProcessLookupError(3, "the process exited")
 
     def do_usage(self, *arguments: int) -> None:
         """Writes the usage of workloads to a file, because it can be too long for a message.

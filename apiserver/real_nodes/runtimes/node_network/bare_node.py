@@ -118,7 +118,7 @@ class BareNode:
     ) -> RunningProcess:
         """Starts a process, or raises OSError. `pid_namespace_of` is ignored, because there are no PID namespaces."""
         if not self.is_running:
-            raise ConnectionResetError("the node has stopped")
+            raise ConnectionResetError("the node stopped")
         environment = self._environments.get(container_of) or self._make_dir(
             spec, self._addresses.get(pod, self.address)
         )

@@ -127,7 +127,7 @@ class ProcessRuntime:
     async def problems(self) -> list[str]:
         if self._failures:
             return self._failures[:1]
-        return [] if self._node.is_running else ["The process that holds the node's namespaces has exited."]
+        return [] if self._node.is_running else ["The process that holds the node's namespaces exited."]
 
     async def close(self) -> None:
         """Kills all containers."""

@@ -99,7 +99,7 @@ def test_a_full_record_counts_what_it_drops(lenient: LocalCluster, monkeypatch: 
     record = Assumptions.from_json(read_record(lenient).to_json())
     assert describe_assumptions(record, max_lines=1).splitlines()[2:] == [
         "  and 1 more",
-        "  and 3 that the record has dropped, because it was full",
+        "  and 3 that the record dropped, because it was full",
     ]
 
 

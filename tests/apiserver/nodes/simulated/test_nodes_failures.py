@@ -282,7 +282,7 @@ def test_a_callback_that_outlives_a_reset_does_not_fail_the_next_test(kube: Loca
     assert take_failures(kube) == ""
 
 
-@pytest.mark.logs_errors("callback failed", "a check has failed")
+@pytest.mark.logs_errors("callback failed", "a check failed")
 async def test_an_asynchronous_cluster_raises_at_the_end_of_its_block():
     def check(pod, container):
         raise AssertionError("the check of the test")
